@@ -221,6 +221,8 @@ class WorkerFetcher:
         workers = [(self._turn + k) % self._count for k in range(self._count)]
         live = [worker for worker in workers if self._iteration.is_live(worker)]
         task = self._iteration.task() if live else None
+        if self._settings.auto:
+            self._pacer.note_batches(self._iteration.record.drawn, is_all=task is None)
         if task is None:
             self._pool.return_loans()  # no task may carry them any more
         elif self._settings.auto:

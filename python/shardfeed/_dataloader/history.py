@@ -1,8 +1,7 @@
 """Keep a resumed run from repeating earlier epochs, if its sampler hides which epoch it is in.
 
-Within an epoch, the replay shows whether the sampler is right. At an epoch's end, it doesn't: a sampler that gives other
-rows may be a new one, which needs its saved state, or the program may have set its next epoch already. History tells these
-apart by the samplers' own states. It also remembers how earlier iterations began, and warns if one comes again.
+History remembers the samplers' states at the start of the run and at load_state_dict, from which resume_rules.py decides
+whether to replay. It also remembers how earlier iterations began, and warns if one is repeated.
 """
 
 from __future__ import annotations
@@ -10,11 +9,11 @@ from __future__ import annotations
 from .._options.warning import warn
 from . import sampler_states
 from .record import Record, SamplerStates
+from .resume_rules import EPOCH_ADVICE, Action, Facts, rule_for
 from .sampler_stack import SamplerStack
 
 _OPENINGS = 8  # to keep. A sampler that has lost its count begins with the first.
 _WATCHED = 2  # iterations after a resume. Of many, one may begin like an earlier one by chance.
-CURE = "give it set_epoch and an attribute epoch, or a state_dict and load_state_dict with plain values, and load each rank's own state"
 
 
 class History:
@@ -57,7 +56,10 @@ class History:
         """Note the checksum of a new iteration's first batch."""
         self._has_iterated = True
         if opening in self._must_not_repeat and self._since_load < _WATCHED:
-            warn(f"after the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones: don't set an earlier epoch, {CURE}")
+            warn(
+                "After the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones. "
+                f"Don't set an earlier epoch. {EPOCH_ADVICE}"
+            )
             self._must_not_repeat = ()
         self._since_load += 1
         record.openings = self._openings = (*self._openings, opening)[:_OPENINGS]
@@ -71,7 +73,7 @@ class History:
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
-        self._finished = sampler_states.Attributes(samplers) if has_finished else None
+        self._finished = sampler_states.Attributes(sampler_states.stateful(samplers)) if has_finished else None
 
     def allow_repeats(self) -> None:
         """Note that the samplers' states decide their order, so an epoch may rightly begin like an earlier one."""
@@ -82,31 +84,31 @@ class History:
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
         """Report whether a saved iteration must be replayed, for its remaining batches or to bring the sampler to its end."""
+        rule = rule_for(self._facts(saved, record, samplers))
+        if rule.warning:
+            warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
+        return rule.action is Action.REPLAY or (rule.action is Action.REPLAY_UNLESS_ENDED and not saved.ended)
+
+    def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         states = saved.sampler_states
-        if not saved.over or states is None or not saved.has_sampler_states:
-            return not saved.ended
+        if not saved.over or states is None or not saved.has_sampler_states:  # no rule needs more, so don't ask the samplers
+            return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
         present = sampler_states.checksum_in(samplers, saved)
-        if present == self._at_load and self._finished is not None and self._finished.are_untouched():
-            return False
-        if present == states.now:  # the program may have loaded it too, with a position that only a replay uses up
-            return not saved.ended or (bool(saved.latest_states) and record.is_own(saved) and states.now != states.origin)
-        is_set = present != self._at_load  # by the program, since the load
-        if self._finished is not None or (is_set and (self._at_load == states.now or not saved.latest_states)):
-            return False
-        if not record.is_own(saved):
-            if is_set or (saved.epoch is None and not saved.drew):
-                warn(f"the state is from rank {saved.rank} of {saved.world_size}, so this rank's sampler may repeat earlier epochs: {CURE}")
-                return not is_set and not saved.ended
-            return not saved.ended or bool(saved.latest_states)  # the replay shows whether a state is lost
-        moves_by_itself = states.now != sampler_states.checksum(states.start)
-        # If the sampler shows its epoch, the one that the program has set outlasts the replay.
-        if not is_set and (saved.epoch is not None or present == states.origin or (moves_by_itself and not self._may_be_set(samplers))):
-            return True
-        warn(
-            "the sampler's state is neither the saved one nor that of a new run, so it is kept, and the next epochs may differ from "
-            "those of an unbroken run: seed the sampler, and set its epoch after load_state_dict"
+        return Facts(
+            has_latest_state=bool(saved.latest_states),
+            is_own=record.is_own(saved),
+            shows_epoch=saved.epoch is not None,
+            drew=saved.drew,
+            saved_initial_state=states.now == states.origin,
+            changed_in_epoch=states.now != sampler_states.checksum(states.start),
+            has_saved_state=present == states.now,
+            has_initial_state=present == states.origin,
+            had_saved_state_at_load=self._at_load == states.now,
+            changed_since_load=present != self._at_load,
+            finished_at_load=self._finished is not None,
+            untouched_since_load=present == self._at_load and self._finished is not None and self._finished.are_untouched(),
+            may_hide_new_epoch=self._may_be_set(samplers),
         )
-        return False
 
 
 def hides_its_epoch(saved: Record) -> bool:

@@ -5,7 +5,7 @@ The package comment explains the marks, and iterable_reader.py how a copy gets b
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from .._options.warning import warn
 from . import resume_checks
@@ -15,6 +15,7 @@ from .reader_spec import Result
 from .record import Mark, Progress, Record
 from .sampler_stack import SamplerStack, TorchLoader
 
+_END = object()
 _LONG_REPLAY = 100  # batches
 _WRONG_STATE = (
     "the IterableDataset's batches differ from those before the state was saved, both after its load_state_dict and from the start "
@@ -28,10 +29,11 @@ _UNKNOWN_START = (
 
 
 class IterableIteration:
-    """Makes tasks until all copies have ended, and keeps the mark of each."""
+    """Makes tasks until all copies have ended, and keeps the mark of each. If indices is given, each task takes one of them."""
 
-    def __init__(self, loader: TorchLoader, samplers: SamplerStack, record: Record) -> None:
+    def __init__(self, loader: TorchLoader, samplers: SamplerStack, record: Record, indices: Iterator[object] | None) -> None:
         self.record = record
+        self._indices = indices
         rank = samplers.rank()
         key = f"{record.base_seed} {record.passes} {record.rank if rank is None else rank}"
         self._read = ReadTask(None if loader.batch_size is None else [None] * loader.batch_size, key)
@@ -107,7 +109,9 @@ class IterableIteration:
         mark = self.record.progress.marks[worker]
         return mark is None or not mark.ended
 
-    def task(self) -> ReadTask:
+    def task(self) -> ReadTask | None:
+        if self._indices is not None and next(self._indices, _END) is _END:
+            return None
         return self._read
 
     def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:

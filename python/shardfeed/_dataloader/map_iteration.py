@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 from time import perf_counter
 
@@ -23,11 +24,14 @@ from . import resume_checks, sampler_states, sampler_trial, shares
 from .compact_orders import LARGE, compact_orders
 from .fetching import Fetcher
 from .fingerprint import extend, fingerprint, of_dataset, rows_in
+from .lockstep import Lockstep
 from .map_reader import BatchTask
 from .position import Position, count_repeat, most_back, rank_and_world_size
 from .reader_spec import Result
 from .record import Progress, Record, SamplerStates, Share
+from .resume_rules import Stage
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
+from .torch_iterator import TorchIterator, indices_of
 
 _END = object()
 _ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from which PyTorch's samplers draw
@@ -44,15 +48,22 @@ class MapIteration:
         self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
         self._is_large = any(rows_in(vars(member).get(name)) >= LARGE for member in samplers.members if isinstance(member, Sampler) for name in _ROWS)
         self._attributes: sampler_states.Attributes  # from before the first replay
+        self._lockstep: Lockstep  # of a resume
+        self._asks_after_end = False  # whether to call next on the sampler's iterator after it has ended, as PyTorch does
         self._given: deque[int] = deque()  # the batches in record.recent that the loop has got
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
         self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else samplers.length(record.start, loader)
 
-    def begin(self, fetcher: Fetcher, indices: Iterator[Index]) -> None:
-        """Start at the first batch. indices is the iterator of the loader's sampler."""
-        self._indices = _lazily(self._samplers.outer) if self._samplers.skip else indices
+    def begin(self, fetcher: Fetcher, owner: TorchIterator, is_resumed: bool) -> None:
+        """Give the fetcher its first tasks. From now on, the indices come from the owner's _next_index, as in PyTorch."""
+        if is_resumed:
+            owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
+        elif self._samplers.skip:
+            owner._sampler_iter = _lazily(self._samplers.outer)
+        self._indices = indices_of(owner)
+        self._asks_after_end = True
         fetcher.begin(self)
 
     @compact_orders()
@@ -67,7 +78,10 @@ class MapIteration:
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
             share = shares.saved_share(saved, self.record)
-            problem = self._replay_and_check(saved, share, has_generators, resume_checks.is_later(saved, of_program.epoch))
+            leaves = saved.left or resume_checks.is_later(saved, of_program.epoch)
+            self._lockstep = Lockstep(samplers, saved, self.record)
+            problem = self._replay_and_check(saved, share, has_generators, leaves)
+            self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or leaves)
             samplers.set_own_states(saved.now.own if has_generators else of_program.own)
             # Other ranks may have a step more or less in the epoch's tail, and the loop must still end the saved epoch once.
             has_more = not problem and not saved.left and self._has_more()
@@ -115,36 +129,50 @@ class MapIteration:
                 self.record.recent.pop(self._given.popleft(), None)
         return True
 
-    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, is_left_behind: bool) -> str:
-        """Replay a saved iteration, and say why it differs, or return "". share is the saved rank's, if the ranks have changed."""
-        samplers, record = self._samplers, self.record
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, leaves: bool) -> str:
+        """Replay a saved iteration, and say why it differs, or return "".
+
+        share is the saved rank's, if the ranks have changed. leaves says that the training loop doesn't want the rest.
+        """
+        samplers, record, lockstep = self._samplers, self.record, self._lockstep
         record.openings = saved.openings if saved.rank == record.rank else ()
         if share is not None:
+            lockstep.count_call()
             with settable_torch_generator(), keeping_seeds():
                 order = shares.Order(samplers, saved, record.world_size)
             resized = None if self._position.is_in_framework else shares.in_new_steps(saved, record)
+            lockstep.enter(Stage.REPLAY)
             drew = self._replay(resized or saved)
             return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators, resized is not None)
-        self._attributes = sampler_states.Attributes(samplers)
-        drew = self._replay(saved)
+        self._attributes = sampler_states.Attributes(sampler_states.stateful(samplers))
+        may_load_states = saved.has_sampler_states and record.is_own(saved)
+        # In the first replay, a sampler may get another rank's scores from before their load, and give the right first
+        # batches all the same. So with other ranks, that replay leaves no trace, and the one from the states always follows.
+        needs_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
+        lockstep.enter(Stage.REPLAY)
+        with lockstep.on_copies() if needs_states else nullcontext():
+            drew = self._replay(saved)
+            was_changed = may_load_states and sampler_states.differ(samplers, saved)
+            if needs_states:
+                self._indices = iter(())
         problem = resume_checks.of_sampler(saved, record, drew and not has_generators)
-        if saved.has_sampler_states and record.is_own(saved) and saved.data == record.data:
-            was_changed = sampler_states.differ(samplers, saved)
-            if problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
-                self._replay_from_states(saved)
+        if may_load_states and saved.data == record.data:
+            if needs_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
+                self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
                 problem = resume_checks.of_sampler(saved, record, False)
             # Other rows from the first batch on, with the saved state, mean another seed or sampler.
             is_next_epoch = saved.over and samplers.epoch_sampler is not None  # which the program may have set already
             may_be_feedback = saved.share == record.share and (was_changed or is_next_epoch or saved.first_checksum == record.first_checksum)
             if saved.latest_states and (may_be_feedback if problem else sampler_states.differ(samplers, saved)):
-                return self._go_on_from_latest(saved, problem, saved.left or is_left_behind)
+                return self._go_on_from_latest(saved, problem, leaves)
         if (not problem or (saved.over and not record.is_own(saved))) and sampler_states.differ(samplers, saved):
             resume_checks.warn_of_lost_states(saved, record)
         return problem
 
-    def _replay_from_states(self, saved: Record) -> None:
+    def _replay_from_states(self, saved: Record, stage: Stage) -> None:
         """Replay with the samplers' states from before the saved iteration."""
         self._indices = iter(())
+        self._lockstep.enter(stage)
         if saved.latest_states:  # a count that the states lack must not include replays
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
@@ -154,8 +182,8 @@ class MapIteration:
     def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
         """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
         samplers, record = self._samplers, self.record
-        trial = sampler_trial.Trial(samplers, saved, self._indices)
-        self._replay_from_states(saved)
+        trial = sampler_trial.Trial(samplers, saved, self._indices, self._lockstep)
+        self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
         if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:
             self._position.history.allow_repeats()
@@ -230,7 +258,7 @@ class MapIteration:
                     sampler_states.load(samplers, states.start)
                 record.sampler_states = self._position.history.states(samplers)
             before = samplers.snapshot()
-            self._indices = iter(samplers.outer)
+            self._indices = self._lockstep.new_iterator()
             drew = samplers.snapshot().has_drawn_since(before)
             if saved.first is not None:
                 samplers.restore(saved.first)
@@ -276,7 +304,7 @@ class MapIteration:
         if record.first is None:
             self._note_first()
             self._epoch = record.epoch
-        while not record.exhausted and (indices := self._next_indices()) is not _END:
+        while (self._asks_after_end or not record.exhausted) and (indices := self._next_indices()) is not _END:
             task = self._task(indices)
             if task.number == 0:
                 self._position.history.add(record, task.checksum)
@@ -294,7 +322,8 @@ class MapIteration:
 
     def _next_indices(self) -> Index:
         epoch = self._samplers.epoch()
-        if epoch is not None and epoch != self._epoch:
+        is_new_epoch = epoch != self._epoch and not self.record.exhausted
+        if epoch is not None and is_new_epoch:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
         began = perf_counter()
         if self._is_large:  # otherwise the context would slow small batches down
@@ -349,6 +378,15 @@ def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Positio
         with keeping_seeds():
             has_more = MapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)
         position.history.note_replay(saved, samplers, has_finished=not has_more)
+    else:
+        pad_whole_replay(samplers, saved, record)
+
+
+def pad_whole_replay(samplers: SamplerStack, saved: Record, record: Record) -> None:
+    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay a finished iteration."""
+    if saved.sampler_states is not None and not saved.iterable:  # without states, all ranks decide alike
+        with compact_orders():
+            Lockstep(samplers, saved, record).finish(iter(()), starts_now=True)
 
 
 def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:

@@ -13,7 +13,9 @@ from .._pace.advice import Setup
 from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
 from .._system import is_linux, is_unix
-from .sampler_stack import TorchLoader
+from .position import Position
+from .sampler_stack import SamplerStack, TorchLoader
+from .torch_iterator import is_our_class
 
 
 class AutoWorkers(int):
@@ -45,8 +47,8 @@ def check(loader: TorchLoader) -> None:
         raise ValueError(f'num_workers="auto" is not possible, since {obstacle}: give a number')
 
 
-def settings_of(loader: TorchLoader, warns: bool) -> Settings:
-    """Return the settings for new workers. With warns, say if the launcher's --workers=auto leaves them alone."""
+def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
+    """Return the settings for new workers. Warn if --workers=auto or SHARDFEED_WORKERS can't have its full effect."""
     check(loader)
     workers = loader.num_workers
     fixed = Settings(int(workers), loader.prefetch_factor or 0)
@@ -58,11 +60,21 @@ def settings_of(loader: TorchLoader, warns: bool) -> Settings:
     if not workers or not (choice or isinstance(workers, AutoWorkers)):
         return fixed
     if obstacle := _obstacle(loader):
-        if warns:
-            warn(f"--workers=auto leaves a DataLoader at num_workers={workers}, since {obstacle}")
+        position.warn_once(f"--workers=auto leaves a DataLoader at num_workers={workers}, since {obstacle}")
         return fixed
     grows = workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2  # PyTorch has filled in its default
-    return fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
+    settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
+    stateful = next((member for member in samplers.members if callable(getattr(type(member), "state_dict", None))), None)
+    if isinstance(workers, AutoWorkers) or stateful is None:
+        return settings
+    # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
+    depth = fixed.sampler_ahead()
+    position.warn_once(
+        f"--workers=auto uses at most {depth} workers for this DataLoader. Its sampler, {type(stateful).__name__}, has a state_dict, "
+        f"so it is read only {depth} batches ahead, as in PyTorch: a program that saves that state would otherwise lose more batches "
+        'when it resumes. To lift the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the loader instead.'
+    )
+    return settings._replace(sampler_limit=depth)
 
 
 @functools.cache
@@ -78,7 +90,7 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     setup = Setup(_cores(), for_gaps, settings.auto)
     if _obstacle(loader):
         setup.for_waiting = "raise num_workers, also beyond the number of cores"
-    elif all(kind.__module__ != "shardfeed" for kind in type(loader).__mro__):  # PyTorch's class takes only numbers
+    elif not is_our_class(loader):  # PyTorch's class takes only numbers
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers above 0"
     return setup
 

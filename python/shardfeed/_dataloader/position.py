@@ -68,6 +68,8 @@ class Position:
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
+        self.is_untracked = False  # whether the last iteration used PyTorch's iterator, which keeps no record
+        self._warnings: set[str] = set()  # that warn_once has given
         self.has_warned = False  # of a generator that we don't seed
         self.thread_warning = ThreadWarning()
         self.comparer = SeedComparer()
@@ -86,6 +88,12 @@ class Position:
         """The pending state, if it is a Record by now."""
         return self.pending if isinstance(self.pending, Record) else None
 
+    def warn_once(self, message: str) -> None:
+        """Give a warning, unless this loader has given it before."""
+        if message not in self._warnings:
+            self._warnings.add(message)
+            warn(message)
+
     def begin(self, record: Record, iterator: object) -> None:
         """Note a new iteration."""
         if self._at_end:  # a loop that reads ahead into this iteration hasn't counted that call
@@ -96,7 +104,7 @@ class Position:
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
         self._before = deque(self._before, most_back(record))
-        resumes.note_start(self.times, record.epoch)
+        resumes.note_start(self.times, record.epoch, record.given if self.loaded is not None else 0)
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generators in the current record, before an iterator begins the next iteration.
@@ -134,6 +142,9 @@ class Position:
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
         self._forget_peek()
+        if self.is_untracked and self.pending is None:
+            self.warn_once("This DataLoader uses PyTorch's iterator, so its state has no position. A resume from it starts a new epoch.")
+            return to_state(None)
         if isinstance(self.pending, TorchdataState):
             return self.pending.state
         if self.loaded is not None or self.current is None:
@@ -169,6 +180,8 @@ class Position:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
         self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank_and_world_size()[0])
         resumes.positioned.add(self.times)
+        if isinstance(self.pending, TorchdataState):
+            self.pending.advance_epoch(samplers)
         if state.get("_iterator_finished"):
             self.end_loaded()
         saved = self.loaded

@@ -6,6 +6,7 @@ import random
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 import numpy
@@ -21,6 +22,7 @@ from .._imaging import NativeRunner, Report, Settings
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
+from .._workers.init_generators import InitGenerators, Reseeding
 from .record import Mark
 from .seed_warnings import FirstBatch
 
@@ -37,6 +39,7 @@ class Result(NamedTuple):
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
     native: Report | None = None
     first: FirstBatch | None = None  # if the batch is the first of an iteration, and has drawn from our seeds
+    used_new_seeds: bool = False  # InitGenerators.end_batch
 
 
 class Reader(Protocol):
@@ -67,9 +70,10 @@ class ReaderSpec:
     sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to describe the first batch that draws, for seed_warnings
+    reseeding: Reseeding = Reseeding()
 
-    def start(self, context: WorkerContext) -> Reader:
-        """Prepare a worker as PyTorch does, and return its reader."""
+    def start(self, context: WorkerContext) -> Callable[[Task], Result]:
+        """Prepare a worker as PyTorch does, and return the function that does its tasks."""
         seed = self.base_seed + context.serial
         random.seed(seed)
         _seed_all_devices(seed)
@@ -77,8 +81,11 @@ class ReaderSpec:
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
         generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
-        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack)
-        return self.reader(self, context, generators)
+        has_reseeding = self.init is not None and any(self.reseeding)
+        of_init = InitGenerators([self.dataset, self.collate_fn, self.init], self.reseeding) if has_reseeding else None
+        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack, of_init=of_init)
+        reader = self.reader(self, context, generators)
+        return reader if of_init is None else partial(_read_with_reseeding, reader, of_init)
 
     def start_in_loop(self) -> Reader:
         """Return a reader for the loop's own process."""
@@ -97,6 +104,13 @@ class ReaderSpec:
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
         elif self.init is not None:
             self.init(number)
+
+
+def _read_with_reseeding(reader: Reader, of_init: InitGenerators, task: Task) -> Result:
+    """Do a task of a map-style Dataset."""
+    of_init.begin_batch(f"{task.key} {task.checksum}")
+    result = reader(task)
+    return result._replace(used_new_seeds=True) if of_init.end_batch() else result
 
 
 def _seed_all_devices(seed: int) -> None:

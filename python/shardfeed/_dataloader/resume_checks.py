@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from .._hints import UserDataset
 from .._options.warning import warn
+from .._workers.generators import is_own
 from .dataset_state import DatasetState
-from .history import CURE, hides_its_epoch
+from .fingerprint import fingerprint
+from .history import hides_its_epoch
 from .record import Record, Share
+from .resume_rules import EPOCH_ADVICE
 from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
@@ -58,14 +61,14 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(f"the state is from rank {saved.rank}, whose seeds are others, so rank {record.rank} may repeat its first shuffles: {_OWN_STATE}")
-    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and _carries_state(samplers.outer):
+    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and carries_state(samplers.outer):
         warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch: {_OWN_STATE}")
 
 
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
     if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
-        warn(f"the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: {CURE}{_of_release(saved)}")
+        warn(f"The sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones{_of_release(saved)}. {EPOCH_ADVICE}")
 
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
@@ -161,7 +164,7 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         return
     has_new_workers = saved.workers > 0 and saved.passes == 0
     draws = any(mark is not None and mark.drew for mark in saved.progress.marks)
-    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (_carries_state(dataset) and not has_new_workers):
+    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (carries_state(dataset) and not has_new_workers):
         raise ValueError(f"the state is from rank {saved.rank}, and doesn't say what the IterableDataset of rank {record.rank} gave: {_OWN_STATE}")
 
 
@@ -178,9 +181,23 @@ def of_marks(saved: Record, replayed: Record) -> str:
     return ""
 
 
-def _carries_state(dataset: UserDataset) -> bool:
+def carries_state(dataset: UserDataset) -> bool:
     """Report whether only its own state tells an IterableDataset which epoch it is in."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
+
+
+def order_of(record: Record, samplers: SamplerStack) -> int | None:
+    """Return a checksum that identifies the shuffle of an iteration that has begun, or None if nothing suggests that it shuffles."""
+    if record.iterable:  # its batches are in the workers, so go by what it may shuffle with
+        return fingerprint([record.base_seed if record.epoch is None else record.epoch])
+    shuffles_by_epoch = samplers.epoch_sampler is not None and getattr(samplers.epoch_sampler, "shuffle", True)
+    signs_of_shuffling = [
+        record.drew,
+        shuffles_by_epoch,
+        any(is_own(value) for member in samplers.members for value in getattr(member, "__dict__", {}).values()),
+        samplers.epoch_sampler is None and record.sampler_states is not None,  # its state may count the epochs
+    ]
+    return record.first_checksum if any(signs_of_shuffling) else None
 
 
 def _other_world(saved: Record, record: Record) -> str:

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress
 from numbers import Integral
+from types import ModuleType
 from typing import Any, NamedTuple
 
 import numpy
@@ -93,6 +94,11 @@ class SamplerStack:
         """Return the generators of the loader and of the members, each once."""
         held = [self.generator, *(value for member in self.members for value in _attributes(member).values())]
         return list({id(value): value for value in held if is_own(value)}.values())
+
+    def held_objects(self) -> list[object]:
+        """Return the other objects with attributes that the members refer to directly, such as their Dataset."""
+        held = (value for member in self.members for value in _attributes(member).values())
+        return [value for value in held if type(_attributes(value)) is dict and not isinstance(value, ModuleType)]
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the kind and state of each generator."""

@@ -16,15 +16,17 @@ the middle. So a new iterator runs along, only to use that position up.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterator
+from itertools import islice, repeat
 
 from .._hints import Index
 from .._options.warning import warn
 from .._workers.copying import copy_row
 from . import sampler_states
 from .fingerprint import fingerprint
+from .lockstep import Lockstep
 from .record import Record
+from .resume_rules import Stage
 from .sampler_stack import SamplerStack
 
 _ENDLESS = 1 << 24  # batches. An endless sampler may claim any length.
@@ -47,8 +49,9 @@ def load_latest(samplers: SamplerStack, saved: Record) -> None:
 class Trial:
     """Finds out what the latest states of a record hold. That uses up the replayed iterator, and moves the samplers."""
 
-    def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index]) -> None:
-        self._samplers, self._saved = samplers, saved
+    def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index], lockstep: Lockstep) -> None:
+        self._samplers, self._saved, self._lockstep = samplers, saved, lockstep
+        lockstep.enter(Stage.TRIAL)
         length = saved.length or 0
         self._most = _BEYOND + (length if length < _ENDLESS else 0)
         with samplers.undoing_draws():
@@ -56,9 +59,9 @@ class Trial:
             self._loads_at_once = sampler_states.take(samplers) == saved.latest_states
             self._rest = self._draw(replayed)
             ending = sampler_states.take(samplers)
-            following = len(self._draw(samplers.outer))
+            following = len(self._draw(lockstep.new_iterator()))
             self._load()
-            new = self._draw(samplers.outer)
+            new = self._draw(lockstep.new_iterator())
             self._end_alike = ending == sampler_states.take(samplers)
         self._agree = list(map(fingerprint, new)) == list(map(fingerprint, self._rest))
         self._keeps_position = following == len(new) < self._most
@@ -81,10 +84,14 @@ class Trial:
         lacks_order = is_doubtful and is_exact and not self._agree
         if is_doubtful and not (lacks_order and self._end_alike):
             warn(UNCHECKED)
+        self._lockstep.enter(Stage.CONTINUE)
         with samplers.undoing_draws():
-            new = iter(samplers.outer)
+            new = self._lockstep.new_iterator()
             if saved.exhausted or (leaves and self._keeps_position):  # a generator takes its position only in its first next
                 next(new, None)
+            elif leaves and self._lockstep.is_active:  # other ranks may start theirs now
+                with self._lockstep.on_copies():
+                    next(new, None)
         return self._rest_beside(new) if lacks_order else new
 
     def _load(self) -> None:
@@ -92,8 +99,9 @@ class Trial:
         load_latest(self._samplers, self._saved)
         self._samplers.restore(self._saved.now)
 
-    def _draw(self, batches: Iterable[Index]) -> list[Index]:
-        return [copy_row(indices) for indices in islice(batches, self._most)]
+    def _draw(self, batches: Iterator[Index]) -> list[Index]:
+        without_iter = map(next, repeat(batches))  # iter(batches) would restart a sampler that is its own iterator
+        return [copy_row(indices) for indices in islice(without_iter, self._most)]
 
     def _rest_beside(self, new: Iterator[Index]) -> Iterator[Index]:
         for indices in self._rest:

@@ -60,6 +60,11 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
     return Share("unknown"), None
 
 
+def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
+    """Report whether only the samplers of PyTorch, torchdata and Accelerate make the order. None of them communicates."""
+    return iterates_as(share_of(samplers, world_size)[1], _NUMBERING | {"torch.SequentialSampler"})
+
+
 def iterates_as(sampler: object, known: set[str]) -> bool:
     """Report whether each __iter__ that a sampler's classes have is a known one."""
     methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]

@@ -40,6 +40,11 @@ def is_of_torchdata(state: object) -> bool:
     return isinstance(state, Mapping) and ("_snapshot" in state or "_sampler_iter_yielded" in state)
 
 
+def _is_distributed(sampler: Any) -> bool:
+    """Report whether a sampler that has a state_dict got that method from torchdata's StatefulDistributedSampler."""
+    return bool(type(sampler).state_dict.__qualname__ == "StatefulDistributedSampler.state_dict")
+
+
 def _refusal(problem: str, cure: str) -> ValueError:
     return ValueError(f"torchdata's state {problem}: {cure}")
 
@@ -77,9 +82,24 @@ class TorchdataState:
             self._of_iterator = of_batches.get("sampler_iter_state")
         self._sampler(samplers)
 
+    def advance_epoch(self, samplers: SamplerStack) -> None:
+        """Give the sampler the saved epoch, unless it has a later one. Newer versions of torchdata save a distributed sampler's."""
+        saved, present = self._saved_epoch(samplers), samplers.epoch()
+        if saved is not None and present is not None:
+            samplers.set_epoch(max(saved, present))
+
+    def _saved_epoch(self, samplers: SamplerStack) -> int | None:
+        has_epoch = isinstance(self._of_sampler, Mapping) and "epoch" in self._of_sampler
+        return int(self._of_sampler["epoch"]) if has_epoch and _is_distributed(self._sampler(samplers)) else None
+
     def fill(self, record: Record, samplers: SamplerStack) -> None:
         """Give a new Record this position, or raise ValueError if the state doesn't determine the remaining rows."""
         sampler = self._sampler(samplers)
+        self.advance_epoch(samplers)  # again, since a framework may have set its own count, which starts at 0
+        of_program, saved_epoch = samplers.epoch(), self._saved_epoch(samplers)
+        if saved_epoch is not None:
+            samplers.set_epoch(saved_epoch)
+            record.start = samplers.snapshot()
         if record.sampler_states is not None:  # they are this process's, so no replay may load them
             record.sampler_states = record.sampler_states._replace(start=[])
         record.length = samplers.length(record.start)
@@ -91,7 +111,7 @@ class TorchdataState:
             if self._of_iterator is not None:
                 sampler.generator.set_state(self._of_iterator["generator"].cpu())
                 self._draw(record, samplers, self.given, 0)
-            elif self._of_sampler is not None and type(sampler).state_dict.__qualname__ != "StatefulDistributedSampler.state_dict":
+            elif self._of_sampler is not None and not _is_distributed(sampler):
                 self._load_sampler(record, samplers, sampler)
             elif not self.left:
                 self._draw_twice(record, samplers, sampler)
@@ -99,6 +119,8 @@ class TorchdataState:
                 warn(f"torchdata's state has no order for {type(sampler).__name__}, so earlier shuffles may repeat: restore its generator, or seed it anew")
         record.left = self.left
         record.now = samplers.snapshot()
+        if saved_epoch is not None:
+            samplers.set_epoch(of_program)
 
     def _sampler(self, samplers: SamplerStack) -> Any:
         """Return the sampler that the saved states belong to, and check that it is of the saved kind."""

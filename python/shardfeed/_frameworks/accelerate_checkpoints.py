@@ -62,12 +62,26 @@ def save_states(folder: str, rank: int, dataloaders: list[Any], loaders: list[An
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
     states = [loader.state_dict() if _needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
-    if not any(states) and not any(records):
+    progress = resumes.progress()
+    if not any(states) and not any(records) and progress is None:
         return
     file = _file(folder, rank)
     unfinished = file.with_suffix(".tmp")
-    unfinished.write_text(json.dumps({"world_size": _world_size(), "states": states, "loaders": records}), encoding="utf-8")
+    content = {"world_size": _world_size(), "states": states, "loaders": records, "progress": progress}
+    unfinished.write_text(json.dumps(content), encoding="utf-8")
     unfinished.replace(file)
+
+
+def expect_resume(folder: str, rank: int, advice: str, between_epochs: bool = False) -> None:
+    """Call resumes.expect with the progress that this rank has saved in a checkpoint's folder, or else the first rank."""
+    own = _read(_file(folder, rank))
+    is_own = own.get("world_size") == _world_size()
+    saved = own if is_own else _read(_first_file(folder))
+    resumes.expect(advice, between_epochs, saved.get("progress"), is_own)
+
+
+def _first_file(folder: str) -> Path:
+    return min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0))
 
 
 def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
@@ -75,7 +89,7 @@ def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
 
     All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its own ranks' files.
     """
-    saved = _read(min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0)))
+    saved = _read(_first_file(folder))
     other_ranks = saved.get("world_size") != _world_size()
     of_first_rank = saved.get("states", [])
     if not other_ranks:
@@ -146,7 +160,7 @@ def loading(
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     if optimizers:
-        resumes.expect(resumes.IN_ACCELERATE)
+        expect_resume(input_dir, process_index, resumes.IN_ACCELERATE)
     _warn_of_torchdata(input_dir, process_index, dataloaders)
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
@@ -158,7 +172,7 @@ def loading(
 
 def _warn_of_torchdata(folder: str, rank: int, dataloaders: list[Any]) -> None:
     """Warn of a checkpoint with torchdata's states. They aren't loaded, since Accelerate changes their counts on several ranks."""
-    if any(map(is_hooked, dataloaders)) and any(Path(folder).glob("dl_state_dict*.bin")) and not _file(folder, rank).exists():
+    if any(map(is_hooked, dataloaders)) and any(Path(folder).glob("dl_state_dict*.bin")) and not any(_read(_file(folder, rank)).get("states", [])):
         warn(
             "the checkpoint was saved with use_stateful_dataloader, and without that option, the loader's position isn't loaded: "
             "switch at the end of an epoch, or call skip_first_batches"

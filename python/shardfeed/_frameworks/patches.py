@@ -321,6 +321,7 @@ _LIGHTNING_CHECKS = Feature(LIGHTNING, _UNCHECKED % "Lightning", [
 ])
 
 _FABRIC_CHECKS = Feature(FABRIC, _UNCHECKED % "Fabric", [
+    Patch("fabric:Fabric", "save", "self path state", resumes.saving_in_fabric, "A checkpoint doesn't say if it is from between epochs."),
     Patch("fabric:Fabric", "load", "self path state", resumes.loading_in_fabric, "With an optimizer in the state, it resumes a run."),
     Patch("fabric:Fabric", "backward", "self tensor", resumes.checking, "It shows that the last batch was for training."),
 ])

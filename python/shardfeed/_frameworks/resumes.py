@@ -1,9 +1,12 @@
-"""Warn if a framework has resumed a run, and a loader begins without its position.
+"""Warn if a framework has resumed a run, and a loader begins in the wrong place.
 
 The hooks restore the loaders that a framework knows. But a program may hide one in a wrapper, make it after the checkpoint
 was loaded, or resume from a checkpoint that lacks its state. So the check doesn't look for loaders: they report here when
-they get a position, and when an iteration begins. A framework's hook calls expect at a resume, and check at the first
-training step. That warns if a loader without a position has given batches in between.
+they get a position, and when an iteration begins and ends. A framework's hook calls expect at a resume, and check at the
+first training step. That warns if a loader without a position has given batches in between.
+
+Such a resume can still be exact: between epochs, or if the program skips the trained batches itself. To recognize these cases,
+the hooks store a Progress in each checkpoint, if the framework lets them.
 
 A run that only evaluates has no training step, and one that only loads weights doesn't call expect. Loaders are known by their
 Times, which a loader shares with the copies that frameworks make of it.
@@ -12,81 +15,221 @@ Times, which a loader shares with the copies that frameworks make of it.
 from __future__ import annotations
 
 import sys
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Protocol
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._options.warning import warn
 from .wrapping import Function, around
 
-IN_ACCELERATE = "prepare the loader and pass it to register_for_checkpointing, before save_state and load_state"
-IN_TRAINER = "return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint"
-_IN_LIGHTNING = "give Lightning the loader itself, or a wrapper that passes on state_dict and load_state_dict, also in the run that saves"
-_IN_FABRIC = "put a shardfeed.DataLoader or Loader into the state that you give to save and load"
+_REMOVE_SKIPPING = "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue in the training loop."
+IN_ACCELERATE = (
+    "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or load_state. " + _REMOVE_SKIPPING
+)
+IN_TRAINER = "Return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint."
+_IN_LIGHTNING = "Give Lightning the loader itself, or a wrapper that passes on state_dict and load_state_dict, also in the run that saves."
+_IN_FABRIC = "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. " + _REMOVE_SKIPPING
+
+_FABRIC_KEY = "shardfeed_progress"
+_KEPT_ORDERS = 8  # a loader that has lost its place begins with the first of them
+
+
+class LoaderTimes(Protocol):
+    """What the check needs of a loader's Times."""
+
+    batches: int  # that the loader has given in this process
+    given_at: float  # when it gave the last one
+
+
+@dataclass
+class Iteration:
+    """What a loader has reported about its latest iteration."""
+
+    epoch: int | None
+    batches_before: int  # LoaderTimes.batches at its start
+    skipped: int  # the batches that it has left out because of a loaded position
+    order: int | None  # a checksum that identifies its shuffle, or None if the loader doesn't shuffle
+    is_finished: bool = False  # whether it has ended, so that the next iteration needs no position
+
+
+class Progress(NamedTuple):
+    """Where training was when a checkpoint was saved. Checkpoints store these fields as a dict."""
+
+    between_epochs: bool
+    batches: int  # that the last training iteration had given
+    order: int | None  # of that iteration
+    first_orders: list[int]  # of the run's first training iterations
 
 
 class _Resume(NamedTuple):
-    cure: str
-    between_epochs: bool  # if so, the number of the epoch is position enough
-    batches: dict[Any, int]  # that each loader had given
+    advice: str
+    between_epochs: bool
+    saved: Progress | None  # None if the checkpoint doesn't have it
+    is_own: bool  # whether this rank has saved it, so that its orders apply here
+    batches: dict[LoaderTimes, int]  # that each loader had given
 
 
 _resume: _Resume | None = None
-_epochs: WeakKeyDictionary[Any, int | None] = WeakKeyDictionary()  # of each loader's latest iteration, in the order of their starts
+_iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # in the order of their starts
+_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # the iterations since expect that have skipped batches
+_trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and how many batches it had given
+_first_orders: list[int] = []
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
-positioned: WeakSet[Any] = WeakSet()  # the loaders that have got a position, or a warning that says why not
+positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
 
 
-def note_start(times: object, epoch: int | None) -> None:
-    """Note that a loader begins an iteration."""
-    _epochs.pop(times, None)
-    _epochs[times] = epoch
+def note_start(times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None) -> None:
+    """Note that a loader begins an iteration. The arguments are fields of Iteration."""
+    _iterations.pop(times, None)
+    iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order)
+    if skipped:
+        _resumed_at[times] = iteration
 
 
-def expect(cure: str, between_epochs: bool = False) -> None:
-    """Note that a framework resumes. The first call counts, since Trainer goes on to call Accelerate."""
-    global _resume
-    if _resume is None:
-        _resume = _Resume(cure, between_epochs, {times: times.batches for times in list(_epochs)})
+def note_order(times: LoaderTimes, order: int | None) -> None:
+    """Note the order of a loader's latest iteration, if that is known only after its first batch."""
+    _iterations[times].order = order
+
+
+def note_end(times: LoaderTimes) -> None:
+    """Note that a loader's latest iteration has ended, and that the next one needs no position."""
+    if times in _iterations:
+        _iterations[times].is_finished = True
+
+
+def progress() -> dict[str, Any] | None:
+    """Return the Progress to store in a checkpoint, or None if no training step has used one of our loaders."""
+    if _trained is None:
+        return None
+    iteration, batches = _trained
+    return Progress(iteration.is_finished, batches, iteration.order, list(_first_orders))._asdict()
+
+
+def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, is_own: bool = True) -> None:
+    """Note that a framework resumes. stored is the checkpoint's result of progress, which this rank or another has saved.
+
+    The first call counts, since Trainer goes on to call Accelerate.
+    """
+    global _resume, _trained
+    if _resume is not None:
+        return
+    saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
+    between_epochs = between_epochs or (saved is not None and saved.between_epochs)
+    _resume = _Resume(advice, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)})
+    _resumed_at.clear()
+    _trained = None
+    _first_orders[:] = saved.first_orders if saved is not None and is_own else []
 
 
 def check(only_last: bool = False) -> None:
-    """Warn of a loader without a position. only_last ignores all but the one that began last, since others may have evaluated."""
+    """Warn of a loader that is in the wrong place. only_last ignores all but the one that began last, since others may have evaluated."""
     global _resume
     resume, _resume = _resume, None
     if resume is None:
         return
-    used = [times for times in list(_epochs) if times.batches > resume.batches.get(times, 0)]
+    used = [times for times in list(_iterations) if times.batches > resume.batches.get(times, 0)]
     for times in used[-1:] if only_last else used:
-        if times not in positioned and not (resume.between_epochs and _epochs[times]):
-            warn(f"the run has resumed without the loader's position, so rows may be repeated or left out: {resume.cure}")
+        problem = _skipped_twice(resume, times) if times in positioned else _without_position(resume, times)
+        if problem:
+            warn(problem)
             return
+
+
+def _without_position(resume: _Resume, times: LoaderTimes) -> str:
+    """Say what is wrong with a loader that has begun without a position, or return "" if it needs none."""
+    iteration, saved = _iterations[times], resume.saved
+    if not resume.between_epochs:
+        if saved is not None:
+            has_skipped_itself = times.batches - iteration.batches_before == saved.batches + 1
+            has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks the order for all
+            if has_skipped_itself and has_saved_order:
+                return ""
+        return f"The run has resumed without the loader's position, so rows may be repeated or left out. {resume.advice}"
+    if iteration.order is None:
+        return ""
+    # If the saved run had an order more than once, then repeating it is what the program does.
+    repeats_an_epoch = not iteration.epoch if saved is None else _first_orders.count(iteration.order) == 1
+    if not repeats_an_epoch:
+        return ""
+    return f"The run has resumed without the loader's position, so its rows may come in the order of an earlier epoch again. {resume.advice}"
+
+
+def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
+    """Say so if the training loop seems to have skipped the batches that the loader had left out already, or return ""."""
+    resumed = _resumed_at.get(times)
+    if resumed is None or resume.advice not in (IN_ACCELERATE, _IN_FABRIC):  # the other frameworks have their own loop
+        return ""
+    taken = times.batches - resumed.batches_before
+    has_run_out = _iterations[times] is not resumed
+    if taken <= _most_read_ahead() or not (taken > resumed.skipped or has_run_out):
+        return ""
+    return (
+        f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop took {taken} "
+        "more before its first backward call. If the loop skips batches to resume, remove that code: it now skips new batches."
+    )
+
+
+def _most_read_ahead() -> int:
+    """Return how many batches Accelerate may read for the first step. With dispatch_batches, that is two for each rank."""
+    distributed = sys.modules["torch"].distributed
+    return 2 * int(distributed.get_world_size() if distributed.is_available() and distributed.is_initialized() else 1)
+
+
+def _note_training_step() -> None:
+    """Note that the last batch that any loader has given is used for training."""
+    global _trained
+    times = max(_iterations, key=lambda each: each.given_at, default=None)
+    if times is None or times.batches == _iterations[times].batches_before:
+        return
+    iteration = _iterations[times]
+    is_new = _trained is None or _trained[0] is not iteration
+    is_noted = _trained is None and iteration.order in _first_orders  # by the run that this one resumes
+    should_note = is_new and not is_noted and len(_first_orders) < _KEPT_ORDERS
+    if should_note and iteration.order is not None:
+        _first_orders.append(iteration.order)
+    _trained = iteration, iteration.skipped + times.batches - iteration.batches_before
 
 
 @around
 def checking(original: Function, *args: object, **kwargs: object) -> object:
     check(only_last=True)
+    _note_training_step()
     return original(*args, **kwargs)
 
 
+def _has_optimizer(state: dict[str, object] | None) -> bool:
+    return any(isinstance(value, sys.modules["torch"].optim.Optimizer) for value in (state or {}).values())
+
+
 @around
-def loading_in_fabric(original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object) -> object:
-    result = original(self, path, state, *args, **kwargs)
-    if any(isinstance(value, sys.modules["torch"].optim.Optimizer) for value in (state or {}).values()):
-        expect(_IN_FABRIC)
-    return result
+def saving_in_fabric(original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object) -> object:
+    # A state with a loader needs no check. One without an optimizer may be a model's weights, which must not gain a key.
+    has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
+    if _has_optimizer(state) and not has_loader and (stored := progress()) is not None:
+        state = {**state, _FABRIC_KEY: stored}
+    return original(self, path, state, *args, **kwargs)
+
+
+@around
+def loading_in_fabric(original: Function, self: Any, path: object, state: Any = None, *args: object, **kwargs: object) -> object:
+    rest = original(self, path, state, *args, **kwargs)
+    stored = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
+    if _has_optimizer(state):
+        expect(_IN_FABRIC, stored=stored, is_own=self.global_rank == 0)
+    return rest
 
 
 @around
 def advancing_in_lightning(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
-    path, progress = loop.trainer.ckpt_path, loop.batch_progress
-    taken = progress.total.ready
+    path, counts = loop.trainer.ckpt_path, loop.batch_progress
+    taken = counts.total.ready
     if path is None or _checked.get(loop) == path:
         return original(loop, *args, **kwargs)
     if taken:
-        expect(_IN_LIGHTNING, between_epochs=progress.current.ready == 0)
+        expect(_IN_LIGHTNING, between_epochs=counts.current.ready == 0)
     try:
         return original(loop, *args, **kwargs)
     finally:
         check()
-        if progress.total.ready > taken:  # the first call may only lead to a validation
+        if counts.total.ready > taken:  # the first call may only lead to a validation
             _checked[loop] = path

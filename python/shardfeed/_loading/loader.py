@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import sys
+import zlib
 from contextlib import closing
 from copy import copy
 from functools import partial
@@ -431,6 +432,8 @@ class Loader:
         if position.owner is active:
             position.advance(None)
         times.give_nothing(is_recent=False)
+        if not (reader.table["sources"] or reader.table["streams"]):  # these keep a position between epochs
+            _frameworks.resumes.note_end(times)
         if shows_stats:
             times.show(name, "all passes so far", self.stats)
         return False
@@ -453,7 +456,9 @@ class Loader:
             self._advise_on_start(epoch, skip)
         if skip or position.is_loaded():
             _frameworks.resumes.positioned.add(self._times)
-        _frameworks.resumes.note_start(self._times, epoch)
+        _frameworks.resumes.note_start(self._times, epoch, skip, self._order_of(epoch))
+        if self._runner is not None:
+            self._runner.note_start(epoch, skip, position.is_loaded())
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
@@ -467,6 +472,13 @@ class Loader:
         if has_streams(reader):
             reader.begin(epoch, skip, self._workers)
         return iteration.Start(epoch, skip, steps, active, claim)
+
+    def _order_of(self, epoch: int) -> Optional[int]:
+        """Return a checksum that identifies the shuffle of an epoch, or None if the Loader doesn't shuffle."""
+        request = self._reader.request
+        if request["Order"] == "sequential" and self._own is None:
+            return None
+        return zlib.crc32(f"{request['Seed']} {epoch}".encode())
 
     def _epoch_of_seeds(self, epoch: int) -> int:
         """Return the number that seeds the samples of an epoch: see Position.seed_epoch."""

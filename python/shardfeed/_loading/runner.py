@@ -21,10 +21,11 @@ from .._imaging import stock
 from .._options.warning import warn
 from .._pace.pacer import FIRST_WORKERS, Pacer, Settings
 from .._pace.usage import Stopwatch
-from .._workers import epochs, generators
+from .._workers import epochs, generators, init_generators
 from .._workers.builder import BatchBuilder, BatchSpec, Result
 from .._workers.context import WorkerContext
 from .._workers.errors import Failure
+from .._workers.init_generators import Reseeding
 from .._workers.pool import Pool
 from .._workers.reach import code_of
 from .._workers.seeds import like_a_worker
@@ -51,6 +52,7 @@ class Runner:
     _epochs: epochs.EpochWatch | None = None  # as the workers have copied them
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()
+    _resumed_at = ""  # as in Reseeding
 
     def __init__(
         self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], object] | None, persistent: bool
@@ -64,6 +66,11 @@ class Runner:
         state: dict[str, object] = {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
         state.pop("finding", None)  # a copy may get another transform
         return state
+
+    def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
+        """Note where the next iteration starts. New workers need to know whether they continue the work of others."""
+        continues_workers = skip > 0 or (is_loaded and self._persistent and epoch > 0)
+        self._resumed_at = f"{epoch} {skip}" if continues_workers else ""
 
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
@@ -91,6 +98,8 @@ class Runner:
                     is_first = False
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
+                    if result.used_new_seeds:
+                        self._warn_once("%s", init_generators.WARNING)
                     self.finding = max(self.finding, result.finding)
                     if self.finding.is_certain and not self.drops:  # write has its own warning
                         self._warn_once(_MEMORY_WARNING, self.finding.warning("the Loader's transform"))
@@ -139,6 +148,7 @@ class Runner:
             if dealer is None or not dealer.pool.workers:
                 self._running = None
                 pacer.begin(self._pace(reader))
+                spec.reseeding = Reseeding(pacer.settings.auto, self._resumed_at)
                 dealer = self._new_dealer(spec, feed, pacer)
                 if dealer is None:
                     self._workers = 0

@@ -72,6 +72,7 @@ class Times:
 
     def __init__(self) -> None:
         self.batches = 0
+        self.given_at = 0.0  # when the loop got the last batch
         self.wait = self.work = self.user = self.decode = self.collated = 0.0
         self.native = Tally()
         self.pacer = Pacer()
@@ -118,7 +119,7 @@ class Times:
 
     def give(self, asked: float, is_first: bool) -> float:
         """Note that the loop gets a batch, and return the time."""
-        now = perf_counter()
+        now = self.given_at = perf_counter()
         self._asked = None
         self.wait += now - asked
         self.batches += 1

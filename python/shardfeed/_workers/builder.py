@@ -33,6 +33,7 @@ from .copies import Tracking, source_row
 from .copying import copy_row
 from .errors import Failure
 from .generators import GeneratorWatch
+from .init_generators import InitGenerators, Reseeding
 from .image_decoder import ImageDecoder, NotDecoded
 from .native_columns import NativeColumns
 from .reach import code_of
@@ -58,6 +59,7 @@ class BatchSpec:
     origins: bool = False  # whether to set Result.origins
     epoch: int = 0  # in which the workers start
     init: WorkerInit | None = None  # the worker_init_fn
+    reseeding: Reseeding = Reseeding()
 
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
@@ -65,8 +67,16 @@ class BatchSpec:
             expect_many_rows()
         generators = GeneratorWatch(code_of(self.source), in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
-        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors)
-        return BatchBuilder(self, context, generators).build
+        has_reseeding = self.init is not None and any(self.reseeding)
+        of_init = InitGenerators([*code_of(self.source), self.source.dataset, self.init], self.reseeding) if has_reseeding else None
+        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, of_init=of_init)
+        builder = BatchBuilder(self, context, generators)
+        return builder.build if of_init is None else partial(self._build_with_reseeding, builder, of_init)
+
+    def _build_with_reseeding(self, builder: BatchBuilder, of_init: InitGenerators, step: Step) -> Result | None:
+        of_init.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
+        result = builder.build(step)
+        return result._replace(used_new_seeds=True) if result is not None and of_init.end_batch() else result
 
 
 class Result(NamedTuple):
@@ -83,6 +93,7 @@ class Result(NamedTuple):
     native: Report
     finding: Finding  # whether the transform remembers rows
     origins: Origins | None = None
+    used_new_seeds: bool = False  # InitGenerators.end_batch
 
 
 class _NeedsAllowed(Exception):

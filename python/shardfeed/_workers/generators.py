@@ -16,10 +16,11 @@ from .._states import States, copies, get_states
 from .reach import reachable
 
 WARNING = (
-    "your Dataset, transform or collator draws from a random generator of its own (%s), which shardfeed doesn't seed: "
-    "workers repeat each other's numbers, and a resumed run draws others. Seed it for each sample from shardfeed.sample_seed(), "
-    "as in numpy.random.default_rng(sample_seed()), or with albumentations, "
-    "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))"
+    "Your Dataset, transform or collator draws from a random generator of its own (%s), which shardfeed doesn't seed. A resumed "
+    "run will get different random numbers, and if there are several workers, all of them produce the same ones. Seed it for each "
+    "sample from shardfeed.sample_seed(), as in numpy.random.default_rng(sample_seed()). For MONAI, call "
+    "transform.set_random_state(sample_seed()). For albumentations, call "
+    "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))."
 )
 _NEAR = 1 << 22  # bytes. A generator whose next output lies within so many of its earlier state has advanced, and wasn't seeded.
 
@@ -47,7 +48,7 @@ class GeneratorWatch:
         before = self._watched
         yield
         self._find()
-        self._watched = _unchanged(before)
+        self._watched = unchanged(before)
 
     def begin_batch(self) -> None:
         """Count a batch, and find the generators that are new."""
@@ -56,28 +57,28 @@ class GeneratorWatch:
         if not self._looking:
             return
         if self._in_loop:
-            self._watched = [(each, _copy(each)) for each, _ in self._watched]
+            self._watched = [(each, copy_of(each)) for each, _ in self._watched]
         self._find()
 
     def look(self) -> None:
         """Compare the generators with their earlier states."""
         if not self._looking:
             return
-        watched = _unchanged(self._watched)
+        watched = unchanged(self._watched)
         for each, before in self._watched:
-            if _output(each, 16) == _output(before, 16) or not _has_advanced(each, before):
+            if _output(each, 16) == _output(before, 16) or not has_advanced(each, before):
                 continue
             if hasattr(each, "bit_generator") or id(each) in self._suspects:
                 self.unseeded = f"{type(each).__module__.split('._')[0]}.{type(each).__name__}"
             else:  # the code may have given it the seed that it had, so look once more
                 self._suspects.add(id(each))
-                watched.append((each, _copy(each)))
+                watched.append((each, copy_of(each)))
         self._watched = watched
 
     def _find(self) -> None:
         found = {id(each): each for each in reachable(self._code) if is_own(each) and id(each) not in self._known}
         self._known.update(found)
-        self._watched = self._watched + [(each, _copy(each)) for each in found.values()]
+        self._watched = self._watched + [(each, copy_of(each)) for each in found.values()]
 
 
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
@@ -87,10 +88,11 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
     if not moved:
         return []
     earlier, later = copies(before), copies(now)
-    return [name for name in moved if name not in later or _has_advanced(later[name], earlier[name])]
+    return [name for name in moved if name not in later or has_advanced(later[name], earlier[name])]
 
 
-def _unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tuple[RandomGenerator, RandomGenerator]]:
+def unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tuple[RandomGenerator, RandomGenerator]]:
+    """Return the generators that still have the state of their copies."""
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
@@ -104,7 +106,8 @@ def is_own(value: Any) -> bool:
     return kind in (random.Random, numpy.random.RandomState) and value is not vars(random)["_inst"] and value is not numpy.random.mtrand._rand
 
 
-def _copy(generator: RandomGenerator) -> RandomGenerator:
+def copy_of(generator: RandomGenerator) -> RandomGenerator:
+    """Return a new generator with the same state."""
     if hasattr(generator, "initial_seed"):
         return type(generator)().set_state(generator.get_state())
     return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)
@@ -114,11 +117,11 @@ def _output(generator: RandomGenerator, size: int) -> bytes:
     """Return bytes that tell a generator's state: the next that it would give, or torch's state."""
     if hasattr(generator, "initial_seed"):
         return bytes(generator.get_state().numpy())
-    other = _copy(generator)
+    other = copy_of(generator)
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))
 
 
-def _has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
+def has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
     """Report whether a generator has changed by drawing numbers, and not by a new seed."""
     if hasattr(generator, "initial_seed"):
         return bool(generator.initial_seed() == before.initial_seed())
@@ -128,18 +131,3 @@ def _has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
             return bool(now == then)
     following = _output(generator, 16)
     return any(following in _output(before, size) for size in (_NEAR >> 8, _NEAR))  # the first is faster, and mostly enough
-
-
-@contextmanager
-def seeding_anew(code: list[object], seed: int) -> Iterator[None]:
-    """After this context, give other seeds to the generators that were made or seeded in it, as far as some code can reach them."""
-    before = [(each, _copy(each)) for each in filter(is_own, reachable(code))]
-    yield
-    unchanged = {id(each) for each, _ in _unchanged(before)}
-    generators: list[Any] = [each for each in reachable(code) if is_own(each) and id(each) not in unchanged]
-    for number, generator in enumerate(generators):
-        new = random.Random(f"{seed} {number}").getrandbits(32)
-        if isinstance(generator, numpy.random.Generator):
-            generator.bit_generator.state = type(generator.bit_generator)(new).state
-        else:
-            getattr(generator, "manual_seed", generator.seed)(new)

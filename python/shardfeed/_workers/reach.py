@@ -58,11 +58,11 @@ def code_of(source: Source) -> list[object]:
     return [source.data, source.transform, source.collator]
 
 
-def reachable(code: Iterable[object]) -> Iterator[Any]:
+def reachable(code: Iterable[object], limit: int = _MOST_OBJECTS) -> Iterator[Any]:
     """Yield some objects of the user's, and the objects that they refer to, breadth first and within limits."""
     waiting = deque(code)
     seen: dict[int, object] = {}  # it keeps the objects, so that their ids stay theirs
-    while waiting and len(seen) < _MOST_OBJECTS:
+    while waiting and len(seen) < limit:
         value = waiting.popleft()
         if type(value) not in _PLAIN and id(value) not in seen:
             seen[id(value)] = value

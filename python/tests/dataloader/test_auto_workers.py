@@ -18,6 +18,7 @@ from test_pace import BOTH, FORK, Rows, eventually, outgrow, steer, values
 
 from shardfeed import DataLoader, Loader
 from shardfeed._pace import budget
+from shardfeed._pace.meter import Sums
 from shardfeed._pace.pacer import Pacer, Settings
 from shardfeed._workers import pool
 
@@ -190,3 +191,13 @@ def test_fewer_workers_than_at_the_start_give_a_warning():
     pacer.memory.bytes = 60 << 20
     with pytest.warns(UserWarning, match="from 8 to 2, since a worker grows to 25 MiB, and all share 60 MiB"):
         pacer.note_outgrown(budget.Life(batches=1, size=25 << 20))
+
+
+def test_no_more_workers_than_batches():
+    def wanted_workers(batches):
+        """Return how many workers a loader wants if its training loop does nothing but wait for storage."""
+        loader = DataLoader(range(batches), num_workers="auto")
+        iter(loader)
+        return loader._position().times.pacer._wanted_workers(Sums(steps=8, wait=8, blocked=8, need=8))
+
+    assert [wanted_workers(3), wanted_workers(100)] == [3, 8]

@@ -188,3 +188,31 @@ def test_a_state_that_is_loaded_after_iter():
     loader.load_state_dict(state_after_two())
     with pytest.raises(RuntimeError, match="load_state_dict"):
         next(batches)
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("epoch_of_program", [None, 0, 3])
+def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program):
+    """Versions of torchdata after 0.11 save that epoch, and set it when they load the state."""
+    torchdata = pytest.importorskip("torchdata.stateful_dataloader")
+    kind = torchdata.sampler.StatefulDistributedSampler
+    theirs = torchdata.StatefulDataLoader(range(20), 2, sampler=kind(range(20), 1, 0), num_workers=workers)
+    theirs.sampler.set_epoch(3)
+    batches = iter(theirs)
+    next(batches)
+    state, right = theirs.state_dict(), [batch.tolist() for batch in batches]
+    main = state["_snapshot"]["_main_snapshot"] if workers else state
+    main["_sampler_iter_state"]["sampler_state"]["epoch"] = 3
+
+    def resumed(epoch):
+        ours = StatefulDataLoader(range(20), 2, sampler=kind(range(20), 1, 0), num_workers=workers)
+        ours.load_state_dict(state)
+        assert ours.sampler.epoch == 3
+        if epoch is not None:
+            ours.sampler.set_epoch(epoch)
+        return [batch.tolist() for batch in ours]
+
+    assert resumed(epoch_of_program) == right
+    theirs.sampler.set_epoch(4)
+    with pytest.warns(UserWarning, match="rest of epoch 3 is left out"):
+        assert resumed(4) == [batch.tolist() for batch in theirs]

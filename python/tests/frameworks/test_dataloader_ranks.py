@@ -207,7 +207,7 @@ def test_epoch_that_is_set_before_loading_is_kept():
     right, states = train(Settable(0), sets_epoch=True)
     sampler = Settable(0)
     sampler.set_epoch(2)
-    with pytest.warns(UserWarning, match="set its epoch after load_state_dict"):
+    with pytest.warns(UserWarning, match="set its epoch after you call load_state_dict"):
         assert train(sampler, 0, True, *states[7])[0] == right[6:]
 
 
@@ -285,7 +285,7 @@ def test_state_of_another_share_is_not_loaded_without_a_group():
 
 def test_warns_if_the_program_counts_its_epochs_anew():
     _, states = train(Settable(), sets_epoch=True)
-    with pytest.warns(UserWarning, match="don't set an earlier epoch"):
+    with pytest.warns(UserWarning, match="Don't set an earlier epoch"):
         train(Settable(), 0, True, 0, states[6][1])
 
 

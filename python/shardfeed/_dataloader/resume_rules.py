@@ -1,0 +1,115 @@
+"""The decision table of a resume: whether a rank replays the saved iteration, and how often all ranks call iter(sampler).
+
+Within an epoch, the saved iteration is always replayed, and the replay shows whether the sampler is right. At the end of an
+epoch, it doesn't. A sampler that gives other rows may be a new one, which needs its saved state, or the program may have
+set its next epoch already. RULES tells these cases apart by the sampler's own states.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+EPOCH_ADVICE = (
+    "Give the sampler set_epoch and an attribute named epoch, or state_dict and load_state_dict with plain values, "
+    "and load each rank's own state."
+)
+_OTHER_RANK = "The state was saved by rank {rank} of {world_size}, so this rank's sampler may repeat earlier epochs. " + EPOCH_ADVICE
+_UNKNOWN_STATE = (
+    "The sampler's state is neither the saved one nor that of a new run, so it is kept, and the next epochs may differ from "
+    "those of an uninterrupted run. Seed the sampler, and set its epoch after you call load_state_dict."
+)
+
+
+class Facts(NamedTuple):
+    """What a rank knows before it replays a saved iteration. "State" means the result of the samplers' state_dict."""
+
+    # About the checkpoint.
+    is_over: bool = True  # the training loop had received the epoch's last batch
+    has_states: bool = True  # the checkpoint has a state of some sampler
+    has_latest_state: bool = False  # it also has the state at the time of saving, which v0.5.0 didn't store
+    is_own: bool = True  # it was saved by this rank, with the same world size
+    shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch
+    drew: bool = False  # the sampler used a random generator that we restore
+    saved_initial_state: bool = False  # the saved state is that of a new run
+    changed_in_epoch: bool = False  # the state changed during the saved iteration
+
+    # About the sampler in this process.
+    has_saved_state: bool = False
+    has_initial_state: bool = False
+    had_saved_state_at_load: bool = False
+    changed_since_load: bool = False  # the program has changed the state since load_state_dict
+    finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
+    untouched_since_load: bool = False  # neither the state nor any attribute has changed since then
+    may_hide_new_epoch: bool = False  # the sampler has set_epoch, which the program may have called before the load
+
+
+class Action(Enum):
+    """Whether to replay the saved iteration."""
+
+    REPLAY = 1
+    REPLAY_UNLESS_ENDED = 2  # replay only if the sampler's iterator hadn't ended
+    KEEP_SAMPLER = 3
+
+
+class Rule(NamedTuple):
+    """A row of the table. It applies if the facts named in `when` have these values."""
+
+    name: str
+    when: dict[str, bool]
+    action: Action
+    warning: str = ""  # a template for str.format, with the saved rank and world_size
+
+
+# The first row that applies decides.
+RULES = [
+    Rule("mid-epoch", dict(is_over=False), Action.REPLAY),
+    Rule("no states", dict(has_states=False), Action.REPLAY_UNLESS_ENDED),
+    Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
+    # The program may have loaded the state itself, with a position in the epoch that only a replay uses up.
+    Rule(
+        "loaded by the program",
+        dict(has_saved_state=True, has_latest_state=True, is_own=True, saved_initial_state=False),
+        Action.REPLAY,
+    ),
+    Rule("already in the saved state", dict(has_saved_state=True), Action.REPLAY_UNLESS_ENDED),
+    Rule("changed after the load finished it", dict(finished_at_load=True), Action.KEEP_SAMPLER),
+    Rule("changed from the saved state", dict(changed_since_load=True, had_saved_state_at_load=True), Action.KEEP_SAMPLER),
+    Rule("changed, with a state of v0.5.0", dict(changed_since_load=True, has_latest_state=False), Action.KEEP_SAMPLER),
+    Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
+    Rule("another rank's, with a hidden epoch", dict(is_own=False, shows_epoch=False, drew=False), Action.REPLAY_UNLESS_ENDED, _OTHER_RANK),
+    # The replay shows whether this rank has lost what the sampler had learned.
+    Rule("another rank's, with its latest state", dict(is_own=False, has_latest_state=True), Action.REPLAY),
+    Rule("another rank's", dict(is_own=False), Action.REPLAY_UNLESS_ENDED),
+    # An epoch that the program has set outlasts the replay, since the sampler shows it.
+    Rule("shows its epoch", dict(changed_since_load=False, shows_epoch=True), Action.REPLAY),
+    Rule("new sampler", dict(changed_since_load=False, has_initial_state=True), Action.REPLAY),
+    Rule("counts by itself", dict(changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False), Action.REPLAY),
+    Rule("unknown state", {}, Action.KEEP_SAMPLER, _UNKNOWN_STATE),
+]
+
+
+def rule_for(facts: Facts) -> Rule:
+    """Return the first rule that applies."""
+    return next(rule for rule in RULES if all(getattr(facts, name) == value for name, value in rule.when.items()))
+
+
+class Stage(Enum):
+    """The stages of a resume that call iter(sampler), in their order. A rank skips those that it doesn't need."""
+
+    ORDER = 1  # compute the order of all ranks, after a change of the world size (shares.py)
+    REPLAY = 2  # replay with the samplers as the program has made them
+    REPLAY_FROM_STATES = 3  # replay from their states before the saved iteration; again if those held an old position
+    TRIAL = 4  # find out what their latest states hold (sampler_trial.py)
+    REPLAY_AFTER_TRIAL = 5  # as REPLAY_FROM_STATES
+    CONTINUE = 6  # make the iterator that continues from the latest states
+
+
+def calls_of_each_stage(has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool) -> dict[Stage, int]:
+    """Return the most calls of iter(sampler) that a rank may need in each stage. All ranks pass the same facts."""
+    calls = {Stage.ORDER: int(shares_differ), Stage.REPLAY: 1}
+    if has_states and same_world_size:  # otherwise no rank may load the saved states
+        calls[Stage.REPLAY_FROM_STATES] = 2
+        if has_latest_state:
+            calls.update({Stage.TRIAL: 2, Stage.REPLAY_AFTER_TRIAL: 2, Stage.CONTINUE: 1})
+    return calls

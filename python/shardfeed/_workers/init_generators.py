@@ -1,0 +1,89 @@
+"""Give new seeds to the random generators that worker_init_fn makes or seeds, as those of MONAI's transforms.
+
+Such a generator belongs to one worker, and advances with each batch that the worker happens to make. Two cases need help:
+
+  - With "auto", timing decides which worker makes a batch. So the generators are seeded for each batch.
+  - After a resume, new workers would start from their first seeds again, and repeat the numbers that the run has used.
+    So the generators get seeds that depend on the position. That differs from an uninterrupted run, so the user is warned.
+
+Otherwise the generators are left alone, and give the same numbers as under PyTorch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import blake2b
+from typing import Any, NamedTuple
+
+import numpy
+
+from .._hints import RandomGenerator
+from .generators import copy_of, has_advanced, is_own, unchanged
+from .reach import reachable
+
+WARNING = (
+    "The augmentation after this resume differs from that of an uninterrupted run, because it uses random generators that "
+    "worker_init_fn seeds, and their states aren't saved. They have new seeds, so they don't repeat earlier numbers. To make "
+    'it reproducible, run with num_workers="auto", or seed those generators for each sample from shardfeed.sample_seed().'
+)
+_MOST_OBJECTS = 100_000  # to search. A Dataset that caches its samples has many objects nearer to it than its transforms.
+
+
+class Reseeding(NamedTuple):
+    """When a worker gives new seeds to the generators of its worker_init_fn."""
+
+    for_each_batch: bool = False
+    resumed_at: str = ""  # names the position at which the workers resume a run, or is "" if they don't
+
+
+class InitGenerators:
+    """The generators that worker_init_fn has made or seeded, as far as some code can reach them."""
+
+    def __init__(self, code: list[object], reseeding: Reseeding) -> None:
+        self._code, self._reseeding = code, reseeding
+        self._generators: dict[int, RandomGenerator] = {}  # by their numbers among all generators of the code
+        self._unused: list[tuple[RandomGenerator, RandomGenerator]] = []  # reseeded for a resume, each with a copy from then
+        self._batches = 0
+
+    @contextmanager
+    def finding(self, worker_seed: int) -> Iterator[None]:
+        """Return a context in which to call worker_init_fn."""
+        if not any(self._reseeding):
+            yield
+            return
+        before = [(each, copy_of(each)) for each in self._all()]
+        yield
+        untouched = {id(each) for each, _ in unchanged(before)}
+        self._generators = {number: each for number, each in enumerate(self._all()) if id(each) not in untouched}
+        if not self._reseeding.for_each_batch:
+            self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
+            self._unused = [(each, copy_of(each)) for each in self._generators.values()]
+
+    def begin_batch(self, key: str) -> None:
+        """Seed the generators if each batch needs that. key names the batch, and is the same in any worker."""
+        if self._reseeding.for_each_batch:
+            self._seed(key)
+
+    def end_batch(self) -> bool:
+        """Report whether the code has used the seeds of a resume. This looks after the batches 1, 2, 4, 8 and so on."""
+        self._batches += 1
+        if not self._unused or self._batches & (self._batches - 1):
+            return False
+        still_unused = unchanged(self._unused)
+        # A generator that has changed without advancing was seeded by the code itself, which may well be reproducible.
+        changed = [pair for pair in self._unused if not any(pair[0] is each for each, _ in still_unused)]
+        self._unused = still_unused
+        return any(has_advanced(each, before) for each, before in changed)
+
+    def _all(self) -> list[RandomGenerator]:
+        return list(filter(is_own, reachable(self._code, _MOST_OBJECTS)))
+
+    def _seed(self, key: str) -> None:
+        generator: Any
+        for number, generator in self._generators.items():
+            seed = int.from_bytes(blake2b(f"{key} generator {number}".encode(), digest_size=4).digest(), "little")
+            if isinstance(generator, numpy.random.Generator):
+                generator.bit_generator.state = type(generator.bit_generator)(seed).state
+            else:
+                getattr(generator, "manual_seed", generator.seed)(seed)

@@ -1,0 +1,129 @@
+"""Random generators that worker_init_fn seeds, as those of MONAI's transforms."""
+
+import itertools
+import random
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from warned import warns_once  # noqa: E402
+
+from shardfeed import DataLoader, Loader, sample_seed  # noqa: E402
+
+BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
+
+
+class Noisy:
+    """Each sample has its index, and a number from each kind of generator."""
+
+    def __init__(self, seeds_each_sample=False, draws=True):
+        self.seeds_each_sample, self.draws = seeds_each_sample, draws
+        self.seed(0)
+
+    def seed(self, seed):
+        self.legacy, self.new = numpy.random.RandomState(seed), numpy.random.default_rng(seed)
+        self.python, self.of_torch = random.Random(seed + 1), torch.Generator().manual_seed(seed + 2)
+
+    def __len__(self):
+        return 24
+
+    def __getitem__(self, index):
+        if self.seeds_each_sample:
+            self.seed(sample_seed())
+        if not self.draws:
+            return torch.tensor([index])
+        limit = 2**40
+        noise = self.legacy.randint(limit), self.new.integers(limit), self.python.randrange(limit)
+        return torch.tensor([index, *noise, int(torch.randint(limit, (), generator=self.of_torch))])
+
+
+def from_worker_seed(_):
+    info = torch.utils.data.get_worker_info()
+    info.dataset.seed(info.seed % 2**31)
+
+
+def from_worker_id(number):
+    torch.utils.data.get_worker_info().dataset.seed(10 + 10 * number)
+
+
+def loader_of(kind, dataset=None, init=from_worker_seed, num_workers=2, **options):
+    torch.manual_seed(0)
+    return kind(dataset or Noisy(), 2, shuffle=True, num_workers=num_workers, worker_init_fn=init, **options)
+
+
+def rows(batches, count=None):
+    return [row for batch in itertools.islice(batches, count) for row in batch.tolist()]
+
+
+def run_and_resume(make, steps):
+    """Return the rows of an epoch before and after a step, and those of a resume at that step."""
+    loader = make()
+    batches = iter(loader)
+    before, state = rows(batches, steps), loader.state_dict()
+    after = rows(batches)
+    loader = make()
+    loader.load_state_dict(state)
+    return before, after, rows(loader)
+
+
+def noise(some_rows):
+    return {number for row in some_rows for number in row[1:]}
+
+
+@pytest.mark.parametrize("persistent", [False, True])
+def test_an_uninterrupted_run_has_the_numbers_of_pytorch(persistent):
+    def two_epochs(kind):
+        loader = loader_of(kind, persistent_workers=persistent)
+        return rows(loader), rows(loader)
+
+    with warns_once():
+        assert two_epochs(DataLoader) == two_epochs(torch.utils.data.DataLoader)
+
+
+@BOTH
+@pytest.mark.parametrize("init", [from_worker_seed, from_worker_id])
+def test_a_resume_repeats_no_numbers_and_warns(kind, init):
+    with warns_once("augmentation after this resume differs"):
+        before, after, resumed = run_and_resume(lambda: loader_of(kind, init=init), 6)
+    assert [row[0] for row in resumed] == [row[0] for row in after]
+    assert len(noise(before + resumed)) == 4 * 24
+
+
+@BOTH
+def test_persistent_workers_repeat_no_numbers_after_a_resume_between_epochs(kind):
+    with warns_once("augmentation after this resume differs"):
+        before, _, resumed = run_and_resume(lambda: loader_of(kind, init=from_worker_id, persistent_workers=True), None)
+    assert len(noise(before + resumed)) == 2 * 4 * 24
+
+
+def test_new_workers_for_each_epoch_resume_exactly_between_epochs():
+    with warns_once():
+        first = loader_of(DataLoader)
+        rows(first)
+        state, right = first.state_dict(), rows(first)
+        second = loader_of(DataLoader)
+        second.load_state_dict(state)
+        assert rows(second) == right
+
+
+@BOTH
+@pytest.mark.parametrize(
+    "options", [dict(num_workers="auto"), dict(dataset=Noisy(seeds_each_sample=True)), dict(dataset=Noisy(draws=False))], ids=["auto", "sample_seed", "unused"]
+)
+def test_the_advice_of_that_warning_makes_a_resume_exact(kind, options):
+    with warns_once():
+        _, after, resumed = run_and_resume(lambda: loader_of(kind, **options), 6)
+    assert resumed == after
+
+
+@BOTH
+def test_auto_seeds_for_each_batch(kind):
+    # Other seeds in the workers stand for another assignment of batches to workers.
+    first, second = (loader_of(kind, init=init, num_workers="auto") for init in (from_worker_seed, from_worker_id))
+    torch.manual_seed(0)
+    one, two = rows(first), rows(first)
+    torch.manual_seed(0)
+    assert rows(second) == one
+    assert len(noise(one + two)) == 2 * 4 * 24

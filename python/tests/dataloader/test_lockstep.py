@@ -1,0 +1,189 @@
+"""A resume calls iter(sampler) equally often on all ranks, so a sampler may make collective calls. The oracle is an unbroken run."""
+
+import datetime
+import multiprocessing
+import pickle
+import random
+import warnings
+from unittest import mock
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+import torch.distributed as dist  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+
+ROWS, WORLD, BATCH, STEPS, EPOCHS = 32, 2, 4, 4, 3
+
+
+class Curriculum:
+    """Puts the rows with high scores last, so that its first batches hardly depend on the scores. Its state has no position."""
+
+    def __init__(self, rank, share):
+        self.rank, self.share = rank, share
+        self.scores = torch.zeros(ROWS)
+        self.epoch = 0
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __len__(self):
+        return ROWS // WORLD
+
+    def order(self):
+        scores = self.scores.clone()
+        self.share(scores)
+        shuffled = random.Random(self.epoch).sample(range(ROWS), ROWS)
+        return sorted(shuffled, key=lambda row: float(scores[row]))[self.rank :: WORLD]
+
+    def __iter__(self):
+        yield from self.order()
+
+    def state_dict(self):
+        return {"scores": self.scores.tolist()}
+
+    def load_state_dict(self, state):
+        self.scores = torch.tensor(state["scores"])
+
+
+class WithRest(Curriculum):
+    """Its state has the rest of the epoch, which it changes in place."""
+
+    rest, is_loaded = (), False
+
+    def __iter__(self):
+        order = self.order()
+        if not self.is_loaded:
+            self.rest = order
+        self.is_loaded = False
+        while self.rest:
+            yield self.rest.pop(0)
+
+    def state_dict(self):
+        return {**super().state_dict(), "rest": list(self.rest)}
+
+    def load_state_dict(self, state):
+        super().load_state_dict(state)
+        self.rest, self.is_loaded = list(state["rest"]), bool(state["rest"])
+
+
+class EagerBatches(Curriculum):
+    """A batch sampler that communicates in iter itself, and is its own iterator."""
+
+    def __len__(self):
+        return STEPS
+
+    def __iter__(self):
+        self.rest = self.order()
+        return self
+
+    def __next__(self):
+        if not self.rest:
+            raise StopIteration
+        return [self.rest.pop(0) for _ in range(BATCH)]
+
+
+def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda: None):
+    """Return the batches, and a checkpoint after each."""
+    sampler = kind(rank, share)
+    sampling = dict(batch_sampler=sampler) if kind is EagerBatches else dict(sampler=sampler, batch_size=BATCH)
+    loader = DataLoader(range(ROWS), num_workers=workers, **sampling)
+    done, batches, checkpoints = 0, [], []
+    if saved is not None:
+        done, state = saved
+        loader.load_state_dict(state)
+    for epoch in range(done // STEPS, EPOCHS):
+        sampler.set_epoch(epoch)
+        for batch in loader:
+            batches.append(batch.tolist())
+            after_step()
+            done += 1
+            if rank in learners and done % 2 == 0:
+                sampler.scores[7 * done % ROWS] += 1
+            checkpoints.append((done, loader.state_dict()))
+    return batches, checkpoints
+
+
+def on_ranks(folder, program):
+    """Run program(rank) in forks that have a gloo group, and return its results."""
+
+    def run(rank):
+        timeout = datetime.timedelta(seconds=60)
+        dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=rank, world_size=WORLD, timeout=timeout)
+        (folder / str(rank)).write_bytes(pickle.dumps(program(rank)))
+        dist.barrier()
+
+    ranks = [multiprocessing.get_context("fork").Process(target=run, args=(rank,)) for rank in range(WORLD)]
+    for process in ranks:
+        process.start()
+    for process in ranks:
+        process.join()
+    assert [process.exitcode for process in ranks] == [0] * WORLD
+    return [pickle.loads((folder / str(rank)).read_bytes()) for rank in range(WORLD)]
+
+
+@pytest.mark.parametrize(
+    "share, learners", [(lambda scores: dist.broadcast(scores, 0), [0]), (dist.all_reduce, [1])], ids=["broadcast", "all_reduce"]
+)
+@pytest.mark.parametrize("kind, workers", [(Curriculum, 0), (EagerBatches, 0), (WithRest, 0), (WithRest, 1)])
+def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learners, tmp_path):
+    def all_reduce_gradients():
+        dist.all_reduce(torch.ones(ROWS))
+
+    def program(rank):
+        warnings.simplefilter("error", UserWarning)
+        right, checkpoints = train(kind, rank, share, learners, workers, after_step=all_reduce_gradients)
+        chosen = checkpoints[4:8:3] if workers else checkpoints[:8]
+        return [saved[0] for saved in chosen if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != right[saved[0] :]]
+
+    assert on_ranks(tmp_path, program) == [[], []], "the resumes after these steps gave other rows"
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("has_own_state", [True, False])
+@pytest.mark.parametrize("kind", [Curriculum, WithRest, EagerBatches])
+def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
+    def events(rank, saved):
+        log = []
+        with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, rank)):
+            _, checkpoints = train(kind, rank, lambda _: log.append("iter"), [0], saved=saved, after_step=lambda: log.append("step"))
+        return log, checkpoints
+
+    of_ranks = [events(rank, None)[1] for rank in range(WORLD)]
+    for step in range(2 * STEPS):
+        first, second = (events(rank, of_ranks[rank if has_own_state else 0][step])[0] for rank in range(WORLD))
+        assert first == second, f"after step {step + 1}"
+
+
+def test_padding_leaves_the_objects_of_a_sampler_alone():
+    class Holder:
+        iterations = 0
+
+    class WithHolder(Curriculum):
+        def __init__(self, *args):
+            super().__init__(*args)
+            self.holder = holder
+
+        def __iter__(self):
+            self.holder.iterations += 1
+            return super().__iter__()
+
+    with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, 1)):
+        holder = Holder()
+        _, checkpoints = train(WithHolder, 1, lambda _: None, [])
+        holder = Holder()
+        train(WithHolder, 1, lambda _: None, [], saved=checkpoints[1])
+    assert holder.iterations == EPOCHS
+
+
+def test_samplers_that_cannot_communicate_get_no_padding():
+    kind = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
+    with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, 1)):
+        first, second = (DataLoader(range(ROWS), BATCH, sampler=kind(range(ROWS), WORLD, 1)) for _ in range(2))
+        next(iter(first))
+        second.load_state_dict(first.state_dict())
+        with mock.patch.object(torch, "randperm", wraps=torch.randperm) as shuffles:
+            assert len(list(second)) == STEPS - 1
+    assert shuffles.call_count == 1

@@ -1,0 +1,203 @@
+"""The iterator calls PyTorch's overridable methods as PyTorch's iterators do. Those are the oracle."""
+
+import itertools
+import multiprocessing.context
+import queue
+import threading
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from torch.utils.data import IterableDataset, dataloader  # noqa: E402
+from torch.utils.data._utils import fetch  # noqa: E402
+from warned import warns_once  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+
+BASE = dataloader._BaseDataLoaderIter
+TorchLoader = torch.utils.data.DataLoader
+
+
+def lists(batches):
+    return [batch.tolist() for batch in batches]
+
+
+class Rows(IterableDataset):
+    def __iter__(self):
+        return iter(range(6))
+
+
+def calls_of(kind, monkeypatch, dataset, **options):
+    """Return the calls of two iterations and a broken one, in their order and with their arguments."""
+    calls = []
+
+    def spy(owner, name):
+        original = getattr(owner, name)
+
+        def logged(self, *args, **kwargs):
+            calls.append((name, *("the loader" if each is loader else each for each in args), kwargs))
+            return original(self, *args, **kwargs)
+
+        patch.setattr(owner, name, logged)
+
+    loader = kind(dataset, 2, **options)
+    with monkeypatch.context() as patch:
+        for name in "__init__", "_reset", "_next_index", "__next__", "__iter__", "__len__":
+            spy(BASE, name)
+        spy(TorchLoader, "check_worker_number_rationality")
+        for count in None, 2, None:
+            batches = lists(itertools.islice(loader, count))
+            # After the last batch of an IterableDataset, PyTorch asks for an index whenever the end of a worker's rows arrives.
+            while options and isinstance(dataset, Rows) and count is None and calls[-1][0] == "_next_index":
+                calls.pop()
+            calls.append(batches)
+    return calls
+
+
+@pytest.mark.parametrize("options", [{}, dict(num_workers=1), dict(num_workers=2, persistent_workers=True, prefetch_factor=1)], ids=str)
+@pytest.mark.parametrize("dataset", [range(11), Rows()], ids=["map-style", "iterable"])
+def test_the_calls_are_those_of_pytorch(dataset, options, monkeypatch):
+    assert calls_of(DataLoader, monkeypatch, dataset, **options) == calls_of(TorchLoader, monkeypatch, dataset, **options)
+
+
+@pytest.mark.parametrize("options", [{}, dict(num_workers=2), dict(num_workers=2, persistent_workers=True)], ids=str)
+def test_a_framework_advances_the_sampler_in_the_constructor(options, monkeypatch):
+    construct, reset = BASE.__init__, BASE._reset
+
+    def constructing(self, loader):
+        construct(self, loader)
+        self._num_yielded = vars(loader).pop("done", 0)
+        for _ in range(self._num_yielded):
+            next(self._sampler_iter)
+
+    monkeypatch.setattr(BASE, "__init__", constructing)
+    monkeypatch.setattr(BASE, "_reset", lambda self, loader, first_iter=False: first_iter or reset(self, loader))
+    loader = DataLoader(range(12), 2, **options)
+    loader.done = 3
+    batches = iter(loader)
+    assert lists(batches) == [[6, 7], [8, 9], [10, 11]]
+    assert batches._num_yielded == 6
+    assert len(lists(loader)) == 6
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_what_a_patch_of_the_base_class_changes_is_used(workers, monkeypatch):
+    construct, next_index = BASE.__init__, BASE._next_index
+
+    def constructing(self, loader):
+        construct(self, loader)
+        self._collate_fn = lambda rows: -torch.tensor(rows)
+
+    monkeypatch.setattr(BASE, "__init__", constructing)
+    monkeypatch.setattr(BASE, "_next_index", lambda self: next_index(self)[::-1])
+    assert lists(DataLoader(range(4), 2, num_workers=workers)) == [[-1, 0], [-3, -2]]
+
+
+class Refilled:
+    """A batch sampler that has more batches after it has raised StopIteration."""
+
+    def __iter__(self):
+        self.waiting = [[0], None, [1], [2]]
+        return self
+
+    def __next__(self):
+        if not self.waiting or (batch := self.waiting.pop(0)) is None:
+            raise StopIteration
+        return batch
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_sampler_is_asked_again_after_its_end(workers):
+    def two_loops(kind):
+        batches = iter(kind(range(3), batch_sampler=Refilled(), num_workers=workers))
+        return lists(batches), lists(batches)
+
+    assert two_loops(DataLoader) == two_loops(TorchLoader)
+
+
+class ThreadAsProcess(threading.Thread):
+    pid = property(id)
+
+
+class LocalQueue(queue.Queue):
+    close = cancel_join_thread = lambda self: None
+
+
+class Threads(multiprocessing.context.SpawnContext):
+    _name = "threads"
+    Process = ThreadAsProcess
+    Queue = LocalQueue
+
+
+def in_thread(monkeypatch):
+    """Keep PyTorch's worker loop from changing this process, since it runs here."""
+    monkeypatch.setattr(torch.utils.data._utils.signal_handling, "_set_worker_signal_handlers", lambda: None)
+    monkeypatch.setattr(torch.utils.data._utils.worker, "_worker_info", None)
+    monkeypatch.setattr(torch, "set_num_threads", lambda _: None)
+
+
+def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
+    in_thread(monkeypatch)
+    loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=Threads())
+    with warns_once("PyTorch's iterator", "real processes"):
+        assert lists(loader) == lists(loader) == [[0, 1], [2, 3], [4, 5]]
+    with warns_once("has no position"):
+        loader.state_dict()
+
+    other = DataLoader(range(6), 2)
+    next(iter(other))
+    loader.load_state_dict(other.state_dict())
+    with warns_once("state is ignored"):
+        assert len(lists(loader)) == 3
+
+
+class UnderTheLauncher(TorchLoader):
+    """PyTorch's class with our iterator, as python -m shardfeed makes it."""
+
+    _get_iterator, _position = DataLoader._get_iterator, DataLoader._position
+
+
+@pytest.mark.parametrize(
+    "owner, name, workers",
+    [
+        (dataloader._SingleProcessDataLoaderIter, "_next_data", 0),
+        (dataloader._MultiProcessingDataLoaderIter, "_next_data", 1),
+        (fetch._MapDatasetFetcher, "fetch", 1),
+    ],
+)
+def test_a_patch_of_code_that_we_do_not_run(owner, name, workers, monkeypatch):
+    original = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *args: original(*args) + 10)
+    with warns_once("PyTorch's iterator", f"{owner.__name__}.{name}"):
+        assert lists(UnderTheLauncher(range(2), num_workers=workers)) == [[10], [11]]
+    with warns_once("doesn't call", f"{owner.__name__}.{name}"):
+        assert len(lists(DataLoader(range(2), num_workers=workers))) == 2
+
+
+class Counting:
+    def __init__(self):
+        self.at = 0
+
+    def __iter__(self):
+        while self.at < 200:
+            self.at += 1
+            yield [self.at - 1]
+
+    def state_dict(self):
+        return {"at": self.at}
+
+
+def batches_lost_by_saving_the_sampler(kind, workers=2):
+    sampler = Counting()
+    assert len(lists(itertools.islice(kind(range(200), batch_sampler=sampler, num_workers=workers), 10))) == 10
+    return sampler.at - 10
+
+
+@pytest.mark.parametrize("kind", [DataLoader, UnderTheLauncher])
+def test_automatic_workers_do_not_read_a_stateful_sampler_further_ahead(kind, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_WORKERS", "auto")
+    with warns_once("at most 4 workers", "Counting"):
+        assert batches_lost_by_saving_the_sampler(kind) == batches_lost_by_saving_the_sampler(TorchLoader) == 4
+    with warns_once():
+        assert batches_lost_by_saving_the_sampler(DataLoader, "auto") == 64
