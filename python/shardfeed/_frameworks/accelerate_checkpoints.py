@@ -9,7 +9,9 @@ A Loader decides itself what to do with its state: see _loading/counting.py.
 from __future__ import annotations
 
 import json
+import pickletools
 import sys
+import zipfile
 from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
@@ -159,9 +161,9 @@ def loading(
     original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+    between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
     if optimizers:
-        expect_resume(input_dir, process_index, resumes.IN_ACCELERATE)
-    _warn_of_torchdata(input_dir, process_index, dataloaders)
+        expect_resume(input_dir, process_index, resumes.IN_ACCELERATE, between_epochs)
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
@@ -170,13 +172,41 @@ def loading(
     return result
 
 
-def _warn_of_torchdata(folder: str, rank: int, dataloaders: list[Any]) -> None:
-    """Warn of a checkpoint with torchdata's states. They aren't loaded, since Accelerate changes their counts on several ranks."""
-    if any(map(is_hooked, dataloaders)) and any(Path(folder).glob("dl_state_dict*.bin")) and not any(_read(_file(folder, rank)).get("states", [])):
+def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Any]) -> bool:
+    """Report whether a checkpoint has torchdata's states from between epochs, and warn if they are from the middle of one.
+
+    The states aren't loaded, since Accelerate changes their counts on several ranks.
+    """
+    adapters = list(filter(is_hooked, dataloaders))
+    files = list(Path(folder).glob("dl_state_dict*.bin")) if adapters else []
+    if not files or any(_read(_file(folder, rank)).get("states", [])):
+        return False
+    between_epochs = all(map(_is_from_the_end_of_an_epoch, files))
+    if not between_epochs:
         warn(
-            "the checkpoint was saved with use_stateful_dataloader, and without that option, the loader's position isn't loaded: "
-            "switch at the end of an epoch, or call skip_first_batches"
+            "The checkpoint was saved with use_stateful_dataloader, and without that option, the loader's position isn't loaded. "
+            "Keep the option until the epoch has ended, and then resume from a checkpoint that was saved at the end of an epoch."
         )
+    for adapter in adapters:
+        if not between_epochs or _shuffles_with_default_generator(adapter):  # load_state restores that generator
+            resumes.positioned.add(adapter.base_dataloader._position().times)
+    return between_epochs
+
+
+def _is_from_the_end_of_an_epoch(file: Path) -> bool:
+    """Report whether a state of torchdata has _iterator_finished set. This only scans the pickle's opcodes, and unpickles nothing."""
+    try:
+        with zipfile.ZipFile(file) as archive:
+            name = next(name for name in archive.namelist() if name.endswith("/data.pkl"))
+            codes = [(code.name, value) for code, value, _ in pickletools.genops(archive.read(name)) if not code.name.endswith("PUT")]
+        return codes[codes.index(("BINUNICODE", "_iterator_finished")) + 1][0] == "NEWTRUE"
+    except (OSError, StopIteration, ValueError, zipfile.BadZipFile):
+        return False
+
+
+def _shuffles_with_default_generator(adapter: Any) -> bool:
+    sampler = getattr(adapter.batch_sampler, "sampler", None)
+    return type(sampler) is sys.modules["torch.utils.data"].RandomSampler and getattr(sampler, "generator", None) is None
 
 
 def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
@@ -220,8 +250,8 @@ def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: o
             _try_state(dataloader, state, num_batches)
         elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
             warn(
-                f"the loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
-                f"{num_batches} of the next epoch: pass the number of batches that the loop had"
+                f"The loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
+                f"{num_batches} of the next epoch. Pass 0 as num_batches to train on all of that epoch."
             )
     return original(dataloader, num_batches, *args, **kwargs)
 
@@ -257,4 +287,7 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:
         position.drop_loaded()
-        warn(f"shardfeed can't restore the order of this epoch ({error}). The rest of it may repeat some rows and leave out others.")
+        warn(
+            f"shardfeed can't restore the order of this epoch ({error}). The rest of it may repeat some rows and leave out others. "
+            "To avoid that, resume with the same dataset, sampler and batch size as in the run that saved the checkpoint."
+        )

@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 
 from .._importing import ACCELERATE
 from .._options.warning import warn
+from . import resumes
 from .epochs import next_epoch, note_epoch
 from .versions import warn_of_version
 from .wrapping import Function, around, dataloader_class
@@ -174,6 +175,7 @@ def _iterate(adapter: Any, original: Function) -> Iterator[object]:
     try:
         for number, batch in enumerate(original(adapter)):
             position.ahead = _calls_ahead(adapter)
+            resumes.note_read_ahead(position.times, 0 if adapter.end_of_dataloader else position.ahead)
             if number == 0:  # the loader before prepare would get the epoch's length wrong
                 position.measure(adapter.base_dataloader)
                 note_epoch(position.current, vars(adapter).get("iteration"))

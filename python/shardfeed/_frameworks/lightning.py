@@ -94,7 +94,10 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
             return
         if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
             raise
-        warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
+        warn(
+            f"The Loader begins the next epoch without the state in the checkpoint ({error}). To continue in the saved order, "
+            "create the Loader with the same data and arguments as in the run that saved the checkpoint."
+        )
     warn_of_old_cycles(loop, loader, states[0]["epoch"])
     _warn_of_the_rest(loop, loader, states[0])
 

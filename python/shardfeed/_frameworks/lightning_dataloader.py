@@ -468,7 +468,8 @@ def _load_of_torchdata(loader: Any, state: object, trained: int) -> None:
         if trained:
             _warn_of_repeats(str(error))
         else:
-            warn(f"shardfeed begins this epoch without the loader's state ({error})")
+            warn(f"shardfeed begins this epoch without the loader's state, so its rows may come in another order. The cause is that {error}.")
+            resumes.positioned.add(loader._position().times)
 
 
 def _start_validation_workers(trainer: Any) -> None:

@@ -22,12 +22,15 @@ from weakref import WeakKeyDictionary, WeakSet
 from .._options.warning import warn
 from .wrapping import Function, around
 
-_REMOVE_SKIPPING = "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue in the training loop."
+_REMOVE_SKIPPING = (
+    "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue in the training loop. "
+    "This works only with checkpoints that you save after the change."
+)
 IN_ACCELERATE = (
     "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or load_state. " + _REMOVE_SKIPPING
 )
 IN_TRAINER = "Return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint."
-_IN_LIGHTNING = "Give Lightning the loader itself, or a wrapper that passes on state_dict and load_state_dict, also in the run that saves."
+_IN_LIGHTNING = "Pass the loader itself to Lightning, without a wrapper, also in the run that saves the checkpoint."
 _IN_FABRIC = "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. " + _REMOVE_SKIPPING
 
 _FABRIC_KEY = "shardfeed_progress"
@@ -50,13 +53,14 @@ class Iteration:
     skipped: int  # the batches that it has left out because of a loaded position
     order: int | None  # a checksum that identifies its shuffle, or None if the loader doesn't shuffle
     is_finished: bool = False  # whether it has ended, so that the next iteration needs no position
+    ahead: int = 0  # the batches that Accelerate has read, and not yet passed to the training loop
 
 
 class Progress(NamedTuple):
     """Where training was when a checkpoint was saved. Checkpoints store these fields as a dict."""
 
     between_epochs: bool
-    batches: int  # that the last training iteration had given
+    batches: int  # that the training loop had got of its last iteration
     order: int | None  # of that iteration
     first_orders: list[int]  # of the run's first training iterations
 
@@ -72,7 +76,7 @@ class _Resume(NamedTuple):
 _resume: _Resume | None = None
 _iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # in the order of their starts
 _resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # the iterations since expect that have skipped batches
-_trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and how many batches it had given
+_trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and Progress.batches
 _first_orders: list[int] = []
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
 positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
@@ -89,6 +93,12 @@ def note_start(times: LoaderTimes, epoch: int | None, skipped: int, order: int |
 def note_order(times: LoaderTimes, order: int | None) -> None:
     """Note the order of a loader's latest iteration, if that is known only after its first batch."""
     _iterations[times].order = order
+
+
+def note_read_ahead(times: LoaderTimes, batches: int) -> None:
+    """Note how many batches of a loader's latest iteration a framework holds, which the training loop hasn't got yet."""
+    if times in _iterations:
+        _iterations[times].ahead = batches
 
 
 def note_end(times: LoaderTimes) -> None:
@@ -140,7 +150,7 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
     iteration, saved = _iterations[times], resume.saved
     if not resume.between_epochs:
         if saved is not None:
-            has_skipped_itself = times.batches - iteration.batches_before == saved.batches + 1
+            has_skipped_itself = _taken_since(iteration, times) == saved.batches + 1
             has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks the order for all
             if has_skipped_itself and has_saved_order:
                 return ""
@@ -159,9 +169,11 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     resumed = _resumed_at.get(times)
     if resumed is None or resume.advice not in (IN_ACCELERATE, _IN_FABRIC):  # the other frameworks have their own loop
         return ""
-    taken = times.batches - resumed.batches_before
-    has_run_out = _iterations[times] is not resumed
-    if taken <= _most_read_ahead() or not (taken > resumed.skipped or has_run_out):
+    taken = _taken_since(resumed, times)
+    # A loop that skips more batches than are left trains first in a later iteration. next(iter(loader)) also leaves one, but unfinished.
+    left_behind = _iterations[times].batches_before - resumed.batches_before
+    has_run_out = left_behind > (0 if resumed.is_finished else 1)
+    if taken <= resumed.skipped and not has_run_out:
         return ""
     return (
         f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop took {taken} "
@@ -169,10 +181,9 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     )
 
 
-def _most_read_ahead() -> int:
-    """Return how many batches Accelerate may read for the first step. With dispatch_batches, that is two for each rank."""
-    distributed = sys.modules["torch"].distributed
-    return 2 * int(distributed.get_world_size() if distributed.is_available() and distributed.is_initialized() else 1)
+def _taken_since(iteration: Iteration, times: LoaderTimes) -> int:
+    """Return how many batches the training loop has got from a loader since one of its iterations began."""
+    return times.batches - _iterations[times].ahead - iteration.batches_before
 
 
 def _note_training_step() -> None:
@@ -187,7 +198,7 @@ def _note_training_step() -> None:
     should_note = is_new and not is_noted and len(_first_orders) < _KEPT_ORDERS
     if should_note and iteration.order is not None:
         _first_orders.append(iteration.order)
-    _trained = iteration, iteration.skipped + times.batches - iteration.batches_before
+    _trained = iteration, iteration.skipped + _taken_since(iteration, times)
 
 
 @around

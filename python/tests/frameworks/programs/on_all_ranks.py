@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import warnings
 from contextlib import nullcontext
 from datetime import timedelta
 from itertools import islice
@@ -177,6 +178,8 @@ def on_two_ranks(rank, world):
 
 
 def alone(rank, world):
+    """Follow the advice of the warning about one rank's state: resume from the checkpoint of ModelCheckpoint."""
+    warnings.filterwarnings("error", ".*(rank|rows)", UserWarning)
     with load(4) as loader:
         assert fit(loader, 8, None, "lightning/step=5.ckpt") == WANT[5:8]
 

@@ -1,0 +1,534 @@
+"""Get each warning about a resume, and follow its advice. The oracle is an unbroken run.
+
+The variable GROUP selects the checks whose names begin with check_GROUP. Each check has its own folder, and each run is a fork.
+"""
+
+import gc
+import importlib
+import json
+import logging
+import multiprocessing
+import os
+import pickle
+import shutil
+import sys
+import tempfile
+import traceback
+import warnings
+from functools import partial
+from pathlib import Path
+
+import pytest
+import torch
+from torch.utils.data import DistributedSampler, RandomSampler
+
+EPOCHS, STEPS = 3, 6  # STEPS is the number of batches in an epoch
+ROWS = range(2 * STEPS)
+MIDDLE, BETWEEN = STEPS + 2, STEPS  # the steps after which a run saves
+SAVED_STEPS = BETWEEN, STEPS + 1, MIDDLE, 2 * STEPS - 1  # by the programs with their own loop
+NO_POSITION = "rows may be repeated or left out"
+EARLIER_ORDER = "order of an earlier epoch"
+SKIPS_TWICE = "remove that code"
+
+seen = []  # the batches that this process has trained on
+unpickled = []
+
+
+def run(program, *arguments, **options):
+    """Run a program in a fork. Return the batches that it has trained on, and shardfeed's warnings."""
+
+    def child():
+        said, warn = [], warnings.warn
+
+        def note(message, *args, **kwargs):
+            if sys._getframe(1).f_globals["__name__"].startswith("shardfeed."):
+                said.append(str(message))
+            else:
+                warn(message, *args, **kwargs)
+
+        warnings.simplefilter("ignore")
+        warnings.warn = note
+        torch.manual_seed(1)
+        program(*arguments, **options)
+        theirs.send((seen, said))
+
+    fork = multiprocessing.get_context("fork")
+    ours, theirs = fork.Pipe()
+    process = fork.Process(target=child)
+    process.start()
+    theirs.close()
+    result = ours.recv()
+    process.join()
+    return result
+
+
+def unbroken(program, **options):
+    """Run a program from the start, which saves its checkpoints. Return its batches."""
+    for folder in filter(Path.is_dir, Path().glob("step-*")):  # Accelerate would load files that an earlier run has left
+        shutil.rmtree(folder)
+    batches, said = run(program, 0, **options)
+    assert batches and not said, (options, said)
+    return batches
+
+
+def assert_exact(program, step, whole=None, **options):
+    """Check that a resume after a step is exact and silent. Without the batches of the whole run, run that first."""
+    whole = whole or unbroken(program, **options)
+    result = run(program, step, **options)
+    assert result == (whole[step:], []), (step, options, result, whole[step:])
+
+
+def assert_warns(phrases, program, step, whole=None, **options):
+    """Check that a resume after a step gets other batches, and one warning with these phrases. Return the whole run's batches."""
+    whole = whole or unbroken(program, **options)
+    batches, said = run(program, step, **options)
+    assert len(said) == 1 and all(phrase in said[0] for phrase in phrases), (step, options, said)
+    assert batches != whole[step:], (step, options, "the warning isn't true")
+    return whole
+
+
+# Loaders. Each imports shardfeed only when it is made.
+
+
+def ours():
+    return importlib.import_module("shardfeed")
+
+
+def shuffled(rows=ROWS):
+    return ours().DataLoader(rows, 2, shuffle=True)
+
+
+def in_order():
+    return ours().DataLoader(ROWS, 2)
+
+
+def by_epoch(rows=ROWS, batch_size=2, kind=None):
+    return (kind or ours().DataLoader)(rows, batch_size, sampler=DistributedSampler(rows, 1, 0))
+
+
+def own_generator():
+    return ours().DataLoader(ROWS, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
+
+
+def loader(rows=ROWS, **options):
+    return ours().Loader(rows, 2, num_workers=0, **options)
+
+
+def set_epoch(batches, epoch):
+    for target in batches, batches.sampler:
+        if hasattr(target, "set_epoch"):
+            target.set_epoch(epoch)
+
+
+class Wrapper:
+    def __init__(self, inner):
+        self.inner = inner
+
+    def __iter__(self):
+        yield from self.inner
+
+    def __len__(self):
+        return len(self.inner)
+
+
+class StatefulWrapper(Wrapper):
+    def state_dict(self):
+        return self.inner.state_dict()
+
+    def load_state_dict(self, state):
+        self.inner.load_state_dict(state)
+
+
+# Programs. The first argument is the step of the checkpoint to resume from, or 0 to run from the start and save.
+
+
+def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
+    """Train from a step. With continues, skip the trained batches of the first epoch. An epoch's last checkpoint follows its loop."""
+    step, saves = start, not start
+    for epoch in range(start // STEPS, EPOCHS):
+        for number, batch in enumerate(batches_of(epoch)):
+            if continues and epoch * STEPS + number < start:
+                continue
+            seen.append(batch.tolist())
+            backward(torch.ones((), requires_grad=True))
+            step += 1
+            if saves and step in SAVED_STEPS and (step != BETWEEN or saves_in_loop):
+                save(f"step-{step}")
+        if saves and step == BETWEEN and not saves_in_loop:
+            save(f"step-{step}")
+
+
+def in_accelerate(
+    start, make, prepares=True, registers=False, continues=False, sets_epoch=False, renews=False, skips=None, saves_in_loop=False, **config
+):
+    """renews makes a loader for each epoch. skips is the argument of skip_first_batches."""
+    import accelerate
+
+    accelerator = accelerate.Accelerator(cpu=True, dataloader_config=accelerate.DataLoaderConfiguration(**config))
+    model = torch.nn.Linear(1, 1)
+    accelerator.prepare(model, torch.optim.SGD(model.parameters(), 1))
+
+    def new():
+        return accelerator.prepare(make()) if prepares else make()
+
+    kept = None if renews else new()
+    if registers:
+        accelerator.register_for_checkpointing(kept)
+    if start:
+        accelerator.load_state(f"step-{start}")
+
+    def batches_of(epoch):
+        batches = new() if renews else kept
+        if sets_epoch:
+            set_epoch(batches, epoch)
+        is_resumed_epoch = start and epoch == start // STEPS
+        return accelerator.skip_first_batches(batches, skips) if skips is not None and is_resumed_epoch else batches
+
+    own_loop(start, batches_of, accelerator.backward, accelerator.save_state, continues, saves_in_loop)
+
+
+def in_fabric(start, make, in_state=False, continues=False, sets_epoch=False, sets_up=True):
+    import lightning
+
+    fabric = lightning.Fabric(accelerator="cpu")
+    model, batches = torch.nn.Linear(1, 1), make()
+    if sets_up and isinstance(batches, torch.utils.data.DataLoader):
+        batches = fabric.setup_dataloaders(batches)
+    state = {"model": model, "optimizer": fabric.setup_optimizers(torch.optim.SGD(model.parameters(), 1))}
+    if in_state:
+        state["loader"] = batches
+    if start:
+        assert fabric.load(f"step-{start}", state) == {}
+
+    def batches_of(epoch):
+        if sets_epoch:
+            set_epoch(batches, epoch)
+        return batches
+
+    own_loop(start, batches_of, fabric.backward, lambda path: fabric.save(path, state), continues)
+
+
+def in_trainer(start, make, prepares=False):
+    import transformers
+
+    class Trainer(transformers.Trainer):
+        def get_train_dataloader(self):
+            batches = make([{"row": row} for row in ROWS])
+            return self.accelerator.prepare(batches) if prepares else batches
+
+        def compute_loss(self, model, inputs, *args, **kwargs):
+            seen.append(inputs["row"].tolist())
+            return model.weight.sum()
+
+    quiet = dict(report_to=[], disable_tqdm=True)
+    arguments = transformers.TrainingArguments(".", num_train_epochs=EPOCHS, save_steps=100 if start else 2, use_cpu=True, **quiet)
+    Trainer(torch.nn.Linear(1, 1), arguments).train(f"checkpoint-{start}" if start else None)
+
+
+class Notes:
+    """A harmless object that weights_only=True rejects. It records that it is unpickled."""
+
+    def __init__(self):
+        self.text = "from another lab"
+
+    def __setstate__(self, state):
+        unpickled.append(state)
+
+
+def module_of(make, has_notes=False, sizes_schedule=False):
+    import lightning
+
+    class Module(lightning.LightningModule):
+        def setup(self, stage):
+            self.weight = torch.nn.Parameter(torch.ones(1))
+            if sizes_schedule:  # this makes the loader before the checkpoint is read
+                self.total_steps = self.trainer.estimated_stepping_batches
+
+        def train_dataloader(self):
+            return make()
+
+        def training_step(self, batch):
+            seen.append((batch["id"] if isinstance(batch, dict) else batch).tolist())
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 1)
+
+        def on_save_checkpoint(self, checkpoint):
+            if has_notes:
+                checkpoint["notes"] = Notes()
+
+    return Module()
+
+
+def lightning_trainer(saves=False, **options):
+    """Return a Trainer. It saves after MIDDLE steps and at each epoch's end, which max_steps may bring about early."""
+    import lightning
+
+    saver = partial(lightning.pytorch.callbacks.ModelCheckpoint, ".", "{step}", save_top_k=-1, enable_version_counter=False)
+    savers = [saver(every_n_train_steps=MIDDLE), saver()] if saves is True else [saver(**saves)] if saves else []
+    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(savers))
+    return lightning.Trainer(accelerator="cpu", callbacks=savers, **quiet, **options or dict(max_epochs=EPOCHS))
+
+
+def in_lightning(start, make, has_notes=False, imports_first=False, **fit_options):
+    if imports_first:
+        ours()
+    lightning_trainer(saves=not start).fit(module_of(make, has_notes), ckpt_path=f"step={start}.ckpt" if start else None, **fit_options)
+    assert len(unpickled) == (has_notes and start > 0), "only Lightning may unpickle the checkpoint"
+
+
+# Checkpoints that weights_only=True rejects. The process that runs these checks hasn't imported shardfeed.
+
+
+def has_weights_only():
+    import inspect
+
+    import lightning
+
+    return "weights_only" in inspect.signature(lightning.Trainer.fit).parameters
+
+
+def check_unpickling_of_a_rejected_checkpoint():
+    def refused(start, sets_path, starts_afresh):
+        ours()
+        trainer, path = lightning_trainer(), f"step={start}.ckpt"
+        if sets_path:
+            trainer.ckpt_path = path
+        with pytest.raises(pickle.UnpicklingError):
+            trainer.fit(module_of(shuffled, sizes_schedule=True), ckpt_path=None if sets_path else path, weights_only=True)
+        if starts_afresh:
+            torch.manual_seed(1)
+            trainer.fit(module_of(by_epoch, sizes_schedule=True))
+            assert trainer.global_step == EPOCHS * STEPS
+        assert not unpickled
+
+    if not has_weights_only():
+        return
+    unbroken(in_lightning, make=shuffled, has_notes=True)
+    assert run(refused, MIDDLE, sets_path=True, starts_afresh=False) == ([], [])
+    batches, said = run(refused, MIDDLE, sets_path=False, starts_afresh=True)
+    assert sorted(sum(batches, [])) == sorted(list(ROWS) * EPOCHS) and not said, (batches, said)
+
+
+def check_unpickling_after_a_late_import():
+    assert "shardfeed" not in sys.modules
+    assert_exact(in_lightning, MIDDLE, make=shuffled)
+    options = dict(make=shuffled, has_notes=True, **dict(weights_only=False) if has_weights_only() else {})
+    whole = assert_warns(["position was not restored", "Import shardfeed before you call fit"], in_lightning, MIDDLE, **options)
+    assert_exact(in_lightning, MIDDLE, whole, imports_first=True, **options)
+
+
+# Accelerate
+
+
+def check_accelerate_without_a_position():
+    advice = [NO_POSITION, "Prepare the loader", "register_for_checkpointing", "remove any code that skips batches"]
+    assert_warns(advice, in_accelerate, MIDDLE, make=shuffled, prepares=False)
+    assert_warns(advice, in_accelerate, MIDDLE, make=shuffled, continues=True)
+    assert_warns(advice, in_accelerate, MIDDLE, make=loader)
+    for make in shuffled, loader:
+        assert_exact(in_accelerate, MIDDLE, make=make, registers=True)
+
+
+def check_accelerate_registered_and_still_skipping():
+    for make in shuffled, loader:
+        whole = unbroken(in_accelerate, make=make, registers=True)
+        for step in STEPS + 1, MIDDLE, 2 * STEPS - 1:  # the last skips more batches than are left
+            assert_warns([SKIPS_TWICE], in_accelerate, step, whole, make=make, registers=True, continues=True)
+            assert_exact(in_accelerate, step, whole, make=make, registers=True)
+
+
+def check_accelerate_skipping_the_same_shuffle():
+    for options in dict(make=in_order), dict(make=by_epoch), dict(make=by_epoch, prepares=False), dict(make=loader, prepares=False):
+        whole = unbroken(in_accelerate, sets_epoch=True, **options)
+        for step in MIDDLE, 2 * STEPS - 1:  # Accelerate has read the epoch's last batch ahead by then
+            assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
+
+
+def check_counting_with_a_prepared_loader():
+    whole = unbroken(in_accelerate, make=loader, sets_epoch=True)
+    for step in MIDDLE, 2 * STEPS - 1:
+        assert_exact(in_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
+
+
+def check_accelerate_between_epochs():
+    assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True)
+    assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True, saves_in_loop=True)
+    assert_exact(in_accelerate, BETWEEN, make=by_epoch, renews=True, prepares=False, sets_epoch=True)
+    for prepares in True, False:
+        assert_exact(in_accelerate, BETWEEN, make=loader, prepares=prepares, sets_epoch=True)
+    for make in own_generator, loader:
+        assert_warns([EARLIER_ORDER, "register_for_checkpointing"], in_accelerate, BETWEEN, make=make, prepares=False)
+        assert_exact(in_accelerate, BETWEEN, make=make, registers=True)
+
+
+def remove_progress(folder):
+    file = Path(folder, "shardfeed_loaders_0.json")
+    content = json.loads(file.read_text())
+    del content["progress"]
+    file.write_text(json.dumps(content))
+
+
+def check_accelerate_checkpoint_without_progress():
+    for make in shuffled, loader:
+        whole = unbroken(in_accelerate, make=make, sets_epoch=True)
+        for step in BETWEEN, MIDDLE:
+            remove_progress(f"step-{step}")
+            assert_exact(in_accelerate, step, whole, make=make, sets_epoch=True, skips=step % STEPS)
+
+
+def check_accelerate_skipping_after_the_end_of_an_epoch():
+    whole = assert_warns(["first 1 of the next epoch", "Pass 0"], in_accelerate, BETWEEN, make=shuffled, skips=1)
+    assert_exact(in_accelerate, BETWEEN, whole, make=shuffled, skips=0)
+
+
+def check_accelerate_with_other_data():
+    whole = unbroken(in_accelerate, make=shuffled)
+    advice = ["can't restore the order of this epoch", "same dataset, sampler and batch size"]
+    assert_warns(advice, in_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
+    assert_exact(in_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
+
+
+# A switch from torchdata
+
+
+def check_torchdata_under_accelerate():
+    stock = torch.utils.data.DataLoader
+    for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
+        whole = unbroken(in_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
+        assert_warns(["position isn't loaded", "saved at the end of an epoch"], in_accelerate, MIDDLE, whole, make=make, sets_epoch=True)
+        assert_exact(in_accelerate, BETWEEN, whole, make=make, sets_epoch=True)
+
+
+def check_torchdata_under_lightning():
+    from torchdata.stateful_dataloader import StatefulDataLoader
+
+    def make(**options):
+        return partial(ours().StatefulDataLoader, ROWS, 2, **options)
+
+    whole = unbroken(in_lightning, make=partial(StatefulDataLoader, ROWS, 2, shuffle=True))
+    advice = ["begins this epoch without the loader's state", "with the saved run's data, ranks and arguments"]
+    assert_warns(advice, in_lightning, BETWEEN, whole, make=make(sampler=RandomSampler(ROWS)))
+    assert_exact(in_lightning, BETWEEN, whole, make=make(shuffle=True))
+
+
+# Trainer
+
+
+def check_trainer_without_a_position():
+    def with_generator(rows):
+        return ours().DataLoader(rows, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
+
+    advice = "Return a Loader, or accelerator.prepare"
+    whole = assert_warns([NO_POSITION, advice], in_trainer, MIDDLE, make=with_generator)
+    assert_warns([EARLIER_ORDER, advice], in_trainer, BETWEEN, whole, make=with_generator)
+    for options in dict(make=with_generator, prepares=True), dict(make=loader):
+        whole = unbroken(in_trainer, **options)
+        assert_exact(in_trainer, BETWEEN, whole, **options)
+        remove_progress(f"checkpoint-{MIDDLE}")
+        assert_exact(in_trainer, MIDDLE, whole, **options)
+
+
+def check_trainer_between_epochs():
+    assert_exact(in_trainer, BETWEEN, make=shuffled)  # Trainer restores the generator that shuffles
+
+
+# Fabric
+
+
+def check_fabric_without_a_position():
+    advice = ["into the state that you pass to fabric.save and fabric.load", "remove any code that skips batches"]
+    for make in own_generator, by_epoch, loader:
+        whole = assert_warns([NO_POSITION, *advice], in_fabric, MIDDLE, make=make, continues=True)
+        assert_warns([EARLIER_ORDER, *advice], in_fabric, BETWEEN, whole, make=make)
+        whole = unbroken(in_fabric, make=make, in_state=True)
+        for step in STEPS + 1, MIDDLE:
+            assert_warns([SKIPS_TWICE], in_fabric, step, whole, make=make, in_state=True, continues=True)
+        for step in BETWEEN, STEPS + 1, MIDDLE:
+            assert_exact(in_fabric, step, whole, make=make, in_state=True)
+
+
+def check_fabric_exact_without_a_position():
+    for options in dict(make=in_order), dict(make=by_epoch, sets_up=False), dict(make=loader):
+        whole = unbroken(in_fabric, sets_epoch=True, **options)
+        for step in BETWEEN, MIDDLE:
+            assert_exact(in_fabric, step, whole, sets_epoch=True, continues=True, **options)
+
+
+def check_fabric_checkpoint_without_progress():
+    whole = unbroken(in_fabric, make=loader)
+    checkpoint = torch.load(f"step-{MIDDLE}")
+    del checkpoint["shardfeed_progress"]
+    torch.save(checkpoint, f"step-{MIDDLE}")
+    assert_warns([NO_POSITION], in_fabric, MIDDLE, whole, make=loader)
+
+
+# Lightning
+
+
+def check_lightning_with_a_wrapper():
+    for make in shuffled, loader:
+        assert_warns([NO_POSITION, "the loader itself"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
+        assert_warns([EARLIER_ORDER, "the loader itself"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make()))
+        whole = unbroken(in_lightning, make=make)
+        for step in MIDDLE, BETWEEN:
+            assert_exact(in_lightning, step, whole, make=make)
+
+
+def check_lightning_in_the_middle_of_an_epoch():
+    advice = ["can't resume in the middle of this epoch", "resume from the end of an epoch"]
+    whole = unbroken(in_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
+    assert_warns([*advice, "no state"], in_lightning, MIDDLE, whole, make=by_epoch)
+    assert_exact(in_lightning, BETWEEN, whole, make=by_epoch)
+
+    unbroken(in_lightning, make=by_epoch)
+    larger = partial(by_epoch, batch_size=3)
+    assert_warns(advice, in_lightning, MIDDLE, whole, make=larger)
+    batches, said = run(in_lightning, BETWEEN, make=larger)
+    assert (sum(batches, []), said) == (sum(whole[BETWEEN:], []), [])
+
+
+def check_lightning_with_another_loader():
+    whole = unbroken(in_lightning, make=loader)
+    advice = ["begins the next epoch without the state", "same data and arguments"]
+    assert_warns(advice, in_lightning, BETWEEN, whole, make=partial(loader, seed=1))
+    assert_exact(in_lightning, BETWEEN, whole, make=loader)
+
+
+def check_lightning_after_max_steps_in_a_stream():
+    def fit(start, steps=STEPS, length=2 * STEPS, every=None):
+        module = module_of(lambda: loader(ours().Stream("rows.jsonl", dict, length, window=4)))
+        trainer = lightning_trainer(saves=dict(every_n_train_steps=every), max_steps=steps)
+        trainer.fit(module, ckpt_path=f"step={start}.ckpt" if start else None)
+
+    Path("rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(40)))
+    whole = unbroken(fit)
+    unbroken(fit, steps=2)
+    assert_warns(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "no length"], fit, 2, whole)
+    for change in dict(every=2), dict(length=None):
+        unbroken(fit, steps=2, **change)
+        assert_exact(fit, 2, whole, **change)
+
+
+def main():
+    logging.disable(logging.WARNING)
+    group = os.environ["GROUP"]
+    if group != "unpickling":
+        _ = ours().DataLoader, ours().Loader  # so that no run has to import them
+    gc.freeze()
+    checks = [check for name, check in globals().items() if name.startswith(f"check_{group}_")]
+    assert checks
+    failures = []
+    home = os.getcwd()
+    for check in checks:
+        os.chdir(tempfile.mkdtemp(prefix=check.__name__, dir=home))
+        try:
+            check()
+        except (AssertionError, EOFError):
+            failures.append(traceback.format_exc())
+    assert not failures, "\n".join(failures)
+    print("rank 0 passed")
+
+
+main()
