@@ -1,0 +1,340 @@
+"""Each row of the table in resume_rules.py, reached through a DataLoader. The oracle is an unbroken run.
+
+The three actions differ only in whether they replay an iteration that has ended, and one that has only given its last batch.
+So each scenario resumes from both kinds of checkpoint, and the sampler's count of iter calls shows whether it was replayed.
+"""
+
+import random
+import warnings
+from collections.abc import Callable
+from typing import NamedTuple
+from unittest import mock
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from torch.utils.data import BatchSampler  # noqa: E402
+from warned import warns_once  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._dataloader import history, resume_rules  # noqa: E402
+from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+
+ROWS, BATCH, STEPS = 12, 4, 3
+calls = []  # of iter(sampler). The list is outside the samplers, whose attributes a resume may set back.
+
+
+def as_rank(rank, ranks=2):
+    return mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(ranks, rank))
+
+
+def take(batches):
+    return [batch.tolist() for batch in batches]
+
+
+class Stateless:
+    """Draws from its generator again after its last row, as PyTorch's RandomSampler does."""
+
+    def __init__(self, rank=0):
+        self.generator = torch.Generator().manual_seed(rank)
+
+    def __len__(self):
+        return ROWS
+
+    def __iter__(self):
+        calls.append(None)
+        yield from torch.randperm(ROWS, generator=self.generator).tolist()
+        torch.randperm(ROWS, generator=self.generator)
+
+
+class Constant(Stateless):
+    """Has a state that never changes."""
+
+    def state_dict(self):
+        return {"version": 1}
+
+    def load_state_dict(self, state):
+        pass
+
+
+class Counting:
+    """Shuffles by its state, and counts an epoch after its last row."""
+
+    step = 1
+
+    def __init__(self, rank=0):
+        self.offset = rank
+        self.state = {"turn": 0, "score": 0}
+
+    def __len__(self):
+        return ROWS
+
+    def __iter__(self):
+        calls.append(None)
+        yield from random.Random(str(self.state)).sample(range(2 * ROWS), 2 * ROWS)[self.offset :: 2]
+        self.state = {**self.state, "turn": self.state["turn"] + self.step}
+
+    def state_dict(self):
+        return dict(self.state)
+
+    def load_state_dict(self, state):
+        self.state = dict(state)
+
+
+class CountingEarly(Counting):
+    """Counts an epoch before its first row."""
+
+    step = 0
+
+    def __iter__(self):
+        self.state = {**self.state, "turn": self.state["turn"] + 1}
+        return super().__iter__()
+
+
+class Settable(Counting):
+    """Has set_epoch, but no attribute named epoch."""
+
+    step = 0
+
+    def set_epoch(self, epoch):
+        self.state = {**self.state, "turn": epoch}
+
+
+class Showing(Stateless):
+    """Shuffles by its attribute epoch. Its state is the number of rows that it has yielded in this epoch."""
+
+    def __init__(self, rank=0):
+        self.offset = rank
+        self.epoch = self.yielded = 0
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __iter__(self):
+        calls.append(None)
+        self.yielded = 0
+        for row in random.Random(self.epoch).sample(range(2 * ROWS), 2 * ROWS)[self.offset :: 2]:
+            self.yielded += 1
+            yield row
+
+    def state_dict(self):
+        return {"yielded": self.yielded}
+
+    def load_state_dict(self, state):
+        self.yielded = state["yielded"]
+
+
+def as_v050(state):
+    """Return a state without the samplers' latest states, as v0.5.0 saved it."""
+    record = from_state(state)
+    record.sampler_states = record.sampler_states._replace(latest=None)
+    return to_state(record)
+
+
+def do_nothing(sampler, saved=None):
+    pass
+
+
+def load_sampler(sampler, saved):
+    sampler.load_state_dict(saved)
+
+
+def set_later_epoch(sampler, saved):
+    sampler.set_epoch(2)
+
+
+def use_another_seed(sampler, saved):
+    sampler.state = {"turn": 0, "score": 99}
+
+
+def report_score(sampler):
+    sampler.state = {**sampler.state, "score": sampler.state["score"] + 1}
+
+
+ALWAYS, UNLESS_ENDED, NEVER = {"last batch", "ended"}, {"last batch"}, set()
+
+
+class Scenario(NamedTuple):
+    """A program that saves a checkpoint at the end of epoch 1, and resumes from it."""
+
+    kind: type
+    replays: set  # the checkpoints for which the first iteration after the load replays the saved one
+    before_load: Callable = do_nothing  # gets the new sampler, and the saved sampler's state_dict
+    before_epoch: Callable = do_nothing  # gets the sampler before epoch 2, also in the unbroken run
+    is_old: bool = False  # whether v0.5.0 saved the state
+    rank: int = 0  # that loads rank 0's state
+    warning: str = ""
+    repeats_from: dict = {}  # for a checkpoint whose resume isn't exact, the epoch whose rows come next
+
+
+SCENARIOS = {
+    "no states": Scenario(Stateless, UNLESS_ENDED),
+    "finished by the load": Scenario(Counting, NEVER),
+    "loaded by the program": Scenario(Counting, ALWAYS, before_load=load_sampler),
+    "already in the saved state": Scenario(Constant, UNLESS_ENDED),
+    "changed after the load finished it": Scenario(Counting, NEVER, before_epoch=report_score),
+    "changed from the saved state": Scenario(CountingEarly, NEVER, before_load=load_sampler, before_epoch=report_score),
+    "changed, with a state of v0.5.0": Scenario(Settable, NEVER, is_old=True),
+    "another rank's, and changed": Scenario(Settable, NEVER, rank=1, warning="saved by rank 0 of 2"),
+    "another rank's, with a hidden epoch": Scenario(
+        CountingEarly, UNLESS_ENDED, rank=1, warning="saved by rank 0 of 2", repeats_from={"last batch": 1, "ended": 0}
+    ),
+    "another rank's, with its latest state": Scenario(Showing, ALWAYS, rank=1),
+    "another rank's": Scenario(Showing, UNLESS_ENDED, is_old=True, rank=1),
+    "shows its epoch": Scenario(Showing, ALWAYS, is_old=True),
+    "new sampler": Scenario(Counting, ALWAYS, is_old=True),
+    "counts by itself": Scenario(CountingEarly, ALWAYS, before_load=use_another_seed, is_old=True),
+    "unknown state": Scenario(Settable, NEVER, before_load=set_later_epoch, warning="neither the saved one nor that of a new run"),
+}
+
+
+def loader_of(sampler):
+    return DataLoader(range(2 * ROWS), BATCH, sampler=sampler)
+
+
+def begin_epoch(scenario, sampler, epoch):
+    if hasattr(sampler, "set_epoch"):
+        sampler.set_epoch(epoch)
+    if epoch == 2:
+        scenario.before_epoch(sampler)
+
+
+def unbroken(scenario, rank):
+    """Return the batches of four epochs, and the states of the loader and the sampler at three points of epoch 1."""
+    sampler = scenario.kind(rank)
+    loader, epochs, checkpoints = loader_of(sampler), [], {}
+
+    def save(name):
+        if epoch == 1:
+            state = loader.state_dict()
+            checkpoints[name] = as_v050(state) if scenario.is_old else state, getattr(sampler, "state_dict", dict)()
+
+    for epoch in range(4):
+        begin_epoch(scenario, sampler, epoch)
+        epochs.append([])
+        for batch in loader:
+            epochs[-1].append(batch.tolist())
+            save("last batch" if len(epochs[-1]) == STEPS else "mid-epoch")
+        save("ended")
+    return epochs, checkpoints
+
+
+@pytest.fixture
+def rules(monkeypatch):
+    """Return a list that gets the name of each rule that decides a resume."""
+    names = []
+
+    def spy(facts):
+        rule = resume_rules.rule_for(facts)
+        names.append(rule.name)
+        return rule
+
+    monkeypatch.setattr(history, "rule_for", spy)
+    return names
+
+
+def test_each_rule_has_a_scenario():
+    assert [rule.name for rule in resume_rules.RULES] == ["mid-epoch", *SCENARIOS]
+
+
+@pytest.mark.parametrize("kind", [Stateless, Counting, Showing])
+def test_mid_epoch(kind, rules):
+    right, checkpoints = unbroken(Scenario(kind, ALWAYS), 0)
+    loader = loader_of(kind())
+    with warns_once():
+        loader.load_state_dict(checkpoints["mid-epoch"][0])
+        assert take(loader) == right[1][STEPS - 1 :]
+    assert rules == ["mid-epoch"]
+
+
+@pytest.mark.parametrize("checkpoint", ["last batch", "ended"])
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_end_of_an_epoch(name, checkpoint, rules):
+    scenario = SCENARIOS[name]
+    ranks = scenario.rank + 1
+    with as_rank(0, ranks):
+        state, of_sampler = unbroken(scenario, 0)[1][checkpoint]
+    # Padding would hide the replay from the count of calls. The tests below cover it.
+    with as_rank(scenario.rank, ranks), mock.patch("shardfeed._dataloader.lockstep.calls_of_each_stage", return_value={}):
+        right, _ = unbroken(scenario, scenario.rank)
+        sampler = scenario.kind(scenario.rank)
+        loader = loader_of(sampler)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            scenario.before_load(sampler, of_sampler)
+            loader.load_state_dict(state)
+            begin_epoch(scenario, sampler, 2)
+            calls.clear()
+            got = [take(loader)]
+            has_replayed = len(calls) > 1
+            begin_epoch(scenario, sampler, 3)
+            got.append(take(loader))
+    assert rules == [name]
+    first = scenario.repeats_from.get(checkpoint, 2)
+    assert got == right[first : first + 2]
+    assert has_replayed == (checkpoint in scenario.replays)
+    messages = [str(each.message) for each in caught]
+    assert scenario.warning in messages[0] if scenario.warning else messages == []
+
+
+def calls_in_resume(loader, state):
+    """Return how often a resume and the first iteration after it call iter(sampler)."""
+    calls.clear()
+    loader.load_state_dict(state)
+    take(loader)
+    return len(calls)
+
+
+def state_after_one_batch(sampler, learns=False):
+    loader = loader_of(sampler)
+    next(iter(loader))
+    if learns:
+        report_score(sampler)
+    return loader.state_dict()
+
+
+@pytest.mark.filterwarnings("ignore:.*v0.5.0")
+@pytest.mark.parametrize(
+    "kind, is_old, expected",
+    [(Stateless, False, 1), (Counting, True, 1 + 2), (Counting, False, 1 + 2 + 2 + 2 + 1)],
+    ids=["no states", "no latest state", "latest state"],
+)
+def test_calls_with_the_same_world_size(kind, is_old, expected):
+    for rank in range(2):
+        with as_rank(rank):
+            state = state_after_one_batch(kind(rank), learns=kind is Counting and rank == 0)
+            assert calls_in_resume(loader_of(kind(rank)), as_v050(state) if is_old else state) == expected, rank
+
+
+@pytest.mark.filterwarnings("ignore:The state is from the end of epoch 0")
+def test_calls_with_states_and_another_world_size():
+    with as_rank(0, 3):
+        loader = loader_of(Showing())
+        take(loader)
+        state = loader.state_dict()
+    for rank in range(2):
+        with as_rank(rank):
+            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, rank  # a replay in the load, one in iter, and the next epoch
+
+
+def test_calls_if_the_shares_differ():
+    """Accelerate deals out the order of any sampler, so that sampler may communicate."""
+    shard = pytest.importorskip("accelerate.data_loader").BatchSamplerShard
+
+    class InOrder(Stateless):
+        def __iter__(self):
+            calls.append(None)
+            return iter(range(2 * ROWS))
+
+        def __len__(self):
+            return 2 * ROWS
+
+    with as_rank(0, 1):
+        loader = DataLoader(range(2 * ROWS), 2 * BATCH, sampler=InOrder())
+        next(iter(loader))
+        state = loader.state_dict()
+    for rank in range(2):
+        with as_rank(rank):
+            loader = DataLoader(range(2 * ROWS), batch_sampler=shard(BatchSampler(InOrder(), BATCH, False), 2, rank))
+            assert calls_in_resume(loader, state) == 1 + 1, rank  # the order of all ranks, and the replay
