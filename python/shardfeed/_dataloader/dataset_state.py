@@ -13,6 +13,8 @@ from .._workers.reach import reachable
 from . import typed_json
 from .identity import ByIdentity
 
+SHUFFLE_BUFFER = "the state_dict of a stream of datasets lacks its shuffle buffer"
+
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
 _read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the loop has taken batches
@@ -50,7 +52,7 @@ class DatasetState:
         self._refusal: Exception | None = None  # of the last load, if the Dataset may need its __iter__ first
         self.problem = ""  # why a state isn't used, for a warning at the first save
         if self._has_own and _is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable):
-            self.problem = "the state_dict of a stream of datasets lacks its shuffle buffer"
+            self.problem = SHUFFLE_BUFFER
 
     @property
     def is_usable(self) -> bool:

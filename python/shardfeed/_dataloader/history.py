@@ -58,7 +58,8 @@ class History:
         if opening in self._must_not_repeat and self._since_load < _WATCHED:
             warn(
                 "After the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones. "
-                f"Don't set an earlier epoch. {EPOCH_ADVICE}"
+                "Don't set an earlier epoch: if the training loop calls set_epoch, save its epoch with the checkpoint, and continue "
+                f"from there. If it doesn't, the sampler has lost its count of epochs. {EPOCH_ADVICE}"
             )
             self._must_not_repeat = ()
         self._since_load += 1

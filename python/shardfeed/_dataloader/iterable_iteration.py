@@ -23,8 +23,8 @@ _WRONG_STATE = (
     "decides its next rows. Without workers, the loop's random numbers may also disturb it"
 )
 _UNKNOWN_START = (
-    "the state is from before the first batch of an epoch, and the IterableDataset has been read since. Its own state doesn't reliably "
-    "bring it back there, so rows may be repeated or left out: load the state into a loader with a new Dataset"
+    "The state is from before the first batch of an epoch, and the IterableDataset has been read since. Its load_state_dict doesn't "
+    "reliably rewind it, so rows may be repeated or left out. Load the state into a loader with a new Dataset."
 )
 
 
@@ -142,9 +142,9 @@ class IterableIteration:
 def _warn_of_replay(batches: int) -> None:
     """Say why a resume is slow."""
     warn(
-        f"after load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
-        "which may be slow: let its state_dict save all that decides the next rows, such as the epoch and buffers, and count a row "
-        "before it is yielded. If it wraps an IterableDataset of Hugging Face, call set_epoch on that with the epoch of the state"
+        f"After load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
+        "which may be slow. Make its state_dict save everything that decides the next rows, such as the epoch and any buffers, and count "
+        "each row before you yield it. If it wraps a Hugging Face IterableDataset, call set_epoch on that with the saved epoch in load_state_dict."
     )
 
 

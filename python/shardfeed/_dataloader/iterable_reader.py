@@ -42,8 +42,9 @@ from .sampler_stack import SamplerStack, Snapshot
 _STATE_BYTES = 1 << 16  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
 
 UNCHECKED = (
-    "the IterableDataset goes on from its own state, but the batch that was read again as a check differs from the one before the "
-    "state was saved, so rows may be repeated or left out: keep the data, seed all that is random, and save all of it in state_dict"
+    "The IterableDataset resumes from its own state, but the batch that was read again as a check differs from the saved run's, "
+    "so rows may be repeated or left out. Keep the data unchanged, seed all random generators and save them in state_dict, and "
+    "remove values that differ on each read, such as timestamps, from the samples."
 )
 
 

@@ -17,7 +17,7 @@ from .._loading.stats import Times
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
 from . import sampler_states, typed_json
-from .dataset_state import DatasetState
+from .dataset_state import SHUFFLE_BUFFER, DatasetState
 from .fingerprint import fingerprint, of_dataset
 from .history import History
 from .identity import ByIdentity
@@ -28,6 +28,7 @@ from .shuffling import Shuffling
 from .torchdata_states import TorchdataState, is_of_torchdata
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
+_SHUFFLE_ADVICE = " If that is too slow, shuffle the data before you store it, and remove the call of shuffle() on the stream."
 
 # For each sampler, the epoch of its last iteration and that one's REPEAT. Several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
@@ -69,6 +70,7 @@ class Position:
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.is_untracked = False  # whether the last iteration used PyTorch's iterator, which keeps no record
+        self.tracking_advice = ""  # how the program can get our iterator instead
         self._warnings: set[str] = set()  # that warn_once has given
         self.has_warned = False  # of a generator that we don't seed
         self.thread_warning = ThreadWarning()
@@ -120,8 +122,8 @@ class Position:
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
-                f"the loaded position, after {given} batches, was used up by an iteration that took one batch, so the epoch starts again: "
-                "call next(iter(loader)) before load_state_dict"
+                f"The loaded position, after {given} batches, was used up by an iteration that took one batch, so the epoch starts again. "
+                "If you call next(iter(loader)) to look at a batch, move that call before load_state_dict."
             )
 
     def use_loaded(self, record: Record) -> None:
@@ -143,7 +145,10 @@ class Position:
         """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
         self._forget_peek()
         if self.is_untracked and self.pending is None:
-            self.warn_once("This DataLoader uses PyTorch's iterator, so its state has no position. A resume from it starts a new epoch.")
+            self.warn_once(
+                "This DataLoader uses PyTorch's iterator, so its state has no position. A resume from it starts a new epoch. "
+                f"{self.tracking_advice}"
+            )
             return to_state(None)
         if isinstance(self.pending, TorchdataState):
             return self.pending.state
@@ -157,10 +162,11 @@ class Position:
             record, progress = self._before[-back]
         _measure(record, samplers)
         if record is self.current and (problem := sampler_states.note_now(samplers, record)) and record.drawn:
-            self._tell_problem(f"{problem}, so a resume only replays the sampler, and loses what the loop has changed in it")
+            self._tell_problem(f"A resume will lose what the training loop has changed in the sampler, because {problem}.")
         for mark in progress.marks:
             if mark is not None and mark.problem:
-                self._tell_problem(f"{mark.problem}, so a resume reads the epoch's earlier batches again")
+                advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
+                self._tell_problem(f"A resume will read the epoch's earlier batches again, because {mark.problem}.{advice}")
         # A resume that needs indices which can't be stored raises the replay's error.
         ahead = {number: indices for number, indices in record.recent.items() if number >= progress.given and typed_json.can_store(indices)}
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
@@ -187,8 +193,8 @@ class Position:
         saved = self.loaded
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
-                "the state is from before the loader's first iteration, and doesn't say where the IterableDataset was then, so it goes on "
-                "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
+                "The state is from before the loader's first iteration, and has no position for the IterableDataset, which therefore "
+                "continues from its current position. Load the state into a loader with a new Dataset, or save the state after iter(loader)."
             )
         self.current = None
         self.ahead = 0

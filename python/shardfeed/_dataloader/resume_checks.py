@@ -9,7 +9,7 @@ from .dataset_state import DatasetState
 from .fingerprint import fingerprint
 from .history import hides_its_epoch
 from .record import Record, Share
-from .resume_rules import EPOCH_ADVICE
+from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE
 from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
@@ -46,8 +46,8 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
         raise ValueError(f"the state is from epoch {saved.epoch}, and set_epoch({epoch}) was called since: start the loop at epoch {saved.epoch}")
     if epoch > max(epochs) and not saved.over:
         warn(
-            f"the state was saved after {saved.given} batches of epoch {saved.epoch}, and set_epoch({epoch}) was called since: "
-            f"the rest of epoch {saved.epoch} is left out"
+            f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was called since, so "
+            f"the rest of epoch {saved.epoch} is left out. To train on it, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}"
         )
     return epoch > max(epochs)
 
@@ -56,13 +56,19 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
     """Warn if the iteration after a finished one is going to repeat earlier rows."""
     if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
         warn(
-            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this iteration repeats its rows: "
-            f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch"
+            f"The state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this iteration repeats its rows. "
+            f"Start the training loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch. {SKIP_ADVICE}"
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
-        warn(f"the state is from rank {saved.rank}, whose seeds are others, so rank {record.rank} may repeat its first shuffles: {_OWN_STATE}")
+        warn(
+            f"The state was saved by rank {saved.rank}, which uses a different seed, so rank {record.rank} may repeat its first shuffles. "
+            f"{OWN_STATE_ADVICE} If the world size must change, use a sampler with set_epoch, such as DistributedSampler."
+        )
     if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and carries_state(samplers.outer):
-        warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch: {_OWN_STATE}")
+        warn(
+            f"The state was saved by rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch. "
+            f"{OWN_STATE_ADVICE}"
+        )
 
 
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
@@ -73,8 +79,13 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     """Warn that a replay has left the samplers with other states than the saved ones, which this rank can't load."""
-    cure = "a state of shardfeed v0.5.0 doesn't hold it" if replayed.is_own(saved) else f"{_OWN_STATE}, or use AllRanks, and keep the number of ranks"
-    warn(f"the sampler's state_dict differs from that of rank {saved.rank} at the checkpoint, so what the loop had changed in it is lost: {cure}")
+    advice = OWN_STATE_ADVICE
+    if replayed.is_own(saved):
+        advice = "A state of shardfeed v0.5.0 doesn't include those changes. To keep them, resume from a checkpoint that a later version has saved."
+    warn(
+        f"The sampler's state_dict differs from that of rank {saved.rank} at the checkpoint, so what the training loop had changed "
+        f"in the sampler is lost. {advice}"
+    )
 
 
 def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> str:
@@ -119,7 +130,10 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
     if checksum(now.start) == then.origin and hides_its_epoch(saved):
         return f"{problem}: {_OWN_STATE}, or use AllRanks"
     if saved.epoch is None or checksum(now.start) != then.origin:  # else they differ only in what an earlier epoch has left
-        warn(f"{problem}, so this rank may get other rows: {_OWN_STATE}, or use AllRanks")
+        warn(
+            f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict from that of rank {replayed.rank}, so "
+            f"this rank may get other rows than in an uninterrupted run. {OWN_STATE_ADVICE}"
+        )
     return ""
 
 
@@ -144,8 +158,10 @@ def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, w
         return f"{ranks}, whose sampler has another order: keep the sampler, its seed and the global batch size, or resume at the end of an epoch"
     if is_resized:
         warn(
-            f"{ranks}, with {now.global_batch} rows in a step instead of {then.global_batch}. An epoch now has {replayed.length} steps "
-            f"instead of {saved.length}, and this one goes on after {replayed.given}: adjust the accumulation, and all that counts steps"
+            f"The state was saved with a world size of {then.ranks} and a global batch size of {then.global_batch}, but now these are "
+            f"{now.ranks} and {now.global_batch}. An epoch now has {replayed.length} steps instead of {saved.length}, and this one "
+            f"resumes after step {replayed.given}. To keep the steps unchanged, set batch_size so that the global batch size is "
+            f"{then.global_batch}. Otherwise, adjust gradient accumulation and everything that counts steps, such as the learning rate schedule."
         )
     return ""
 

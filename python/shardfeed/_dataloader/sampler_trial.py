@@ -33,8 +33,9 @@ _ENDLESS = 1 << 24  # batches. An endless sampler may claim any length.
 _BEYOND = 1000  # batches to draw beyond the length, or without one
 
 UNCHECKED = (
-    "the sampler goes on from its own state, but a replay can't confirm its next rows, so rows may be repeated or left out: "
-    "keep its seed, and let its state_dict save all that decides its next rows, also its position in the epoch"
+    "The sampler resumes from its own state, but a replay can't confirm its next rows, so rows may be repeated or left out. "
+    "Keep the sampler's seed, and make its state_dict and load_state_dict cover everything that decides its next rows, "
+    "including its position in the epoch and its random generators."
 )
 
 

@@ -38,6 +38,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     """Return PyTorch's own iterator, with a warning, if ours can't do what the program asks for. Otherwise return None."""
     if _has_threads_as_workers(loader):
         reason = "its multiprocessing_context doesn't start real processes"
+        fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
         if is_our_class(loader):  # the program has chosen our class, and may rely on its states
             position.warn_once(
@@ -46,12 +47,17 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
             )
             return None
         reason = f"the program has replaced PyTorch's {patch}"
+        fix = f"remove the replacement of {patch}"
     else:
         position.is_untracked = False
         return None
     position.warn_once(f"This DataLoader uses PyTorch's iterator instead of shardfeed's, because {reason}. It can't save or restore its position.")
+    position.tracking_advice = f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a resume."
     if position.has_loaded():
-        warn("The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its first batch.")
+        warn(
+            "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its first batch. "
+            f"{position.tracking_advice}"
+        )
         position.drop_loaded()
     position.is_untracked = True
     if loader.num_workers == 0:

@@ -116,7 +116,10 @@ class TorchdataState:
             elif not self.left:
                 self._draw_twice(record, samplers, sampler)
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
-                warn(f"torchdata's state has no order for {type(sampler).__name__}, so earlier shuffles may repeat: restore its generator, or seed it anew")
+                warn(
+                    f"torchdata's state has no order for {type(sampler).__name__}, so earlier shuffles may repeat. The state is from the end "
+                    "of an epoch, so you don't need to load it. Instead, restore the random generator that shuffles the rows, or give it a new seed."
+                )
         record.left = self.left
         record.now = samplers.snapshot()
         if saved_epoch is not None:

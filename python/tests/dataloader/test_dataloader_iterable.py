@@ -263,7 +263,7 @@ def test_batches_that_differ_each_time_go_on_from_own_state(stop):
         def __iter__(self):
             return (numpy.array([*row, time.perf_counter_ns()]) for row in super().__iter__())
 
-    with pytest.warns(UserWarning, match="goes on from its own state"):
+    with pytest.warns(UserWarning, match="resumes from its own state"):
         got, want = resumed_and_unbroken(Stamped, stop, 0)
     assert [batch[0][0] for batch in got] == [batch[0][0] for batch in want]
 
@@ -287,7 +287,7 @@ def test_values_that_differ_between_processes_go_on_from_own_state(workers):
     state = state_after(DataLoader(Tagged(0), 2, num_workers=workers), 5)
     for tag in 1, 2, 3:
         loader = with_state(stored(state), Tagged(tag), 2, num_workers=workers)
-        with pytest.warns(UserWarning, match="goes on from its own state") as caught:
+        with pytest.warns(UserWarning, match="resumes from its own state") as caught:
             batches = iter(loader)
         assert not any("other rows than before" in str(each.message) for each in caught)
         assert next(batches)[:, 0].tolist() == whole[8 + 2 * tag : 10 + 2 * tag]

@@ -348,7 +348,7 @@ def test_epoch_after_the_last_batch():
     assert lists(loader) == lists(first)
     loader.load_state_dict(state)
     loader.sampler.set_epoch(2)
-    with pytest.warns(UserWarning, match="repeats its rows: start the loop at epoch 3"):
+    with pytest.warns(UserWarning, match="repeats its rows. Start the training loop at epoch 3"):
         iter(loader)
 
 

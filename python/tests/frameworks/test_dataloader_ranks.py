@@ -212,7 +212,7 @@ def test_epoch_that_is_set_before_loading_is_kept():
 
 
 @pytest.mark.parametrize("index", [3, 6, 7])
-@pytest.mark.filterwarnings("ignore:the state_dict of Unstorable")
+@pytest.mark.filterwarnings("ignore:.*the state_dict of Unstorable")
 def test_state_that_cannot_be_stored_is_never_silent(index):
     with pytest.warns(UserWarning, match="the state_dict of Unstorable can't be saved"):
         _, states = train(Unstorable())
