@@ -15,11 +15,20 @@ A program's shuffles depend on who draws from a generator, and when. So an itera
 
  1. iter(sampler), where the sampler is the batch sampler if there is one.
  2. One draw of the base seed, from the loader's generator or else torch's global one. The workers' seeds follow from it.
- 3. With workers, iter(sampler) again. Persistent workers begin their later iterations here, and keep their base seed.
- 4. One next on the sampler's iterator for each batch. Without workers, that happens when the loop asks for the batch. With
-    workers, it happens prefetch_factor * num_workers times at once, and then once for each batch that the loop gets.
+ 3. With workers, _reset(loader, first_iter), which calls iter(sampler) again. first_iter is True when the workers are new.
+    Persistent workers begin their later iterations here, with first_iter False, and keep their base seed.
+ 4. One call of _next_index, and so one next on the sampler's iterator, for each batch. Without workers, that happens when the
+    loop asks for the batch. With workers, it happens prefetch_factor * num_workers times at once, and then once for each batch
+    that the loop gets.
 
-Iterator._draw_as_torch makes the first three by calling PyTorch's base class, and MapIteration.task the fourth.
+Iterator._draw_as_torch makes the first three by calling PyTorch's base class, and MapIteration.task the fourth. Frameworks
+patch these methods of the base class, so the arguments matter too: SpeechBrain advances the sampler in __init__, and keeps that
+position only if _reset gets first_iter=True. A replay takes its indices from the sampler directly, without _next_index.
+
+Patches of PyTorch's two iterator classes, its fetchers or its worker loop can't apply, because we don't run that code.
+torch_iterator.py detects them. Under python -m shardfeed, the loader then uses PyTorch's own iterator, which saves no position,
+and shardfeed.DataLoader warns that the patch has no effect. Both use PyTorch's iterator if multiprocessing_context doesn't start
+real processes.
 
 
 The record
@@ -53,7 +62,14 @@ their own saved states, and the replay runs again (sampler_states.py). If the lo
 latest states afterwards (sampler_trial.py). On the same number of ranks, another rank's indices
 aren't compared, and its state is refused if the sampler's generators have other seeds. On another number, each rank computes
 the saved rank's indices, which needs one of the samplers in shares.py. If nothing is left of the saved iteration, or the
-program has set a later epoch, the next epoch begins instead, on any number of ranks (history.py).
+program has set a later epoch, the next epoch begins instead, on any number of ranks.
+
+At the end of an epoch, a replay only serves to bring the sampler to that point, and it could undo what the program has changed
+since the load. The table in resume_rules.py decides whether to replay, from the facts that history.py collects.
+
+A sampler may make collective calls in __iter__, so all ranks must call iter(sampler) equally often, even if they take different
+paths through a resume. resume_rules.py gives each stage of a resume a number of calls, from facts that all ranks share, and
+lockstep.py pads the calls that a rank doesn't need.
 
 Augmentation needs no replay. Each task has a key that names its position in the run, and MapReader seeds the global
 generators from that key, so a batch has the same random numbers in any worker and after a restart.
@@ -81,6 +97,9 @@ What must stay true
   - The fields of a Record, the fingerprints and the seeds are stored formats.
   - A replay restores the program's global generators. Without workers, one that only the IterableDataset uses keeps its
     replayed state.
+  - A resume makes no collective call of its own, and calls iter(sampler) equally often on all ranks.
+  - Each row of RULES has a scenario in test_resume_rules.py. Each warning about a resume has a test in test_resume_advice.py
+    that follows its advice.
   - A loader has only PyTorch's attributes. Its Position is kept beside it (identity.py).
   - Only this package imports torch when it is imported itself.
 
