@@ -36,6 +36,7 @@ def sample_seed() -> int:
     """Return a 32-bit seed for the sample that is being read, or the batch that is being collated.
 
     Use it for a generator that a Dataset or transform owns: numpy.random.default_rng(sample_seed()).
+    A DataLoader usually has one seed for a whole batch, so add the index there: numpy.random.default_rng([sample_seed(), index]).
     """
     global _uses
     _uses += 1
