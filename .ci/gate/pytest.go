@@ -29,9 +29,10 @@ func pytestStep(name, command, pattern string, inputs filter) step {
 		}
 		var red []string
 		for file := range strings.FieldsSeq(files) {
-			n, ok := summarize(cases, file)
+			n, found, failures := summarize(cases, file)
 			j.notes.add(n)
-			if !ok {
+			mayBeMissing := strings.Contains(j.command, withoutNightlyTests) && hasWholeNightlyTest(file)
+			if failures > 0 || found == 0 && !mayBeMissing {
 				red = append(red, file)
 			}
 		}
@@ -41,6 +42,17 @@ func pytestStep(name, command, pattern string, inputs filter) step {
 		return err
 	}
 	return step{name: name, command: command + " " + pattern, inputs: inputs, verbose: true, runner: runner}
+}
+
+// hasWholeNightlyTest reports whether nightly.txt postpones all variants of a test in a file. That may be its only test.
+func hasWholeNightlyTest(file string) bool {
+	prefix := strings.TrimPrefix(file, pythonTests) + "::"
+	for line := range strings.Lines(readLog(pythonTests + "nightly.txt")) {
+		if strings.HasPrefix(line, prefix) && strings.Contains(line, " covered-by ") {
+			return true
+		}
+	}
+	return false
 }
 
 // noTests is the exit status of pytest if all files are skipped, as for a missing library.
@@ -70,10 +82,9 @@ func readJUnit(path string) ([]testCase, error) {
 	return report.Cases, err
 }
 
-// summarize returns what a file has skipped, and whether it has tests of which none has failed.
-func summarize(cases []testCase, file string) (n notes, ok bool) {
+// summarize returns what a file has skipped, how many of its tests the report has, and how many have failed.
+func summarize(cases []testCase, file string) (n notes, found, failures int) {
 	prefix := strings.ReplaceAll(strings.TrimSuffix(file, ".py"), "/", ".") + "."
-	found, failures := 0, 0
 	for _, c := range cases {
 		if !strings.HasPrefix(strings.TrimPrefix(c.Class+"."+c.Name+".", "."), prefix) {
 			continue
@@ -87,5 +98,5 @@ func summarize(cases []testCase, file string) (n notes, ok bool) {
 			n.skip(file+" "+test, c.Skipped.Text)
 		}
 	}
-	return n, found > 0 && failures == 0
+	return n, found, failures
 }

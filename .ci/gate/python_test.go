@@ -52,6 +52,18 @@ func TestPytestRunsOnlyFilesThatAreNotGreen(t *testing.T) {
 	check(true, "a b c")
 }
 
+func TestAFileMayHaveOnlyNightlyTests(t *testing.T) {
+	python := quote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
+	if !succeeds(python + " -c 'import pytest'") {
+		t.Skip("SHARDFEED_PYTHON may name a Python that has pytest")
+	}
+	c := newClone(t, map[string]string{"python/tests/test_a.py": "import pytest\n@pytest.mark.nightly\ndef test(): ..."})
+	s := pytestStep("top", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "+python+" -B -m pytest -p no:cacheprovider"+withoutNightlyTests, pythonTests+"test_*.py", nil)
+	c.check(false, "", s)
+	c.write(pythonTests+"nightly.txt", "test_a.py::test covered-by test_b.py\n")
+	c.check(true, "", s)
+}
+
 func TestInputsOfPythonTests(t *testing.T) {
 	for file, want := range map[string]bool{
 		"python/tests/write/test_write_rows.py":        true,

@@ -7,15 +7,15 @@ import (
 )
 
 var (
-	// racedOnEveryChange has the core: the loader, the pipeline, and their helpers. The pipeline's tests also run the readers of shards.
-	racedOnEveryChange = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
+	// racedOnEveryChange has the core, apart from package pipeline itself: see ofPipelineWithRaces.
+	racedOnEveryChange = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
 	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
 )
 
-// slowestWithRaces matches the tests that take half of package pipeline's time under the race detector.
-// They check orders, counts and advice with goroutines that its other tests run too.
-const slowestWithRaces = `^Test(SelectiveFilters|AccumulationKeeps|Advice|OwnDataEqualsAFile|CursorsStayBelow|ConsumedIsWhat|PackedMixtureFetches|FiltersKeep|RefusalNames)`
+// ofPipelineWithRaces matches the tests of package pipeline that are about its goroutines. The others check orders,
+// counts and advice, and take four times as long under the race detector.
+const ofPipelineWithRaces = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamGoesOnAtAnyBatch|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "
@@ -34,12 +34,9 @@ func (p *plan) testConcurrentPackages() {
 			relaxed = append(relaxed, name)
 		}
 	}
-	flags := " -skip " + quote(slowestWithRaces)
-	if p.nightlyTests {
-		flags = ""
-	}
 	if p.canDetectRaces() {
-		p.addBuilt(p.raceStep("race", shared, flags, core))
+		p.addBuilt(p.raceStep("race", shared, "", core))
+		p.addBuilt(p.raceStep("race-pipeline", shared, " -run "+quote(ofPipelineWithRaces), []string{"./pipeline"}))
 		p.addBuilt(p.raceStep("race-others", shared, "", relaxed).atNight())
 		p.addBuilt(p.raceStep("race-timed", aloneLast, "", timed).atNight())
 	}
