@@ -68,11 +68,15 @@ def start_launcher():
 
 @contextmanager
 def only_our_iterator():
-    """Fail if PyTorch's iterator starts."""
-    fail = mock.Mock(side_effect=AssertionError("PyTorch's iterator ran"))
-    with mock.patch.object(stock._SingleProcessDataLoaderIter, "__init__", fail):
-        with mock.patch.object(stock._MultiProcessingDataLoaderIter, "__init__", fail):
-            yield
+    """Fail if PyTorch's iterator starts. This patches the base class, since shardfeed gives way to a patch of PyTorch's subclasses."""
+    construct = stock._BaseDataLoaderIter.__init__
+
+    def checked(self, loader):
+        assert not isinstance(self, (stock._SingleProcessDataLoaderIter, stock._MultiProcessingDataLoaderIter)), "PyTorch's iterator ran"
+        construct(self, loader)
+
+    with mock.patch.object(stock._BaseDataLoaderIter, "__init__", checked):
+        yield
 
 
 @dataclass
