@@ -39,9 +39,16 @@ The wrappers
 
 accelerate_checkpoints.py and trainer_checkpoints.py keep the states of both loaders in the frameworks' checkpoints.
 lightning_gathering.py adds the states of the other ranks to those of Lightning and Fabric.
-lightning_cycles.py numbers a Loader's epochs. resumes.py,
-schedule.py and trainer.py only warn of mistakes. jax.py converts batches, and patches nothing. The wrappers get a
-Loader as Any and call its private methods, because _loading imports this package and can't be imported here.
+lightning_cycles.py numbers a Loader's epochs. resumes.py, schedule.py and trainer.py only warn of mistakes. jax.py
+converts batches, and patches nothing.
+
+The types of the loaders
+------------------------
+
+The wrappers use private members of Loader and DataLoader, but can't import those classes, whose packages import this
+one. So protocols.py declares these members, and is_loader and is_dataloader in wrapping.py narrow an object to its
+protocols. python/check_protocols.py makes mypy compare them with the real classes, so it fails if one of the members is
+renamed. To use another member, add it to its protocol. The frameworks' own objects are typed as Any.
 """
 
 from . import resumes

@@ -11,6 +11,7 @@ import numpy
 from .._batches.step import Step, slots
 from .._options.warning import warn
 from . import accelerate_checkpoints, schedule
+from .protocols import LoaderLike
 from .wrapping import Function, around, has_wrapper, is_loader
 
 SPLIT_BATCHES = (
@@ -21,7 +22,7 @@ _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
 @around
-def preparing(original: Function, accelerator: Any, *objects: Any, **kwargs: Any) -> object:
+def preparing(original: Function, accelerator: Any, *objects: object, **kwargs: Any) -> object:
     placements = kwargs.get("device_placement") or [None] * len(objects)
     for each, placement in zip(objects, placements):
         if is_loader(each):
@@ -31,14 +32,14 @@ def preparing(original: Function, accelerator: Any, *objects: Any, **kwargs: Any
 
 
 @around
-def preparing_one(original: Function, accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> object:
+def preparing_one(original: Function, accelerator: Any, data_loader: object, *args: Any, **kwargs: Any) -> object:
     if not is_loader(data_loader):
         return original(accelerator, data_loader, *args, **kwargs)
     _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
     return data_loader
 
 
-def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
+def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> None:
     if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
         warn(SPLIT_BATCHES)
     steps = accelerator.gradient_accumulation_steps
@@ -49,7 +50,7 @@ def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
     loader._prepare(accelerator.device if moves and accelerator.device.type != "cpu" else None)
 
 
-def _tell_deepspeed(accelerator: Any, objects: tuple[Any, ...]) -> None:
+def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
     """Fill in a micro-batch size of "auto", which Accelerate does only if it gets a DataLoader."""
     sizes = [each.batch_size for each in objects if is_loader(each) and each.batch_sampler is None and each.batch_size]
     if not sizes or accelerator.distributed_type != "DEEPSPEED":
@@ -72,7 +73,7 @@ def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object
 
 
 @around
-def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+def skipping(original: Function, dataloader: object, num_batches: int = 0, *args: object, **kwargs: object) -> object:
     if is_loader(dataloader):
         return Rest(dataloader, num_batches)
     return original(dataloader, num_batches, *args, **kwargs)
@@ -81,7 +82,7 @@ def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: o
 class Rest:
     """A Loader without the first batches of its next epoch, which aren't read."""
 
-    def __init__(self, loader: Any, skip: int) -> None:
+    def __init__(self, loader: LoaderLike, skip: int) -> None:
         self._loader, self._skip = loader, skip
 
     def __iter__(self) -> Iterator[object]:

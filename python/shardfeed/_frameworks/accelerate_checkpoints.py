@@ -15,7 +15,7 @@ import zipfile
 from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 from weakref import WeakKeyDictionary, ref
 
 from .._importing import ACCELERATE
@@ -24,14 +24,15 @@ from .._states import set_torch_state
 from . import resumes
 from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
 from .epochs import next_epoch
+from .protocols import Adapter, LoaderLike, Record
 from .wrapping import Function, around
 
 _offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
 # By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
-_kept: WeakKeyDictionary[object, tuple[list[object], list[ref[object]]]] = WeakKeyDictionary()
+_kept: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
 
 
-def keep(accelerator: object, loader: object) -> None:
+def keep(accelerator: object, loader: LoaderLike) -> None:
     """Keep the state of a Loader in the checkpoints of an Accelerator."""
     dataloaders = getattr(accelerator, "_dataloaders", [])  # free_memory makes a new list
     loaders = _kept_with(dataloaders)
@@ -39,13 +40,13 @@ def keep(accelerator: object, loader: object) -> None:
         _kept[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
 
 
-def _kept_with(dataloaders: list[object]) -> list[Any]:
+def _kept_with(dataloaders: list[Adapter]) -> list[LoaderLike]:
     """Return the Loaders of the Accelerator that has this list of DataLoaders."""
     found = [reference() for theirs, references in _kept.values() if theirs is dataloaders for reference in references]
     return [loader for loader in found if loader is not None]
 
 
-def _needs_state(loader: Any) -> bool:
+def _needs_state(loader: Adapter) -> bool:
     """Report whether the file keeps a prepared loader's state. Accelerate reads an IterableDataset again by itself."""
     if not is_hooked(loader) or not is_a(loader, "DataLoaderShard"):
         return False
@@ -60,7 +61,7 @@ def _world_size() -> int:
     return int(sys.modules[ACCELERATE].PartialState().num_processes)
 
 
-def save_states(folder: str, rank: int, dataloaders: list[Any], loaders: list[Any], accumulation: int = 1) -> None:
+def save_states(folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1) -> None:
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
     states = [loader.state_dict() if _needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
@@ -86,7 +87,7 @@ def _first_file(folder: str) -> Path:
     return min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0))
 
 
-def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
+def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
     """Load the states of DataLoaders that save_states has written. Report whether there are any from another number of ranks.
 
     All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its own ranks' files.
@@ -104,7 +105,7 @@ def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
     return other_ranks and any(states)
 
 
-def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int = 1) -> None:
+def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation: int = 1) -> None:
     """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0.
 
     A Stream then gets the bookmarks of all ranks, and so does one that has changed or may change.
@@ -126,12 +127,12 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
         loader._offer(_record_of(loader, saved.get("loaders", []), index), accumulation, str(file), theirs)
 
 
-def _still_open(loaders: list[Any]) -> list[tuple[int, Any]]:
+def _still_open(loaders: list[LoaderLike]) -> list[tuple[int, LoaderLike]]:
     """Return the Loaders that aren't closed, each with its index."""
     return [(index, loader) for index, loader in enumerate(loaders) if not loader._reader.lifetime.closed]
 
 
-def _record_of(loader: Any, records: list[Any], index: int) -> Any:
+def _record_of(loader: LoaderLike, records: list[Any], index: int) -> Any:
     """Return a Loader's record from a checkpoint: the one at its index, unless only another has its order and seed.
 
     The index alone may be wrong, since a resumed program may prepare fewer Loaders.
@@ -149,7 +150,7 @@ def _read(file: Path) -> dict[str, Any]:
 
 @around
 def saving(
-    original: Function, output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+    original: Function, output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Adapter], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
@@ -158,7 +159,7 @@ def saving(
 
 @around
 def loading(
-    original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+    original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Adapter], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
@@ -172,7 +173,7 @@ def loading(
     return result
 
 
-def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Any]) -> bool:
+def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
     """Report whether a checkpoint has torchdata's states from between epochs, and warn if they are from the middle of one.
 
     The states aren't loaded, since Accelerate changes their counts on several ranks.
@@ -204,12 +205,12 @@ def _is_from_the_end_of_an_epoch(file: Path) -> bool:
         return False
 
 
-def _shuffles_with_default_generator(adapter: Any) -> bool:
+def _shuffles_with_default_generator(adapter: Adapter) -> bool:
     sampler = getattr(adapter.batch_sampler, "sampler", None)
     return type(sampler) is sys.modules["torch.utils.data"].RandomSampler and getattr(sampler, "generator", None) is None
 
 
-def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
+def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
     """Report whether a Loader accumulates another number of batches than in a checkpoint. It then begins an optimizer step."""
     accumulating = [(index, loader) for index, loader in _still_open(loaders) if loader._reader.accumulation() > 1]
     records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
@@ -217,7 +218,7 @@ def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 
-def _load(adapter: Any, state: object, other_ranks: bool) -> None:
+def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
     """Set the epoch and the generators of a state. If its iteration hadn't ended, keep the rest for skip_first_batches."""
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
@@ -228,6 +229,7 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
     torch = sys.modules["torch"]
     if other_ranks and loaded.seeds[0] == torch.initial_seed():
         # New ranks have no file of generators. Ranks with one seed must stay in step, since their samplers may shuffle with this one.
+        assert loaded.now is not None and loaded.now.states.torch is not None  # every saved state has them
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
         _offered[adapter] = state
@@ -239,7 +241,7 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
 
 
 @around
-def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object) -> object:
     if num_batches:  # load_state may have come before our import
         resumes.expect(resumes.IN_ACCELERATE)
     if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
@@ -256,7 +258,7 @@ def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: o
     return original(dataloader, num_batches, *args, **kwargs)
 
 
-def _skips_the_saved_rows(adapter: Any, loaded: Any, skipped: int) -> bool:
+def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> bool:
     """Report whether other ranks skip the saved rows in another number of batches, as with another gradient accumulation.
 
     The state doesn't fit those batches, but a sampler with an epoch gives the right rows without it.
@@ -268,7 +270,7 @@ def _skips_the_saved_rows(adapter: Any, loaded: Any, skipped: int) -> bool:
     return bool(loaded.share.kind != "unknown" and loaded.given * loaded.share.global_batch == skipped * adapter.total_batch_size)
 
 
-def _try_state(adapter: Any, state: object, skipped: int) -> None:
+def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     """Load a state, so that its iteration goes on after the skipped batches.
 
     If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.
@@ -276,13 +278,14 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     loaded = position.loaded
+    assert loaded is not None  # _load has offered only a state with a record
     if _skips_the_saved_rows(adapter, loaded, skipped):
         position.drop_loaded()
         return
     if loaded.epoch is None and next_epoch(loaded) is not None:  # load_state_dict sets only an epoch that the sampler shows
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
-        position.pending = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))
+        position.pending = replace(cast(Any, loaded), progress=loaded.progress._replace(given=skipped, early=frozenset()))
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:

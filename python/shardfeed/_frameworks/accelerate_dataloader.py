@@ -16,6 +16,7 @@ from .._importing import ACCELERATE
 from .._options.warning import warn
 from . import resumes
 from .epochs import next_epoch, note_epoch
+from .protocols import Adapter, DataLoaderLike
 from .versions import warn_of_version
 from .wrapping import Function, around, dataloader_class
 
@@ -26,7 +27,7 @@ LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the
 class _Notes:
     """What the hooks know about an adapter. It is kept outside, so that the adapter's pickle is as usual."""
 
-    source: Any = None  # the adapter that skip_first_batches made this one from
+    source: Adapter | None = None  # the adapter that skip_first_batches made this one from
     skipped: int = 0  # its num_batches
     followed: object = None  # the loaded state that the adapter's epoch was last taken from
     running: bool = False  # whether the loop is in an iteration
@@ -85,8 +86,12 @@ def _keep_iterator(source: Any, built: Any) -> bool:
         return False
     if dataloader_class(new) is None:  # under python -m shardfeed, it has our iterator already
         new.__class__ = ours
-    new._position(shared=old._position()).is_in_framework = True
+    _share_position(old, new)
     return True
+
+
+def _share_position(old: DataLoaderLike, new: DataLoaderLike) -> None:
+    new._position(shared=old._position()).is_in_framework = True
 
 
 @around
@@ -98,7 +103,7 @@ def without_pickle_methods(original: Function, self: object, name: str) -> objec
 
 
 @around
-def saving(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+def saving(original: Function, self: Adapter, *args: Any, **kwargs: Any) -> object:
     ours = dataloader_class(self.base_dataloader)
     if ours is None:
         return original(self, *args, **kwargs)
@@ -106,7 +111,7 @@ def saving(original: Function, self: Any, *args: object, **kwargs: object) -> ob
 
 
 @around
-def loading(original: Function, self: Any, state_dict: object, *args: object, **kwargs: object) -> None:
+def loading(original: Function, self: Adapter, state_dict: object, *args: object, **kwargs: object) -> None:
     ours = dataloader_class(self.base_dataloader)
     if ours is None:
         original(self, state_dict, *args, **kwargs)
@@ -122,9 +127,10 @@ def prefer_own_state(adapter: object, of_first_rank: object, of_this_rank: objec
     _notes[adapter].of_this_rank = of_this_rank
 
 
-def _follow_loaded_epoch(adapter: Any) -> None:
+def _follow_loaded_epoch(adapter: Adapter) -> None:
     """Take an adapter's epoch, which it sets in the sampler at each iteration, from a newly loaded state."""
-    loaded = _base(adapter)._position().loaded
+    base: DataLoaderLike = _base(adapter)
+    loaded = base._position().loaded
     notes = _notes.setdefault(adapter, _Notes())
     if loaded is notes.followed or next_epoch(loaded) is None:
         return
@@ -133,7 +139,7 @@ def _follow_loaded_epoch(adapter: Any) -> None:
 
 
 @around
-def counting_ahead(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+def counting_ahead(original: Function, self: Adapter, *args: object, **kwargs: object) -> None:
     if dataloader_class(self.base_dataloader) is None:
         original(self, *args, **kwargs)
     else:
@@ -141,7 +147,7 @@ def counting_ahead(original: Function, self: Any, *args: object, **kwargs: objec
 
 
 @around
-def fetching(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+def fetching(original: Function, self: Adapter, *args: object, **kwargs: object) -> object:
     if dataloader_class(self.base_dataloader) is None:
         return original(self, *args, **kwargs)
     position = self.base_dataloader._position()
@@ -152,11 +158,11 @@ def fetching(original: Function, self: Any, *args: object, **kwargs: object) -> 
 
 
 @around
-def iterating(original: Function, self: Any) -> object:
+def iterating(original: Function, self: Adapter) -> object:
     return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
 
 
-def _iterate(adapter: Any, original: Function) -> Iterator[object]:
+def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     """Run one iteration of an adapter, and keep the position at the batch that the loop has."""
     position = adapter.base_dataloader._position()
     _follow_loaded_epoch(adapter)
@@ -198,7 +204,7 @@ def is_running(adapter: object) -> bool:
     return any(notes.running and (other is adapter or notes.source is adapter) for other, notes in _notes.items())
 
 
-def _loaded_steps(adapter: Any) -> tuple[int, bool]:
+def _loaded_steps(adapter: Adapter) -> tuple[int, bool]:
     """Return the steps that the loop had taken in the loaded iteration, and whether that iteration had ended."""
     loaded = adapter.base_dataloader._position().loaded
     result = [0, False]
@@ -213,7 +219,7 @@ def _loaded_steps(adapter: Any) -> tuple[int, bool]:
     return result[0], bool(result[1])
 
 
-def _calls_ahead(adapter: Any) -> int:
+def _calls_ahead(adapter: Adapter) -> int:
     """Return the calls of next that an adapter has made after the batch that it yields."""
     if is_a(adapter, "SkipDataLoader"):
         return 0
@@ -222,7 +228,7 @@ def _calls_ahead(adapter: Any) -> int:
     return 1
 
 
-def _reads(adapter: Any) -> bool:
+def _reads(adapter: Adapter) -> bool:
     """Report whether an adapter reads on this rank. A dispatcher reads on rank 0 for all ranks."""
     return not is_a(adapter, "DataLoaderDispatcher") or adapter.state.process_index == 0
 

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Any
+from .protocols import Record
 
 
-def note_epoch(record: Any, epoch: int | None) -> None:
+def note_epoch(record: Record | None, epoch: int | None) -> None:
     """Put the epoch that a framework has set before the first batch into an iteration's record, if the sampler doesn't show it."""
     if record is not None and record.epoch is None and record.framework_epoch is None and epoch is not None:
         record.framework_epoch = int(epoch)
 
 
-def next_epoch(record: Any) -> int | None:
+def next_epoch(record: Record | None) -> int | None:
     """Return the epoch in which a framework goes on from a loaded record, or None if it is unknown."""
     if record is None:
         return None
-    epoch: int | None = record.next_epoch
+    epoch = record.next_epoch
     if epoch is None and record.framework_epoch is not None:
         epoch = record.framework_epoch + int(record.over)
     return epoch

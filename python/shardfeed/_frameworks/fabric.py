@@ -11,7 +11,7 @@ from typing import Any
 
 from .epochs import next_epoch, note_epoch
 from .lightning_dataloader import link
-from .wrapping import Function, around, dataloader_class
+from .wrapping import Function, around, is_dataloader, is_of_our_class
 
 LOSS = "A loader from setup_dataloaders may not resume with the same rows and augmentation"
 
@@ -27,7 +27,7 @@ def rebuilding(original: Function, dataloader: object, *args: object, **kwargs: 
 def with_methods(original: Function, self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
     # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program saves what it always did.
     original(self, dataloader, *args, **kwargs)
-    if isinstance(dataloader, dataloader_class(dataloader) or ()):
+    if is_of_our_class(dataloader):
         self.state_dict = dataloader.state_dict
         self.load_state_dict = dataloader.load_state_dict
         self.stats = dataloader.stats
@@ -37,7 +37,7 @@ def with_methods(original: Function, self: Any, dataloader: Any, *args: object, 
 def following_loaded_epoch(original: Function, self: Any) -> Iterator[object]:
     # Fabric.load bypasses the wrapper, so the count is set only when an iteration begins.
     loader = self._dataloader
-    if dataloader_class(loader) is None:
+    if not is_dataloader(loader):
         yield from original(self)
         return
     position = loader._position()

@@ -9,13 +9,14 @@ from .._options.warning import warn
 from .lightning_cycles import first_epoch, note_loaders, warn_of_old_cycles
 from .lightning_dataloader import batches_ahead, is_ours, lags_by_a_batch
 from .lightning_gathering import joined, needs_gathering, of_ranks
+from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
 _used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
 
 
 @around
-def overfitting(original: Function, dataloader: Any, *args: object, **kwargs: object) -> object:
+def overfitting(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
     # For anything but a DataLoader, Lightning calls this only for overfit_batches.
     return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
 
@@ -81,7 +82,7 @@ def _as_list(state: object) -> list[Any]:
     return list(state) if isinstance(state, (list, tuple)) else [state]
 
 
-def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
+def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) -> None:
     """Load a state at the start of Lightning's next epoch: with limit_train_batches, it is from the middle of the one before.
 
     An endless Stream goes on where it was.
@@ -102,7 +103,7 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
     _warn_of_the_rest(loop, loader, states[0])
 
 
-def _warn_of_the_rest(loop: Any, loader: Any, state: dict[str, Any]) -> None:
+def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
     """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps. The next epoch lacks the rest."""
     if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
         return
@@ -119,7 +120,7 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
     # Lightning ends an epoch by the count of batches in its checkpoint. With another length of the mixture or
     # another global batch size, that count isn't the Loader's, and the rest of the epoch would be left out.
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
-    loaders = loop.trainer.fit_loop._combined_loader.flattened
+    loaders: list[object] = loop.trainer.fit_loop._combined_loader.flattened
     for loader in filter(is_loader, loaders):
         if loop.trainer.lightning_module.automatic_optimization:
             loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
@@ -132,19 +133,20 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
         loop.trainer.fit_loop._data_fetcher.done = True
 
 
-def _follow_position(loop: Any, loaders: list[Any]) -> None:
+def _follow_position(loop: Any, loaders: list[object]) -> None:
     """Set the count of batches from the loaded position of the only Loader, if that has changed or begins an epoch."""
-    if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]):
+    loader = loaders[0] if len(loaders) == 1 else None
+    if not loop.restarting or not is_loader(loader):
         return
-    position = loaders[0]._position
+    position = loader._position
     if not position.is_loaded():
         return
-    if loaders[0]._endless:
-        _align_count(loop, loaders[0])
+    if loader._endless:
+        _align_count(loop, loader)
         return
-    epoch, batch, _ = position.start(loaders[0]._reader)
+    epoch, batch, _ = position.start(loader._reader)
     if epoch > position._loaded["epoch"]:
-        _warn_of_the_rest(loop.trainer.fit_loop, loaders[0], position._loaded)
+        _warn_of_the_rest(loop.trainer.fit_loop, loader, position._loaded)
     if (position.changed or position.has_skipped or batch == 0) and batch < loop.trainer.num_training_batches:
         count = loop.batch_progress.current
         count.ready = count.started = count.processed = count.completed = batch
@@ -153,7 +155,7 @@ def _follow_position(loop: Any, loaders: list[Any]) -> None:
         epochs.completed = epochs.processed  # as Lightning does without max_steps
 
 
-def _align_count(loop: Any, loader: Any) -> None:
+def _align_count(loop: Any, loader: LoaderLike) -> None:
     """Make Lightning's optimizer steps those of an endless Stream. It finds them by its count of batches, which is from the old shape."""
     accumulation = loader._reader.accumulation()
     if accumulation == 1 or not loader._position.changed:

@@ -12,6 +12,7 @@ from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from .._options.warning import warn
+from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
 _loops: WeakKeyDictionary[object, ref[Any]] = WeakKeyDictionary()  # the fit loop of each training Loader
@@ -23,7 +24,7 @@ def note_loaders(loop: Any) -> None:
         _loops[loader] = ref(loop)
 
 
-def _cycles(loop: Any, loader: Any) -> float:
+def _cycles(loop: Any, loader: LoaderLike) -> float:
     """Return how often Lightning begins a Loader in one epoch, or infinity if that is unknown."""
     combined = loop._combined_loader
     if combined._mode != "max_size_cycle" or len(combined.flattened) == 1:
@@ -34,7 +35,7 @@ def _cycles(loop: Any, loader: Any) -> float:
         return math.inf
 
 
-def first_epoch(loop: Any, loader: Any, state: dict[str, Any]) -> int:
+def first_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> int:
     """Return the epoch with which a Loader begins Lightning's current one. state is from the end of the one before."""
     epoch: int = loop.epoch_progress.current.processed
     cycles = _cycles(loop, loader)
@@ -46,16 +47,16 @@ def first_epoch(loop: Any, loader: Any, state: dict[str, Any]) -> int:
 
 
 @around
-def setting_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
+def setting_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
     original(dataloader, epoch, *args, **kwargs)
     if is_loader(dataloader) and not dataloader._endless:
         dataloader._position.set_epoch(epoch)
 
 
 @around
-def setting_training_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
+def setting_training_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
     loop = _loops[dataloader]() if is_loader(dataloader) and dataloader in _loops else None
-    if loop is None or dataloader._endless:
+    if loop is None or not is_loader(dataloader) or dataloader._endless:
         setting_epoch(original)(dataloader, epoch, *args, **kwargs)
         return
     position, progress = dataloader._position, loop.epoch_loop.batch_progress
@@ -75,7 +76,7 @@ def setting_training_epoch(original: Function, dataloader: Any, epoch: int, *arg
         position.move_to(epoch, len(dataloader), dataloader._reader)  # it had ended, and gives nothing more in this epoch
 
 
-def warn_of_old_cycles(loop: Any, loader: Any, saved_epoch: int) -> None:
+def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
     """Warn if a loaded state has had fewer cycles than the run's batches take. v0.5.0 went back to Lightning's epoch each time."""
     cycles = _cycles(loop, loader)
     if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:

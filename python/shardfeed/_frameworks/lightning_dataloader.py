@@ -16,14 +16,18 @@ import math
 import sys
 import warnings
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._options.oldest import is_before
 from .._options.warning import warn
 from . import resumes
 from .lightning_gathering import of_ranks
-from .wrapping import Function, around, dataloader_class
+from .protocols import DataLoaderLike
+from .wrapping import Function, around, class_of, dataloader_class, is_dataloader, is_of_our_class
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeGuard
 
 _KEY = "shardfeed"
 _NO_STATE = "the checkpoint has no state of the DataLoader"
@@ -52,28 +56,28 @@ def rebuilding(original: Function, dataloader: object, sampler: object, mode: ob
     return rebuilt
 
 
-def link(original: Any, rebuilt: Any, with_state: bool) -> None:
+def link(original: object, rebuilt: object, with_state: bool) -> None:
     """Count the iterations of a rebuilt loader in the stats of the original.
 
     with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a loaded state.
     Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one position: only
     the copy's sampler can say what a state holds, and taking a batch from the original must not move the copy.
     """
-    ours = dataloader_class(original)
-    if ours is None or dataloader_class(rebuilt) is None:
+    if not is_dataloader(original) or not is_dataloader(rebuilt):
         return
+    ours = class_of(original)
     position = original._position()
     rebuilt._position().times = position.times
     if not with_state:
         return
-    running = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
+    running: DataLoaderLike = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
     if running._position().has_loaded():
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().drop_loaded()
     position.rebuilt = rebuilt
 
 
-def is_ours(loader: object) -> bool:
+def is_ours(loader: object) -> TypeGuard[DataLoaderLike]:
     """Report whether the hooks keep a loader's state. If a subclass has its own state_dict, Lightning does."""
     ours = dataloader_class(loader)
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
@@ -97,7 +101,7 @@ def _others(combined: Any) -> Any:
     return type(combined)(others) if len(others) < len(combined.flattened) else combined
 
 
-def _switched(loaders: list[Any], states: list[object]) -> dict[int, Any]:
+def _switched(loaders: list[object], states: list[object]) -> dict[int, DataLoaderLike]:
     """Return our loaders that have replaced torchdata's since Lightning saved these states, by the index of their state."""
     stateful = [loader for loader in loaders if hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict")]
     if len(stateful) != len(states):  # of ours, only a StatefulDataLoader can then have a state
@@ -113,7 +117,7 @@ def _package(loop: object) -> str:
     return module.partition(".loops")[0]
 
 
-def _loaders(loop: Any) -> list[Any]:
+def _loaders(loop: Any) -> list[object]:
     return [] if loop._combined_loader is None else loop._combined_loader.flattened
 
 
@@ -139,9 +143,9 @@ def batches_ahead(fit_loop: Any) -> int:
     return int(progress.ready - progress.processed + prefetched)
 
 
-def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
+def _collect(trainer: Any, loaders: list[DataLoaderLike], back: int) -> dict[str, object]:
     """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
-    states = [dataloader_class(loader).state_dict(loader, back) for loader in loaders]
+    states = [class_of(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
     if any(_is_iterable(loader) or _has_sampler_states(loader) for loader in loaders):  # otherwise rank 0's state suits all
         ranks = list((of_ranks(trainer, states) or {0: states}).values())
@@ -150,11 +154,11 @@ def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
 
 
-def _is_iterable(loader: Any) -> bool:
+def _is_iterable(loader: DataLoaderLike) -> bool:
     return isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
 
 
-def _has_sampler_states(loader: Any) -> bool:
+def _has_sampler_states(loader: DataLoaderLike) -> bool:
     record = loader._position().current or loader._position().loaded
     return record is not None and record.sampler_states is not None
 
@@ -220,7 +224,7 @@ def _note_checkpoint(loop: Any, state: dict[str, Any]) -> None:
 
 @around
 def catching_up(original: Function, self: Any, *args: object, **kwargs: object) -> None:
-    ours = list(filter(dataloader_class, _loaders(self)))
+    ours = list(filter(is_dataloader, _loaders(self)))
     for loader in ours:
         loader._position().is_in_framework = True
     if ours and self not in _seen and _has_dropped_checkpoint(self):
@@ -287,7 +291,7 @@ def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: 
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
     original(self, *args, **kwargs)
     epochs = self.epoch_progress.total
-    has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
+    has_ours = any(map(is_dataloader, _loaders(self)))
     if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
         self.reset_restart_stage()
 
@@ -364,7 +368,7 @@ def _skip_validation_first(loop: Any, fetcher: Any) -> None:
         loop.restarting = False
 
 
-def _try_states(trainer: Any, fetcher: Any, loaders: list[Any]) -> str:
+def _try_states(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> str:
     """Start the iteration, and return why any rank refuses its state, or "". If only some went on, they would end the epoch apart."""
     refusal = ""
     try:
@@ -406,7 +410,7 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
         return None
     loaders = _loaders(fit_loop)
     has_ours = any(map(is_ours, loaders))
-    if not has_ours and not any(isinstance(loader, dataloader_class(loader) or ()) for loader in loaders):
+    if not has_ours and not any(map(is_of_our_class, loaders)):
         return None
     if checkpoint.is_loaded or epoch_loop.batch_progress.current.ready:  # these hooks restore them, or say why not
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, loaders))
@@ -432,7 +436,7 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     return None
 
 
-def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int) -> None:
+def _load(trainer: Any, loaders: list[DataLoaderLike], saved: dict[str, Any], trained: int) -> None:
     """Load the states of our loaders. trained is the number of batches that Lightning has had of the epoch."""
     import torch
 
@@ -454,13 +458,13 @@ def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int)
         _load_state(loader, state, trained)
 
 
-def _load_state(loader: Any, state: object, trained: int) -> None:
-    dataloader_class(loader).load_state_dict(loader, state)
+def _load_state(loader: DataLoaderLike, state: object, trained: int) -> None:
+    class_of(loader).load_state_dict(loader, state)
     if not trained:
         loader._position().end_loaded()  # limit_train_batches ends an epoch before its iteration
 
 
-def _load_of_torchdata(loader: Any, state: object, trained: int) -> None:
+def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> None:
     """Load a state that Lightning has saved for torchdata's loader. The user can't leave it out, so a refusal is a warning."""
     try:
         _load_state(loader, state, trained)
@@ -474,10 +478,12 @@ def _load_of_torchdata(loader: Any, state: object, trained: int) -> None:
 
 def _start_validation_workers(trainer: Any) -> None:
     """Start the persistent workers that the saved run had for validation. Later, their seed would move the restored generator."""
+    import torch
+
     loop = trainer.fit_loop.epoch_loop.val_loop
     if trainer.num_sanity_val_steps or loop.batch_progress.current.ready:
         for loader in _loaders(loop):
-            if isinstance(loader, sys.modules["torch.utils.data"].DataLoader) and loader.persistent_workers:
+            if isinstance(loader, torch.utils.data.DataLoader) and loader.persistent_workers:
                 iter(loader)
 
 

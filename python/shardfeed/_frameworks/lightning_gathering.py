@@ -7,11 +7,15 @@ if the states don't fit together, or if an exception makes one rank save alone. 
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._gathering import gather
 from .._options.warning import warn
+from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeGuard
 
 _T = TypeVar("_T")
 
@@ -31,7 +35,7 @@ def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
     return None
 
 
-def joined(loader: Any, own: dict[str, Any], states: dict[int, dict[str, Any]] | None) -> dict[str, Any]:
+def joined(loader: LoaderLike, own: dict[str, Any], states: dict[int, dict[str, Any]] | None) -> dict[str, Any]:
     """Return the state of all ranks of a Loader, or else this rank's own."""
     if states is None or len(states) == 1:
         return own
@@ -42,7 +46,7 @@ def joined(loader: Any, own: dict[str, Any], states: dict[int, dict[str, Any]] |
         return own
 
 
-def needs_gathering(loader: Any) -> bool:
+def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
     """Report whether an object is a Loader whose state is to be replaced by that of all ranks."""
     return is_loader(loader) and bool(loader._needs_gathering)
 
@@ -54,7 +58,7 @@ def saving_in_fabric(original: Function, self: Any, path: object, state: dict[st
     return original(self, path, state, *args, **kwargs)
 
 
-def _state_in_fabric(loader: Any) -> dict[str, Any]:
+def _state_in_fabric(loader: LoaderLike) -> dict[str, Any]:
     own = loader.state_dict()
     return joined(loader, own, gather(own))
 

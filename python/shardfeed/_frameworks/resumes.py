@@ -16,10 +16,11 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._options.warning import warn
+from .protocols import LoaderTimes
 from .wrapping import Function, around
 
 _REMOVE_SKIPPING = (
@@ -35,13 +36,6 @@ _IN_FABRIC = "Put a shardfeed.DataLoader or Loader into the state that you pass 
 
 _FABRIC_KEY = "shardfeed_progress"
 _KEPT_ORDERS = 8  # a loader that has lost its place begins with the first of them
-
-
-class LoaderTimes(Protocol):
-    """What the check needs of a loader's Times."""
-
-    batches: int  # that the loader has given in this process
-    given_at: float  # when it gave the last one
 
 
 @dataclass

@@ -6,11 +6,12 @@ import sys
 from types import SimpleNamespace
 from typing import Any
 
+from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
 
 @around
-def sharding(original: Function, connector: Any, dataloader: Any, *args: object, **kwargs: object) -> object:
+def sharding(original: Function, connector: Any, dataloader: object, *args: object, **kwargs: object) -> object:
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
     if is_loader(dataloader):
         shard = connector.trainer.distributed_sampler_kwargs or {}
@@ -25,7 +26,7 @@ class NoBatchSampler:
     That reads batch_sampler.batch_size in the call that makes the first Loader, so it is too late to wrap it.
     """
 
-    def __get__(self, loader: Any, kind: type | None = None) -> SimpleNamespace | None:
+    def __get__(self, loader: LoaderLike | None, kind: type | None = None) -> SimpleNamespace | None:
         if loader is not None and sys._getframe(1).f_code.co_name == "_auto_select_batch_size":
             return SimpleNamespace(batch_size=loader.batch_size or 1)
         return None

@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 
 from . import resumes
 from .accelerate_checkpoints import expect_resume, load_states, offer_states, save_states
+from .protocols import Adapter, LoaderLike
 from .wrapping import Function, around, is_loader
 
 LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose data has changed, may give other rows after a resume"
@@ -18,12 +19,12 @@ LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose d
 _resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()  # by a Trainer's callback handler, the checkpoint, until training begins
 
 
-def _training_loaders(trainer: Any) -> list[Any]:
+def _training_loaders(trainer: Any) -> list[Adapter]:
     """Return a list of the training loader, which is the first that a run prepares."""
     return list(getattr(trainer.accelerator, "_dataloaders", [])[:1])
 
 
-def _loaders(handler: object) -> list[Any]:
+def _loaders(handler: object) -> list[LoaderLike]:
     """Return a list of the training loader if it is a Loader, which Trainer doesn't prepare."""
     loader = getattr(handler, "train_dataloader", None)
     return [loader] if is_loader(loader) else []

@@ -5,7 +5,12 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from types import FunctionType
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+from .protocols import DataLoaderClass, DataLoaderLike, LoaderLike
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeGuard
 
 Function = Callable[..., Any]  # of a framework, or its replacement
 
@@ -67,12 +72,30 @@ def _wrappers(function: object) -> tuple[Wrapper, ...]:
     return getattr(function, "_shardfeed_wrappers", ())
 
 
-def is_loader(loader: object) -> bool:
+def is_loader(loader: object) -> TypeGuard[LoaderLike]:
     """Report whether a framework's dataloader is a shardfeed.Loader."""
     return hasattr(type(loader), "_skip_to")
 
 
-def dataloader_class(loader: object) -> Any:
+def is_dataloader(loader: object) -> TypeGuard[DataLoaderLike]:
+    """Report whether a loader has the iterator of shardfeed.DataLoader."""
+    return dataloader_class(loader) is not None
+
+
+def is_of_our_class(loader: object) -> bool:
+    """Report whether a loader is a shardfeed.DataLoader, and not one of PyTorch's class with our iterator."""
+    ours = dataloader_class(loader)
+    return isinstance(ours, type) and isinstance(loader, ours)
+
+
+def class_of(loader: DataLoaderLike) -> DataLoaderClass:
+    """Return dataloader_class of a loader that is known to have our iterator."""
+    ours = dataloader_class(loader)
+    assert ours is not None
+    return ours
+
+
+def dataloader_class(loader: object) -> DataLoaderClass | None:
     """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
 
     Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our methods.
