@@ -46,6 +46,7 @@ class Iteration:
     batches_before: int  # LoaderTimes.batches at its start
     skipped: int  # the batches that it has left out because of a loaded position
     order: int | None  # a checksum that identifies its shuffle, or None if the loader doesn't shuffle
+    length: int | None  # its batches, if that is known and the next iteration needs no position
     is_finished: bool = False  # whether it has ended, so that the next iteration needs no position
     ahead: int = 0  # the batches that Accelerate has read, and not yet passed to the training loop
 
@@ -65,6 +66,7 @@ class _Resume(NamedTuple):
     saved: Progress | None  # None if the checkpoint doesn't have it
     is_own: bool  # whether this rank has saved it, so that its orders apply here
     batches: dict[LoaderTimes, int]  # that each loader had given
+    unless_skipped: list[str]  # see warn_unless_loop_skips
 
 
 _resume: _Resume | None = None
@@ -76,17 +78,18 @@ _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightnin
 positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
 
 
-def note_start(times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None) -> None:
+def note_start(times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None) -> None:
     """Note that a loader begins an iteration. The arguments are fields of Iteration."""
     _iterations.pop(times, None)
-    iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order)
+    iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order, length)
     if skipped:
         _resumed_at[times] = iteration
 
 
-def note_order(times: LoaderTimes, order: int | None) -> None:
-    """Note the order of a loader's latest iteration, if that is known only after its first batch."""
+def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) -> None:
+    """Note the facts about a loader's latest iteration that are known only after its first batch."""
     _iterations[times].order = order
+    _iterations[times].length = length
 
 
 def note_read_ahead(times: LoaderTimes, batches: int) -> None:
@@ -106,7 +109,8 @@ def progress() -> dict[str, Any] | None:
     if _trained is None:
         return None
     iteration, batches = _trained
-    return Progress(iteration.is_finished, batches, iteration.order, list(_first_orders))._asdict()
+    between_epochs = iteration.is_finished or batches == iteration.length
+    return Progress(between_epochs, batches, iteration.order, list(_first_orders))._asdict()
 
 
 def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, is_own: bool = True) -> None:
@@ -119,10 +123,18 @@ def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | N
         return
     saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
     between_epochs = between_epochs or (saved is not None and saved.between_epochs)
-    _resume = _Resume(advice, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)})
+    _resume = _Resume(advice, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, [])
     _resumed_at.clear()
     _trained = None
     _first_orders[:] = saved.first_orders if saved is not None and is_own else []
+
+
+def warn_unless_loop_skips(message: str) -> None:
+    """Warn of a loader that begins before its saved batch. If the training loop may skip to that batch, wait for the check."""
+    if _resume is None or _resume.saved is None:
+        warn(message)
+    else:
+        _resume.unless_skipped.append(message)
 
 
 def check(only_last: bool = False) -> None:
@@ -132,6 +144,9 @@ def check(only_last: bool = False) -> None:
     if resume is None:
         return
     used = [times for times in list(_iterations) if times.batches > resume.batches.get(times, 0)]
+    if resume.unless_skipped and not any(_has_skipped_itself(resume, times) for times in used):
+        warn(resume.unless_skipped[0])
+        return
     for times in used[-1:] if only_last else used:
         problem = _skipped_twice(resume, times) if times in positioned else _without_position(resume, times)
         if problem:
@@ -139,15 +154,21 @@ def check(only_last: bool = False) -> None:
             return
 
 
+def _has_skipped_itself(resume: _Resume, times: LoaderTimes) -> bool:
+    """Report whether the training loop has passed over exactly the trained batches, in the order that they had in the saved run."""
+    iteration, saved = _iterations[times], resume.saved
+    if saved is None:
+        return False
+    has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks the order for all
+    return has_saved_order and _taken_since(iteration, times) == saved.batches + 1
+
+
 def _without_position(resume: _Resume, times: LoaderTimes) -> str:
     """Say what is wrong with a loader that has begun without a position, or return "" if it needs none."""
     iteration, saved = _iterations[times], resume.saved
     if not resume.between_epochs:
-        if saved is not None:
-            has_skipped_itself = _taken_since(iteration, times) == saved.batches + 1
-            has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks the order for all
-            if has_skipped_itself and has_saved_order:
-                return ""
+        if _has_skipped_itself(resume, times):
+            return ""
         return f"The run has resumed without the loader's position, so rows may be repeated or left out. {resume.advice}"
     if iteration.order is None:
         return ""

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from .._frameworks import resumes
 from .._options.warning import warn
 from .position import Position, has_streams
 from .reader import Reader
@@ -108,7 +109,8 @@ class Count:
         if self._holds(saved, position, reader):
             epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
             if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
-                warn(
+                tell = warn if self.skip else resumes.warn_unless_loop_skips
+                tell(
                     f"the program goes on after {batch} batches of epoch {epoch}, but its Loader was saved after {state['batch']} of epoch "
                     f"{state['epoch']}, so rows come again: give skip_first_batches the number of batches, not of optimizer steps"
                 )

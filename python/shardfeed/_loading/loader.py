@@ -432,7 +432,7 @@ class Loader:
         if position.owner is active:
             position.advance(None)
         times.give_nothing(is_recent=False)
-        if not (reader.table["sources"] or reader.table["streams"]):  # these keep a position between epochs
+        if not self._keeps_position():
             _frameworks.resumes.note_end(times)
         if shows_stats:
             times.show(name, "all passes so far", self.stats)
@@ -456,7 +456,8 @@ class Loader:
             self._advise_on_start(epoch, skip)
         if skip or position.is_loaded():
             _frameworks.resumes.positioned.add(self._times)
-        _frameworks.resumes.note_start(self._times, epoch, skip, self._order_of(epoch))
+        length = None if self._own is not None or self._keeps_position() else reader.table["batches"]
+        _frameworks.resumes.note_start(self._times, epoch, skip, self._order_of(epoch), length)
         if self._runner is not None:
             self._runner.note_start(epoch, skip, position.is_loaded())
         steps = None
@@ -472,6 +473,10 @@ class Loader:
         if has_streams(reader):
             reader.begin(epoch, skip, self._workers)
         return iteration.Start(epoch, skip, steps, active, claim)
+
+    def _keeps_position(self) -> bool:
+        """Report whether an epoch goes on where the one before has ended, as with a mixture or a Stream."""
+        return bool(self._reader.table["sources"] or self._reader.table["streams"])
 
     def _order_of(self, epoch: int) -> Optional[int]:
         """Return a checksum that identifies the shuffle of an epoch, or None if the Loader doesn't shuffle."""

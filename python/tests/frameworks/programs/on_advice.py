@@ -346,10 +346,11 @@ def check_accelerate_skipping_the_same_shuffle():
             assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
 
 
-def check_counting_with_a_prepared_loader():
+def check_accelerate_skipping_the_batches_of_a_prepared_loader():
     whole = unbroken(in_accelerate, make=loader, sets_epoch=True)
     for step in MIDDLE, 2 * STEPS - 1:
         assert_exact(in_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
+    assert_warns(["rows come again"], in_accelerate, 2 * STEPS - 1, whole, make=loader, sets_epoch=True)
 
 
 def check_accelerate_between_epochs():
@@ -358,6 +359,8 @@ def check_accelerate_between_epochs():
     assert_exact(in_accelerate, BETWEEN, make=by_epoch, renews=True, prepares=False, sets_epoch=True)
     for prepares in True, False:
         assert_exact(in_accelerate, BETWEEN, make=loader, prepares=prepares, sets_epoch=True)
+    for make in by_epoch, loader:
+        assert_exact(in_accelerate, BETWEEN, make=make, prepares=False, sets_epoch=True, saves_in_loop=True)
     for make in own_generator, loader:
         assert_warns([EARLIER_ORDER, "register_for_checkpointing"], in_accelerate, BETWEEN, make=make, prepares=False)
         assert_exact(in_accelerate, BETWEEN, make=make, registers=True)
