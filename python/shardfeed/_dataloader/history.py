@@ -74,7 +74,7 @@ class History:
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
-        self._finished = sampler_states.Attributes(sampler_states.stateful(samplers)) if has_finished else None
+        self._finished = sampler_states.Attributes(samplers) if has_finished else None
 
     def allow_repeats(self) -> None:
         """Note that the samplers' states decide their order, so an epoch may rightly begin like an earlier one."""

@@ -6,27 +6,30 @@ agree on a path, since we make no collective call ourselves. So resume_rules.py 
 of calls, and a rank that needs fewer makes up the rest with padding.
 
 A padding call repeats the start of the saved iteration, so it gives the other ranks what they got from this one back then.
-It works on copies of the samplers' attributes, and its result is dropped.
+Its result is dropped, and what it has changed in the samplers is undone (backup.py).
 """
 
 from __future__ import annotations
 
-import copy
-from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import repeat
 
 from .._hints import Index
+from .._options.warning import warn
 from .._threads import owns_generators
-from .._workers.copying import copy_row
 from .._workers.seeds import keeping_seeds
 from . import sampler_states, shares
+from .backup import Backup
 from .record import Record
 from .resume_rules import Stage, calls_of_each_stage
 from .sampler_stack import SamplerStack
 
 _REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
+_RELOADED = (
+    "To keep the ranks in step during this resume, shardfeed started the sampler a few more times, and could undo that only with its "
+    "load_state_dict. Rows may be repeated or left out unless that method is exact. Keep the sampler's state in its instance attributes."
+)
 
 
 class Lockstep:
@@ -40,6 +43,7 @@ class Lockstep:
         self._start_states = states.start if states is not None and record.is_own(saved) else []
         self._due: dict[Stage, int] = {}  # the calls that are left of each stage
         self._stage = Stage.ORDER
+        self._has_warned = False
         if not self.is_active:
             return
         self._due = calls_of_each_stage(
@@ -50,7 +54,7 @@ class Lockstep:
         )
         if not owns_generators():  # outside the main thread, each replay may need a second attempt
             self._due = {stage: 2 * calls if stage in _REPLAYS else calls for stage, calls in self._due.items()}
-        self._initial = sampler_states.Attributes(samplers.members)
+        self._initial = Backup(samplers)
 
     def enter(self, stage: Stage) -> None:
         """Begin a stage, after padding the earlier ones."""
@@ -83,32 +87,25 @@ class Lockstep:
         if starts_now:
             self._pad(is_replay=False)
             return indices
-        with self.on_copies():
+        with self.without_trace():
             padding = self._begin_padding()
-            copies = sampler_states.Attributes(self._samplers.members)
+            during_padding = Backup(self._samplers, self._initial)
 
         def after_padding() -> Iterator[Index]:
             nonlocal padding
-            with self._undoing_changes():
-                copies.restore()
+            with self._switched_to(during_padding):
                 self._take_first(padding)
                 padding = iter(())  # closing a generator may change the sampler
             yield from map(next, repeat(indices))  # iter(indices) would restart a sampler that is its own iterator
 
         return after_padding()
 
-    @contextmanager
-    def on_copies(self) -> Iterator[None]:
-        """Within this context, the samplers have copies of the attributes that they had before the resume."""
-        with self._undoing_changes():
-            self._initial.restore()
-            for member in self._samplers.members:
-                attributes = getattr(member, "__dict__", {})
-                attributes.update({name: self._copy(value) for name, value in attributes.items()})
-            yield
+    def without_trace(self) -> AbstractContextManager[None]:
+        """Return a context in which the samplers are as before the resume. Afterwards, they are as they are now."""
+        return self._switched_to(self._initial)
 
     def _pad(self, is_replay: bool) -> None:
-        with self.on_copies():
+        with self.without_trace():
             padding = self._begin_padding()
             if self._saved.first is not None or not is_replay:
                 self._take_first(padding)
@@ -126,20 +123,18 @@ class Lockstep:
         next(padding, None)
 
     @contextmanager
-    def _undoing_changes(self) -> Iterator[None]:
-        """Undo what the code in this context does to the samplers, to the objects that they hold, and to the generators."""
+    def _switched_to(self, backup: Backup) -> Iterator[None]:
         samplers = self._samplers
         states = sampler_states.take(samplers)
-        attributes = sampler_states.Attributes(samplers.members + samplers.held_objects())
-        with samplers.undoing_draws(), keeping_seeds():
-            try:
+        present = Backup(samplers, backup)
+        try:
+            with samplers.undoing_draws(), keeping_seeds():
+                backup.restore()
                 yield
-            finally:
-                attributes.restore()
-        sampler_states.load(samplers, states)  # only if a state has changed, because it lives in an object that we can't copy
-
-    def _copy(self, value: object) -> object:
-        """Copy a container or an array. The Dataset, the samplers and all other objects stay the same."""
-        if value is self._samplers.dataset or any(value is member for member in self._samplers.members):
-            return value
-        return copy.copy(value) if isinstance(value, (set, deque)) else copy_row(value)
+        finally:
+            present.restore()
+        if sampler_states.take(samplers) != states:  # the state lives where no backup reaches, such as in a class or in C
+            sampler_states.load(samplers, states)
+            if not self._has_warned:
+                self._has_warned = True
+                warn(_RELOADED)

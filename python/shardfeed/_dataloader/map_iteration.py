@@ -144,13 +144,13 @@ class MapIteration:
             lockstep.enter(Stage.REPLAY)
             drew = self._replay(resized or saved)
             return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators, resized is not None)
-        self._attributes = sampler_states.Attributes(sampler_states.stateful(samplers))
+        self._attributes = sampler_states.Attributes(samplers)
         may_load_states = saved.has_sampler_states and record.is_own(saved)
         # In the first replay, a sampler may get another rank's scores from before their load, and give the right first
         # batches all the same. So with other ranks, that replay leaves no trace, and the one from the states always follows.
         needs_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
         lockstep.enter(Stage.REPLAY)
-        with lockstep.on_copies() if needs_states else nullcontext():
+        with lockstep.without_trace() if needs_states else nullcontext():
             drew = self._replay(saved)
             was_changed = may_load_states and sampler_states.differ(samplers, saved)
             if needs_states:

@@ -14,7 +14,7 @@ from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
 
-_OWN_STATE = "give each rank its own state"
+_OWN_STATE = "give each rank its own state, as AllRanks does"
 _OTHER_DATA = (
     "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
     "a Subset: keep the data, sort a list of files, and seed random_split"
@@ -128,7 +128,7 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
         return ""
     problem = f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
     if checksum(now.start) == then.origin and hides_its_epoch(saved):
-        return f"{problem}: {_OWN_STATE}, or use AllRanks"
+        return f"{problem}: {_OWN_STATE}"
     if saved.epoch is None or checksum(now.start) != then.origin:  # else they differ only in what an earlier epoch has left
         warn(
             f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict from that of rank {replayed.rank}, so "

@@ -7,7 +7,6 @@ import sys
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress
 from numbers import Integral
-from types import ModuleType
 from typing import Any, NamedTuple
 
 import numpy
@@ -95,20 +94,15 @@ class SamplerStack:
         held = [self.generator, *(value for member in self.members for value in _attributes(member).values())]
         return list({id(value): value for value in held if is_own(value)}.values())
 
-    def held_objects(self) -> list[object]:
-        """Return the other objects with attributes that the members refer to directly, such as their Dataset."""
-        held = (value for member in self.members for value in _attributes(member).values())
-        return [value for value in held if type(_attributes(value)) is dict and not isinstance(value, ModuleType)]
-
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the kind and state of each generator."""
-        return [(_kind(generator), _get_state(generator)) for generator in self.generators()]
+        return [(_kind(generator), generator_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
         """Set the generators, as far as they exist and have the saved kinds. Some samplers make theirs only when they start."""
         for generator, (kind, state) in zip(self.generators(), states):
             if _kind(generator) == kind:
-                _set_state(generator, state)
+                set_generator_state(generator, state)
 
     def snapshot(self) -> Snapshot:
         """Return the generators' states and the epoch."""
@@ -158,7 +152,8 @@ def _kind(generator: RandomGenerator) -> str:
     return type(getattr(generator, "bit_generator", generator)).__name__
 
 
-def _get_state(generator: RandomGenerator) -> _GeneratorState:
+def generator_state(generator: RandomGenerator) -> _GeneratorState:
+    """Return the state of a generator of torch, random or numpy."""
     if isinstance(generator, torch.Generator):
         return torch_state(generator)
     if isinstance(generator, random.Random):
@@ -168,7 +163,8 @@ def _get_state(generator: RandomGenerator) -> _GeneratorState:
     return without_arrays(generator.get_state(legacy=False))
 
 
-def _set_state(generator: RandomGenerator, state: _GeneratorState) -> None:
+def set_generator_state(generator: RandomGenerator, state: _GeneratorState) -> None:
+    """Give a generator a result of generator_state."""
     if isinstance(generator, torch.Generator):
         set_torch_state(generator, state)
     elif isinstance(generator, random.Random):

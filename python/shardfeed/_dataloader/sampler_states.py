@@ -77,16 +77,15 @@ def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> b
 
 
 class Attributes:
-    """A shallow copy of the attributes of some samplers. They may have more than the states, such as a count of iterations."""
+    """A shallow copy of the samplers' attributes. They may have more than the states, such as a count of iterations."""
 
-    def __init__(self, owners: list[Any]) -> None:
-        self._pairs = [(vars(each), dict(vars(each))) for each in owners if hasattr(each, "__dict__")]
+    def __init__(self, samplers: SamplerStack) -> None:
+        self._pairs = [(vars(each), dict(vars(each))) for each in stateful(samplers) if hasattr(each, "__dict__")]
 
     def restore(self) -> None:
         """Set the attributes back."""
         for present, copy in self._pairs:
-            for name in present.keys() - copy.keys():
-                del present[name]
+            present.clear()
             present.update(copy)
 
     def are_untouched(self) -> bool:

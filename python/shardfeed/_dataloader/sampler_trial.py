@@ -91,7 +91,7 @@ class Trial:
             if saved.exhausted or (leaves and self._keeps_position):  # a generator takes its position only in its first next
                 next(new, None)
             elif leaves and self._lockstep.is_active:  # other ranks may start theirs now
-                with self._lockstep.on_copies():
+                with self._lockstep.without_trace():
                     next(new, None)
         return self._rest_beside(new) if lacks_order else new
 

@@ -28,7 +28,9 @@ _REMOVE_SKIPPING = (
     "This works only with checkpoints that you save after the change."
 )
 IN_ACCELERATE = (
-    "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or load_state. " + _REMOVE_SKIPPING
+    "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or load_state. "
+    f"{_REMOVE_SKIPPING} If the loader was prepared in the run that saved this checkpoint, you can instead prepare it before "
+    "load_state, and replace that code with accelerator.skip_first_batches."
 )
 IN_TRAINER = "Return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint."
 _IN_LIGHTNING = "Pass the loader itself to Lightning, without a wrapper, also in the run that saves the checkpoint."
@@ -191,8 +193,8 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     if taken <= resumed.skipped and not has_run_out:
         return ""
     return (
-        f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop took {taken} "
-        "more before its first backward call. If the loop skips batches to resume, remove that code: it now skips new batches."
+        f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop took {taken - 1} "
+        "more without a backward call. If the loop skips batches to resume, remove that code: it now skips new batches."
     )
 
 

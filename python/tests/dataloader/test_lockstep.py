@@ -12,6 +12,7 @@ import pytest
 torch = pytest.importorskip("torch")
 
 import torch.distributed as dist  # noqa: E402
+from warned import warns_once  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 
@@ -85,10 +86,40 @@ class EagerBatches(Curriculum):
         return [self.rest.pop(0) for _ in range(BATCH)]
 
 
+class Cursor:
+    def __init__(self):
+        self.rows, self.counts = iter(()), {}
+
+
+class WithHelper(EagerBatches):
+    """Keeps its position in a helper object. Its load_state_dict doesn't restore that, so only a replay is exact."""
+
+    def __init__(self, *args):
+        super().__init__(*args)
+        self.parts = [Cursor()]
+
+    def __iter__(self):
+        self.parts[0].rows = iter(self.order())
+        self.parts[0].counts[self.epoch] = [0]
+        return self
+
+    def __next__(self):
+        batch = [next(self.parts[0].rows) for _ in range(BATCH)]
+        self.parts[0].counts[self.epoch][0] += 1
+        return batch
+
+    def state_dict(self):
+        return {"batches": self.parts[0].counts.get(self.epoch, [0])[0]}
+
+    def load_state_dict(self, state):
+        self.parts[0].rows = iter(())
+        self.parts[0].counts[self.epoch] = [state["batches"]]
+
+
 def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda: None):
     """Return the batches, and a checkpoint after each."""
     sampler = kind(rank, share)
-    sampling = dict(batch_sampler=sampler) if kind is EagerBatches else dict(sampler=sampler, batch_size=BATCH)
+    sampling = dict(batch_sampler=sampler) if isinstance(sampler, EagerBatches) else dict(sampler=sampler, batch_size=BATCH)
     loader = DataLoader(range(ROWS), num_workers=workers, **sampling)
     done, batches, checkpoints = 0, [], []
     if saved is not None:
@@ -155,6 +186,40 @@ def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
     for step in range(2 * STEPS):
         first, second = (events(rank, of_ranks[rank if has_own_state else 0][step])[0] for rank in range(WORLD))
         assert first == second, f"after step {step + 1}"
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("workers", [0, 1])
+def test_padding_does_not_disturb_a_position_in_a_helper_object(workers):
+    with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, 1)):
+        right, checkpoints = train(WithHelper, 1, lambda _: None, [], workers)
+        for saved in checkpoints[0:6:4] if workers else checkpoints[:8]:
+            assert train(WithHelper, 1, lambda _: None, [], workers, saved)[0] == right[saved[0] :], saved[0]
+
+
+def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
+    def resume(owner_of):
+        class Counting(Curriculum):
+            count = 0
+
+            def __iter__(self):
+                owner_of(self).count += 1
+                return super().__iter__()
+
+            def state_dict(self):
+                return {"count": self.count}
+
+            def load_state_dict(self, state):
+                owner_of(self).count = state["count"]
+
+        with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, 1)):
+            right, checkpoints = train(Counting, 1, lambda _: None, [])
+            assert train(Counting, 1, lambda _: None, [], saved=checkpoints[1])[0] == right[2:]
+
+    with warns_once("in its instance attributes"):
+        resume(type)
+    with warns_once():
+        resume(lambda sampler: sampler)
 
 
 def test_padding_leaves_the_objects_of_a_sampler_alone():
