@@ -16,11 +16,11 @@ from contextlib import AbstractContextManager, contextmanager
 from itertools import repeat
 
 from .._hints import Index
-from .._options.warning import warn
 from .._threads import owns_generators
 from .._workers.seeds import keeping_seeds
 from . import sampler_states, shares
 from .backup import Backup
+from .position import Position
 from .record import Record
 from .resume_rules import Stage, calls_of_each_stage
 from .sampler_stack import SamplerStack
@@ -35,15 +35,14 @@ _RELOADED = (
 class Lockstep:
     """Counts the calls of iter(sampler) in one resume. It pads them only if the samplers could communicate with other ranks."""
 
-    def __init__(self, samplers: SamplerStack, saved: Record, record: Record) -> None:
-        self._samplers, self._saved = samplers, saved
+    def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+        self._samplers, self._position, self._saved = samplers, position, saved
         self._sampler: Iterable[Index] = samplers.outer
         self.is_active = record.world_size > 1 and not shares.has_only_known_samplers(samplers, record.world_size)
         states = saved.sampler_states
         self._start_states = states.start if states is not None and record.is_own(saved) else []
         self._due: dict[Stage, int] = {}  # the calls that are left of each stage
         self._stage = Stage.ORDER
-        self._has_warned = False
         if not self.is_active:
             return
         self._due = calls_of_each_stage(
@@ -135,6 +134,4 @@ class Lockstep:
             present.restore()
         if sampler_states.take(samplers) != states:  # the state lives where no backup reaches, such as in a class or in C
             sampler_states.load(samplers, states)
-            if not self._has_warned:
-                self._has_warned = True
-                warn(_RELOADED)
+            self._position.warn_once(_RELOADED)

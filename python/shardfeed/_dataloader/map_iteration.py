@@ -34,6 +34,10 @@ from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .torch_iterator import TorchIterator, indices_of
 
 _END = object()
+_AFTER_THE_END = (
+    "The sampler's iterator has yielded more batches after it raised StopIteration. As in PyTorch, they are added to this epoch, "
+    "so rows may be repeated. If that isn't intended, restart the iterator in __iter__ instead of __next__."
+)
 _ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from which PyTorch's samplers draw
 
 
@@ -79,7 +83,7 @@ class MapIteration:
         try:
             share = shares.saved_share(saved, self.record)
             leaves = saved.left or resume_checks.is_later(saved, of_program.epoch)
-            self._lockstep = Lockstep(samplers, saved, self.record)
+            self._lockstep = Lockstep(samplers, self._position, saved, self.record)
             problem = self._replay_and_check(saved, share, has_generators, leaves)
             self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or leaves)
             samplers.set_own_states(saved.now.own if has_generators else of_program.own)
@@ -182,7 +186,8 @@ class MapIteration:
     def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
         """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
         samplers, record = self._samplers, self.record
-        trial = sampler_trial.Trial(samplers, saved, self._indices, self._lockstep)
+        replayed = iter(()) if saved.first is None else self._indices  # starting it would be a call that other ranks don't make
+        trial = sampler_trial.Trial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
         if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:
@@ -332,6 +337,9 @@ class MapIteration:
         else:
             indices = next(self._indices, _END)
         self._position.times.pacer.latest.sampling += perf_counter() - began
+        is_after_the_end = self.record.exhausted and self._asks_after_end
+        if is_after_the_end and indices is not _END and self.record.workers:
+            self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is _END
         if self.record.drawn == 0 and self.record.first is not None:
             self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
@@ -370,23 +378,25 @@ def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Positio
     The program may change them before its next iteration, and that must apply to what they have learned.
     """
     saved = position.loaded
-    if saved is None or not saved.over or not saved.latest_states:
+    if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
         return
     rank, world_size = rank_and_world_size()
     record = replace(saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={})
-    if record.is_own(saved) and position.history.may_finish(saved, samplers):
+    # Even saved.over may differ between ranks, if their epochs have different lengths. So all other ranks pad.
+    can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
+    if can_finish and position.history.may_finish(saved, samplers):
         with keeping_seeds():
             has_more = MapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)
         position.history.note_replay(saved, samplers, has_finished=not has_more)
     else:
-        pad_whole_replay(samplers, saved, record)
+        pad_whole_replay(samplers, position, saved, record)
 
 
-def pad_whole_replay(samplers: SamplerStack, saved: Record, record: Record) -> None:
-    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay a finished iteration."""
-    if saved.sampler_states is not None and not saved.iterable:  # without states, all ranks decide alike
+def pad_whole_replay(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay the saved iteration."""
+    if not saved.iterable:
         with compact_orders():
-            Lockstep(samplers, saved, record).finish(iter(()), starts_now=True)
+            Lockstep(samplers, position, saved, record).finish(iter(()), starts_now=True)
 
 
 def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:

@@ -7,6 +7,7 @@ import os
 
 from torch.utils.data import IterableDataset
 
+from .._frameworks.wrapping import is_of_our_class
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._options.warning import warn
 from .._pace.advice import Setup
@@ -15,7 +16,6 @@ from .._pace.usage import cpu_quota
 from .._system import is_linux, is_unix
 from .position import Position
 from .sampler_stack import SamplerStack, TorchLoader
-from .torch_iterator import is_our_class
 
 
 class AutoWorkers(int):
@@ -70,9 +70,10 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
     depth = fixed.sampler_ahead()
     position.warn_once(
-        f"--workers=auto uses at most {depth} workers for this DataLoader. Its sampler, {type(stateful).__name__}, has a state_dict, "
-        f"so it is read only {depth} batches ahead, as in PyTorch: a program that saves that state would otherwise lose more batches "
-        'when it resumes. To lift the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the loader instead.'
+        f"With --workers=auto or SHARDFEED_WORKERS=auto, this DataLoader uses at most {depth} workers. Its sampler, "
+        f"{type(stateful).__name__}, has a state_dict, so it is read only {depth} batches ahead, as in PyTorch. A program that saves "
+        "that state would otherwise lose more batches when it resumes. To lift the limit, use shardfeed.DataLoader with "
+        'num_workers="auto", and save the state of the loader instead.'
     )
     return settings._replace(sampler_limit=depth)
 
@@ -90,7 +91,7 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     setup = Setup(_cores(), for_gaps, settings.auto)
     if _obstacle(loader):
         setup.for_waiting = "raise num_workers, also beyond the number of cores"
-    elif not is_our_class(loader):  # PyTorch's class takes only numbers
+    elif not is_of_our_class(loader):  # PyTorch's class takes only numbers
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers above 0"
     return setup
 

@@ -81,11 +81,11 @@ class ReaderSpec:
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
         generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
-        has_reseeding = self.init is not None and any(self.reseeding)
-        of_init = InitGenerators([self.dataset, self.collate_fn, self.init], self.reseeding) if has_reseeding else None
-        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack, of_init=of_init)
+        has_reseeding = self.init is not None and self.reseeding.is_needed()
+        to_reseed = InitGenerators([self.dataset, self.collate_fn, self.init], self.reseeding) if has_reseeding else None
+        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack, to_reseed=to_reseed)
         reader = self.reader(self, context, generators)
-        return reader if of_init is None else partial(_read_with_reseeding, reader, of_init)
+        return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
     def start_in_loop(self) -> Reader:
         """Return a reader for the loop's own process."""
@@ -106,11 +106,11 @@ class ReaderSpec:
             self.init(number)
 
 
-def _read_with_reseeding(reader: Reader, of_init: InitGenerators, task: Task) -> Result:
+def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Task) -> Result:
     """Do a task of a map-style Dataset."""
-    of_init.begin_batch(f"{task.key} {task.checksum}")
+    to_reseed.begin_batch(f"{task.key} {task.checksum}")
     result = reader(task)
-    return result._replace(used_new_seeds=True) if of_init.end_batch() else result
+    return result._replace(used_new_seeds=True) if to_reseed.end_batch() else result
 
 
 def _seed_all_devices(seed: int) -> None:

@@ -16,6 +16,7 @@ from types import ModuleType
 from torch.utils.data import dataloader
 from torch.utils.data._utils import fetch, worker
 
+from .._frameworks.wrapping import is_of_our_class
 from .._hints import Index
 from .._options.warning import warn
 from .position import Position
@@ -40,7 +41,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         reason = "its multiprocessing_context doesn't start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
-        if is_our_class(loader):  # the program has chosen our class, and may rely on its states
+        if is_of_our_class(loader):  # the program has chosen our class, and may rely on its states
             position.warn_once(
                 f"The program has replaced PyTorch's {patch}, which shardfeed.DataLoader doesn't call, so that change has no effect. "
                 "If the loader needs it, use torch.utils.data.DataLoader."
@@ -63,11 +64,6 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     if loader.num_workers == 0:
         return dataloader._SingleProcessDataLoaderIter(loader)
     return dataloader._MultiProcessingDataLoaderIter(loader)
-
-
-def is_our_class(loader: TorchLoader) -> bool:
-    """Report whether a loader is a shardfeed.DataLoader, and not PyTorch's class under python -m shardfeed."""
-    return any(cls.__module__ == "shardfeed" for cls in type(loader).__mro__)
 
 
 def _has_threads_as_workers(loader: TorchLoader) -> bool:

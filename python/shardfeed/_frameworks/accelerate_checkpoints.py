@@ -75,12 +75,11 @@ def save_states(folder: str, rank: int, dataloaders: list[Adapter], loaders: lis
     unfinished.replace(file)
 
 
-def expect_resume(folder: str, rank: int, advice: str, between_epochs: bool = False) -> None:
-    """Call resumes.expect with the progress that this rank has saved in a checkpoint's folder, or else the first rank."""
-    own = _read(_file(folder, rank))
-    is_own = own.get("world_size") == _world_size()
-    saved = own if is_own else _read(_first_file(folder))
-    resumes.expect(advice, between_epochs, saved.get("progress"), is_own)
+def stored_progress(folder: str, rank: int) -> dict[str, Any] | None:
+    """Return the result of resumes.progress that this rank has saved in a checkpoint's folder, or else that of the first rank."""
+    own = _file(folder, rank)
+    progress: dict[str, Any] | None = _read(own if own.exists() else _first_file(folder)).get("progress")
+    return progress
 
 
 def _first_file(folder: str) -> Path:
@@ -164,7 +163,7 @@ def loading(
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
     if optimizers:
-        expect_resume(input_dir, process_index, resumes.IN_ACCELERATE, between_epochs)
+        resumes.expect(resumes.IN_ACCELERATE, between_epochs, stored_progress(input_dir, process_index), has_own_loop=True)
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
@@ -243,7 +242,7 @@ def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
 @around
 def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object) -> object:
     if num_batches:  # load_state may have come before our import
-        resumes.expect(resumes.IN_ACCELERATE)
+        resumes.expect(resumes.IN_ACCELERATE, has_own_loop=True)
     if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
         state = _offered.pop(dataloader, None)
         position = dataloader.base_dataloader._position()

@@ -60,10 +60,13 @@ class Progress(NamedTuple):
     batches: int  # that the training loop had got of its last iteration
     order: int | None  # of that iteration
     first_orders: list[int]  # of the run's first training iterations
+    rank: int
+    world_size: int
 
 
 class _Resume(NamedTuple):
     advice: str
+    has_own_loop: bool  # whether the program, and not the framework, has the training loop
     between_epochs: bool
     saved: Progress | None  # None if the checkpoint doesn't have it
     is_own: bool  # whether this rank has saved it, so that its orders apply here
@@ -112,10 +115,17 @@ def progress() -> dict[str, Any] | None:
         return None
     iteration, batches = _trained
     between_epochs = iteration.is_finished or batches == iteration.length
-    return Progress(between_epochs, batches, iteration.order, list(_first_orders))._asdict()
+    return Progress(between_epochs, batches, iteration.order, list(_first_orders), *_rank_and_world_size())._asdict()
 
 
-def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, is_own: bool = True) -> None:
+def _rank_and_world_size() -> tuple[int, int]:
+    distributed = sys.modules["torch"].distributed
+    if distributed.is_available() and distributed.is_initialized():
+        return distributed.get_rank(), distributed.get_world_size()
+    return 0, 1
+
+
+def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False) -> None:
     """Note that a framework resumes. stored is the checkpoint's result of progress, which this rank or another has saved.
 
     The first call counts, since Trainer goes on to call Accelerate.
@@ -125,7 +135,11 @@ def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | N
         return
     saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
     between_epochs = between_epochs or (saved is not None and saved.between_epochs)
-    _resume = _Resume(advice, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, [])
+    rank, world_size = _rank_and_world_size()
+    if saved is not None and saved.world_size != world_size:  # its counts and orders don't apply to any rank
+        saved = None
+    is_own = saved is not None and saved.rank == rank
+    _resume = _Resume(advice, has_own_loop, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, [])
     _resumed_at.clear()
     _trained = None
     _first_orders[:] = saved.first_orders if saved is not None and is_own else []
@@ -184,12 +198,13 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
 def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     """Say so if the training loop seems to have skipped the batches that the loader had left out already, or return ""."""
     resumed = _resumed_at.get(times)
-    if resumed is None or resume.advice not in (IN_ACCELERATE, _IN_FABRIC):  # the other frameworks have their own loop
+    if resumed is None or not resume.has_own_loop:
         return ""
     taken = _taken_since(resumed, times)
-    # A loop that skips more batches than are left trains first in a later iteration. next(iter(loader)) also leaves one, but unfinished.
-    left_behind = _iterations[times].batches_before - resumed.batches_before
-    has_run_out = left_behind > (0 if resumed.is_finished else 1)
+    # A loop that skips more batches than are left has its first training step in a later iteration.
+    untrained = _iterations[times].batches_before - resumed.batches_before  # the batches of the iterations before that one
+    was_only_a_peek = untrained == 1 and not resumed.is_finished  # next(iter(loader))
+    has_run_out = untrained > 0 and not was_only_a_peek
     if taken <= resumed.skipped and not has_run_out:
         return ""
     return (
@@ -239,11 +254,11 @@ def saving_in_fabric(original: Function, self: object, path: object, state: dict
 
 
 @around
-def loading_in_fabric(original: Function, self: Any, path: object, state: Any = None, *args: object, **kwargs: object) -> object:
+def loading_in_fabric(original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object) -> object:
     rest = original(self, path, state, *args, **kwargs)
     stored = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
     if _has_optimizer(state):
-        expect(_IN_FABRIC, stored=stored, is_own=self.global_rank == 0)
+        expect(_IN_FABRIC, stored=stored, has_own_loop=True)
     return rest
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from . import resumes
-from .accelerate_checkpoints import expect_resume, load_states, offer_states, save_states
+from .accelerate_checkpoints import load_states, offer_states, save_states, stored_progress
 from .protocols import Adapter, LoaderLike
 from .wrapping import Function, around, is_loader
 
@@ -55,9 +55,6 @@ def beginning(original: Function, self: Any, args: Any, state: Any, *others: obj
     if checkpoint is not None:
         offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
     if state.global_step and not args.ignore_data_skip:
-        between_epochs = float(state.epoch or 0).is_integer()
-        if checkpoint is None:
-            resumes.expect(resumes.IN_TRAINER, between_epochs)
-        else:
-            expect_resume(checkpoint, args.process_index, resumes.IN_TRAINER, between_epochs)
+        stored = None if checkpoint is None else stored_progress(checkpoint, args.process_index)
+        resumes.expect(resumes.IN_TRAINER, between_epochs=float(state.epoch or 0).is_integer(), stored=stored)
     return original(self, args, state, *others, **kwargs)

@@ -109,8 +109,8 @@ class Count:
         if self._holds(saved, position, reader):
             epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
             if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
-                tell = warn if self.skip else resumes.warn_unless_loop_skips
-                tell(
+                give_warning = warn if self.skip else resumes.warn_unless_loop_skips
+                give_warning(
                     f"the program goes on after {batch} batches of epoch {epoch}, but its Loader was saved after {state['batch']} of epoch "
                     f"{state['epoch']}, so rows come again: give skip_first_batches the number of batches, not of optimizer steps"
                 )

@@ -67,16 +67,16 @@ class BatchSpec:
             expect_many_rows()
         generators = GeneratorWatch(code_of(self.source), in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
-        has_reseeding = self.init is not None and any(self.reseeding)
-        of_init = InitGenerators([*code_of(self.source), self.source.dataset, self.init], self.reseeding) if has_reseeding else None
-        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, of_init=of_init)
+        has_reseeding = self.init is not None and self.reseeding.is_needed()
+        to_reseed = InitGenerators([*code_of(self.source), self.source.dataset, self.init], self.reseeding) if has_reseeding else None
+        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, to_reseed=to_reseed)
         builder = BatchBuilder(self, context, generators)
-        return builder.build if of_init is None else partial(self._build_with_reseeding, builder, of_init)
+        return builder.build if to_reseed is None else partial(self._build_with_reseeding, builder, to_reseed)
 
-    def _build_with_reseeding(self, builder: BatchBuilder, of_init: InitGenerators, step: Step) -> Result | None:
-        of_init.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
+    def _build_with_reseeding(self, builder: BatchBuilder, to_reseed: InitGenerators, step: Step) -> Result | None:
+        to_reseed.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
         result = builder.build(step)
-        return result._replace(used_new_seeds=True) if result is not None and of_init.end_batch() else result
+        return result._replace(used_new_seeds=True) if result is not None and to_reseed.end_batch() else result
 
 
 class Result(NamedTuple):

@@ -11,6 +11,7 @@ Otherwise the generators are left alone, and give the same numbers as under PyTo
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
@@ -27,6 +28,7 @@ WARNING = (
     "worker_init_fn seeds, and their states aren't saved. They have new seeds, so they don't repeat earlier numbers. To make "
     'it reproducible, run with num_workers="auto", or seed those generators for each sample from shardfeed.sample_seed().'
 )
+_WORDS = 624  # in the state of random.Random. Its position among them follows.
 _MOST_OBJECTS = 100_000  # to search. A Dataset that caches its samples has many objects nearer to it than its transforms.
 
 
@@ -35,6 +37,10 @@ class Reseeding(NamedTuple):
 
     for_each_batch: bool = False
     resumed_at: str = ""  # names the position at which the workers resume a run, or is "" if they don't
+
+    def is_needed(self) -> bool:
+        """Report whether there is any occasion for new seeds."""
+        return self.for_each_batch or bool(self.resumed_at)
 
 
 class InitGenerators:
@@ -49,12 +55,10 @@ class InitGenerators:
     @contextmanager
     def finding(self, worker_seed: int) -> Iterator[None]:
         """Return a context in which to call worker_init_fn."""
-        if not any(self._reseeding):
-            yield
-            return
         before = [(each, copy_of(each)) for each in self._all()]
+        marks = {id(each): _mark(each) for each, _ in before}
         yield
-        untouched = {id(each) for each, _ in unchanged(before)}
+        untouched = {id(each) for each, _ in unchanged(before) if _marked_part(each) == marks[id(each)]}
         self._generators = {number: each for number, each in enumerate(self._all()) if id(each) not in untouched}
         if not self._reseeding.for_each_batch:
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
@@ -85,5 +89,37 @@ class InitGenerators:
             seed = int.from_bytes(blake2b(f"{key} generator {number}".encode(), digest_size=4).digest(), "little")
             if isinstance(generator, numpy.random.Generator):
                 generator.bit_generator.state = type(generator.bit_generator)(seed).state
+            elif _is_legacy_with_another_algorithm(generator):  # its method seed refuses to work
+                generator.set_state(numpy.random.RandomState(type(generator._bit_generator)(seed)).get_state(legacy=False))
             else:
                 getattr(generator, "manual_seed", generator.seed)(seed)
+
+
+def _is_legacy_with_another_algorithm(generator: Any) -> bool:
+    return isinstance(generator, numpy.random.RandomState) and not isinstance(generator._bit_generator, numpy.random.MT19937)
+
+
+def _mark(generator: Any) -> object:
+    """Change how a generator stores its state, but not its next numbers. Return the part of the state that has the mark.
+
+    Seeding removes the mark. That reveals a worker_init_fn which gives a generator the seed that it had, as seed + worker_id
+    does in worker 0. A torch.Generator has no place for a mark, so GeneratorWatch reports it as unseeded in that case.
+    """
+    if isinstance(generator, numpy.random.RandomState):
+        state: Any = generator.get_state(legacy=False)
+        if not state["has_gauss"]:  # so this value is never used
+            state["gauss"] = 1.0
+            generator.set_state(state)
+    elif isinstance(generator, random.Random):
+        version, words_and_position, next_normal = generator.getstate()
+        if words_and_position[_WORDS] == _WORDS:  # the next call computes new words and starts at the first, so do that now
+            generator.getrandbits(32)
+            generator.setstate((version, (*generator.getstate()[1][:_WORDS], 0), next_normal))
+    return _marked_part(generator)
+
+
+def _marked_part(generator: Any) -> object:
+    if isinstance(generator, numpy.random.RandomState):
+        state: Any = generator.get_state(legacy=False)
+        return state["gauss"]
+    return generator.getstate()[1][_WORDS] if isinstance(generator, random.Random) else None

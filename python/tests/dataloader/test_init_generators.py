@@ -11,6 +11,7 @@ torch = pytest.importorskip("torch")
 from warned import warns_once  # noqa: E402
 
 from shardfeed import DataLoader, Loader, sample_seed  # noqa: E402
+from shardfeed._workers import init_generators  # noqa: E402
 
 BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
 
@@ -127,3 +128,44 @@ def test_auto_seeds_for_each_batch(kind):
     torch.manual_seed(0)
     assert rows(second) == one
     assert len(noise(one + two)) == 2 * 4 * 24
+
+
+def test_a_second_resume_repeats_no_numbers_either():
+    seen, state = [], None
+    for steps in 4, 4, None:
+        loader = loader_of(DataLoader, init=from_worker_id)
+        if state is not None:
+            loader.load_state_dict(state)
+        with warns_once(*["augmentation after this resume differs"] * (state is not None)):
+            seen += rows(loader, steps)
+        state = loader.state_dict()
+    assert len(noise(seen)) == 4 * 24
+
+
+class SeededInPlace(Noisy):
+    def __init__(self):
+        self.legacy, self.python = numpy.random.RandomState(42), random.Random(43)
+
+    def __getitem__(self, index):
+        return torch.tensor([index, self.legacy.randint(2**40), self.python.randrange(2**40), self.of_pcg.randint(2**40)])
+
+
+def with_the_seeds_of_the_constructor(number):
+    dataset = torch.utils.data.get_worker_info().dataset
+    dataset.legacy.seed(42 + 2 * number)
+    dataset.python.seed(43 + 2 * number)
+    dataset.of_pcg = numpy.random.RandomState(numpy.random.PCG64(number))
+
+
+@pytest.mark.filterwarnings("ignore:.*generator of its own")  # in the first run, worker 0's generators look unseeded
+def test_worker_0_gives_a_generator_the_seed_that_it_had():
+    with pytest.warns(UserWarning, match="augmentation after this resume differs"):
+        before, _, resumed = run_and_resume(lambda: loader_of(DataLoader, SeededInPlace(), with_the_seeds_of_the_constructor), 6)
+    assert len(noise(before + resumed)) == 3 * 24
+
+
+@pytest.mark.parametrize("make", [numpy.random.RandomState, random.Random])
+def test_a_mark_changes_no_number(make):
+    marked, plain = make(7), make(7)
+    init_generators._mark(marked)
+    assert [marked.random() for _ in range(700)] == [plain.random() for _ in range(700)]

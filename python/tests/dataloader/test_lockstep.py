@@ -1,10 +1,12 @@
 """A resume calls iter(sampler) equally often on all ranks, so a sampler may make collective calls. The oracle is an unbroken run."""
 
 import datetime
+import itertools
 import multiprocessing
 import pickle
 import random
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
@@ -252,3 +254,64 @@ def test_samplers_that_cannot_communicate_get_no_padding():
         with mock.patch.object(torch, "randperm", wraps=torch.randperm) as shuffles:
             assert len(list(second)) == STEPS - 1
     assert shuffles.call_count == 1
+
+
+def calls_of_a_resume(rank, sampler_of, before_saving):
+    """Return how often a rank has communicated after load_state_dict, and after the first batch of the next epoch."""
+    calls = []
+    with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, rank)):
+        first = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, lambda _: None))
+        before_saving(first)
+        second = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, calls.append))
+        second.load_state_dict(first.state_dict())
+        at_load = len(calls)
+        second.sampler.set_epoch(1)
+        next(iter(second))
+    return at_load, len(calls)
+
+
+class Uneven(Curriculum):
+    """Rank 1 has one batch more."""
+
+    def __len__(self):
+        return ROWS // WORLD + BATCH * self.rank
+
+    def __iter__(self):
+        yield from self.order() + [0] * BATCH * self.rank
+
+
+def learn_and_break(loader):
+    list(itertools.islice(loader, STEPS))
+    loader.sampler.scores[0] += loader.sampler.rank == 0
+
+
+def learn_before_the_first_batch(loader):
+    iter(loader)
+    loader.sampler.scores[0] += loader.sampler.rank == 0
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("kind, before_saving", [(Uneven, learn_and_break), (Curriculum, learn_before_the_first_batch)])
+def test_ranks_at_unusual_positions_communicate_equally_often(kind, before_saving):
+    assert calls_of_a_resume(0, kind, before_saving) == calls_of_a_resume(1, kind, before_saving)
+
+
+class Stateless:
+    """Rank 0 shuffles with a global generator, so outside the main thread it needs a second replay."""
+
+    def __init__(self, rank, share):
+        self.rank, self.share, self.epoch = rank, share, 0
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __iter__(self):
+        self.share(None)
+        yield from range(ROWS) if self.rank else random.sample(range(ROWS), ROWS)
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_ranks_communicate_equally_often_outside_the_main_thread():
+    with ThreadPoolExecutor(1) as thread:
+        first, second = (thread.submit(calls_of_a_resume, rank, Stateless, lambda loader: next(iter(loader))).result() for rank in range(WORLD))
+    assert first == second == (0, 3)

@@ -297,7 +297,7 @@ def state_after_one_batch(sampler, learns=False):
 @pytest.mark.filterwarnings("ignore:.*v0.5.0")
 @pytest.mark.parametrize(
     "kind, is_old, expected",
-    [(Stateless, False, 1), (Counting, True, 1 + 2), (Counting, False, 1 + 2 + 2 + 2 + 1)],
+    [(Stateless, False, 1), (Counting, True, 1 + 2), (Counting, False, 2 * (1 + 2 + 2 + 2 + 1))],  # twice: in the load and in iter
     ids=["no states", "no latest state", "latest state"],
 )
 def test_calls_with_the_same_world_size(kind, is_old, expected):

@@ -113,7 +113,13 @@ def test_the_sampler_is_asked_again_after_its_end(workers):
         batches = iter(kind(range(3), batch_sampler=Refilled(), num_workers=workers))
         return lists(batches), lists(batches)
 
-    assert two_loops(DataLoader) == two_loops(TorchLoader)
+    with warns_once(*["after it raised StopIteration"] * workers):
+        assert two_loops(DataLoader) == two_loops(TorchLoader)
+
+
+def test_an_endless_random_sampler():
+    sampler = torch.utils.data.RandomSampler(range(9), replacement=True, num_samples=10**100)
+    assert len(next(iter(DataLoader(range(9), 2, sampler=sampler)))) == 2
 
 
 class ThreadAsProcess(threading.Thread):
@@ -139,7 +145,7 @@ def in_thread(monkeypatch):
 
 def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
     in_thread(monkeypatch)
-    loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=Threads())
+    loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=Threads(), persistent_workers=True)
     with warns_once("PyTorch's iterator", "real processes"):
         assert lists(loader) == lists(loader) == [[0, 1], [2, 3], [4, 5]]
     with warns_once("has no position"):

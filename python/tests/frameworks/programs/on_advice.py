@@ -373,6 +373,18 @@ def remove_progress(folder):
     file.write_text(json.dumps(content))
 
 
+def check_accelerate_checkpoint_of_another_world_size():
+    whole = unbroken(in_accelerate, make=by_epoch, prepares=False, sets_epoch=True)
+    for step in MIDDLE, BETWEEN:
+        file = Path(f"step-{step}", "shardfeed_loaders_0.json")
+        content = json.loads(file.read_text())
+        content["world_size"] = content["progress"]["world_size"] = 2
+        file.write_text(json.dumps(content))
+    assert_warns([NO_POSITION], in_accelerate, MIDDLE, whole, make=by_epoch, prepares=False, continues=True)
+    assert_warns([EARLIER_ORDER], in_accelerate, BETWEEN, whole, make=by_epoch, prepares=False)
+    assert_exact(in_accelerate, BETWEEN, whole, make=by_epoch, prepares=False, sets_epoch=True)
+
+
 def check_accelerate_checkpoint_without_progress():
     for make in shuffled, loader:
         whole = unbroken(in_accelerate, make=make, sets_epoch=True)
