@@ -59,6 +59,9 @@ class InitGenerators:
         marks = {id(each): _mark(each) for each, _ in before}
         yield
         untouched = {id(each) for each, _ in unchanged(before) if _marked_part(each) == marks[id(each)]}
+        for generator, original in before:
+            if id(generator) in untouched:
+                _unmark(generator, original)
         self._generators = {number: each for number, each in enumerate(self._all()) if id(each) not in untouched}
         if not self._reseeding.for_each_batch:
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
@@ -116,6 +119,13 @@ def _mark(generator: Any) -> object:
             generator.getrandbits(32)
             generator.setstate((version, (*generator.getstate()[1][:_WORDS], 0), next_normal))
     return _marked_part(generator)
+
+
+def _unmark(generator: Any, original: Any) -> None:
+    if isinstance(generator, numpy.random.RandomState):
+        generator.set_state(original.get_state(legacy=False))
+    elif isinstance(generator, random.Random):
+        generator.setstate(original.getstate())
 
 
 def _marked_part(generator: Any) -> object:
