@@ -32,7 +32,8 @@ def may_mount():
 
 
 @pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
-def test_systems_do_the_work(job, may_mount, recipe):
+def test_systems_do_the_work(job, may_mount, recipe, command, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_COMMAND", command)  # as shardfeed bench does; it may not be in PATH
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
     if absent := result["missing"].keys() & {"sshfs", "rclone", "versitygw"}:
         pytest.skip(f"it needs {absent}")
