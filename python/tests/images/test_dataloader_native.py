@@ -1,5 +1,6 @@
 """Tests of DataLoader with an ImageFolder that Go reads. The oracle is the same loader with SHARDFEED_NATIVE=0."""
 
+import ctypes
 import gc
 import json
 import os
@@ -305,12 +306,15 @@ def test_a_killed_process_starts_again(root):
     assert exact(got) == exact(list(make(loader.dataset))) and loader.stats()["native"]["samples"] == ROWS
 
 
+PIDFD_OPEN = 434  # the number of that system call. conda-forge's Python, which .ci/stack may use, lacks os.pidfd_open.
+
+
 def test_a_killed_worker_takes_its_process_along(root):
     batches = iter(make(ImageFolder(root, training()), 1, num_workers=1))
     next(batches)
     worker = batches._workers[0].pid
     (engine,) = engines(worker)
-    with open(os.pidfd_open(engine), "rb", 0) as ended:
+    with open(ctypes.CDLL(None).syscall(PIDFD_OPEN, engine, 0), "rb", 0) as ended:
         os.kill(worker, signal.SIGKILL)
         assert select.select([ended], [], [], 60)[0]
     with pytest.raises(RuntimeError, match="exited unexpectedly"):
