@@ -151,7 +151,7 @@ type scanner struct {
 	mapType reflect.Type // if the fields are the keys of a map
 	key     string       // if this is one of those; in an object, it is quoted
 
-	format   traits.Format // whose rule applies
+	format   traits.Format // decides which of the type's methods Scan calls
 	isObject bool          // whether the fields are the keys of an object for UnmarshalJSON
 
 	columnScanner

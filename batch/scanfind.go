@@ -17,7 +17,7 @@ type finder struct {
 	tree   *tree
 	kinds  map[string]string
 	traits traits.Traits
-	format traits.Format // whose rule applies, where a column may have several
+	format traits.Format // the format to assume for a column that comes from files of several formats
 	fields []Field
 	root   *scanner
 	leaves []*scanner // those that have a column

@@ -20,7 +20,7 @@ type parser struct {
 	encodings traits.Encodings
 	path      string        // in encodings, of the current value
 	scale     int           // of the current member
-	format    traits.Format // whose rule applies
+	format    traits.Format // decides which of a type's methods the parser calls
 }
 
 // parse sets to, which is zero.

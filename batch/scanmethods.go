@@ -253,7 +253,7 @@ func formatsOf(b *Batch) []traits.Format {
 	return slices.Compact(all)
 }
 
-// formatOf returns the format whose rule applies to a column: the finder's, unless the column never has that one.
+// formatOf returns the format to assume for a column. That is the finder's format, unless the column never has it.
 func (f *finder) formatOf(column string) traits.Format {
 	formats := f.batch.Traits.FormatOf(column).Split()
 	if slices.Contains(formats, f.format) {

@@ -39,7 +39,8 @@ type Stats struct {
 // lately waited for less than 5 % of its time. A batch that is still awaited counts.
 func (s Stats) Bottleneck() (stage, advice string) {
 	if s.Pace.Gaps == 0 && (s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers) { // only the sums tell
-		s.Wait = max(s.Wait, s.Pace.Stalled) // the stalled loop may be that of a loader with LoaderConfig
+		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in s.Wait.
+		s.Wait = max(s.Wait, s.Pace.Stalled)
 		s.Pace.Wait = s.WaitShare()
 		s.Pace.Shortfall = s.Pace.Wait
 	}

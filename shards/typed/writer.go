@@ -25,7 +25,8 @@ type Config struct {
 	Keys []coltype.Field
 	// RowsPerShard is 0 if the table has one shard.
 	RowsPerShard int
-	// Format is that of the files that the rows come from, for batch.Scan. It may be "".
+	// Format is the file format of the input, or "" if it is unknown. The shards store it, so that batch.Scan reads
+	// them as it would read the input.
 	Format traits.Format
 }
 
@@ -98,7 +99,9 @@ func (w *Writer) Widen(ctx context.Context, keys []coltype.Field) (*Writer, erro
 	if err != nil {
 		return w, err
 	}
-	wider, err := Create(w.dir, Config{Keys: keys, RowsPerShard: w.config.RowsPerShard, Format: w.config.Format})
+	config := w.config
+	config.Keys = keys
+	wider, err := Create(w.dir, config)
 	if err != nil {
 		return w, err
 	}

@@ -60,7 +60,8 @@ func CheckInside(dir string, files int) error {
 	return nil
 }
 
-// RenameInside renames a directory within its parent. If the file system refuses, the error is that of CheckInside.
+// RenameInside renames a directory within its parent. If the file system can't rename directories, it returns
+// the same error as CheckInside.
 func RenameInside(from, to string) error {
 	err := rename(from, to)
 	// EPERM may be about this directory alone, as under a parent with the sticky bit.

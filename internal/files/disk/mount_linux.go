@@ -110,7 +110,8 @@ func (t mountTable) mountOf(device uint64, statfs func(string, *unix.Statfs_t) e
 	return e.describe()
 }
 
-// isRemote decides for a device whose type in statfs is that of FUSE or 9p. Both have local and remote uses.
+// isRemote reports whether a FUSE or 9p device keeps its files on another machine. kind is its type in statfs, which
+// isn't enough to tell, because both protocols also serve local files.
 func (t mountTable) isRemote(device uint64, kind uint32) bool {
 	if e, known := t.find(device); known {
 		return e.describe().Remote

@@ -84,7 +84,7 @@ func SamplerOf(ctx context.Context) *Sampler {
 }
 
 // WithEachOnce returns a context for an evaluation or for inference, in which no sample may count
-// twice. Its reads leave out bad samples, and don't replace them.
+// twice. A read with this context drops bad samples instead of replacing them.
 func WithEachOnce(ctx context.Context) context.Context {
 	return context.WithValue(ctx, onceKey{}, true)
 }

@@ -13,7 +13,7 @@ import (
 type Traits struct {
 	// Tag is the struct tag that names the columns of the files' format: "json", "parquet" or "csv". It may be "".
 	Tag string
-	// Format is that of the columns whose Encodings record none: see FormatOf.
+	// Format is the default file format of the columns. A column's Encodings may override it: see FormatOf.
 	Format Format
 	// FromStructs says that batch.FromStructs has encoded the values, so the format of a transform's input doesn't apply.
 	FromStructs bool

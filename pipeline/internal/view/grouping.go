@@ -54,7 +54,7 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 // planned opens a plan for the set's rows, and returns the set of its groups.
 func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
 	if slices.ContainsFunc(s.tables(), func(t *table) bool { return t.fileTraits().HasUnknownTime }) {
-		cfg.InMemory = true // a stored plan may be for other rows
+		cfg.InMemory = true // the files may have changed unnoticed since a plan was cached
 	}
 	if slices.ContainsFunc(s.tables(), (*table).isOwn) {
 		if cfg, err = s.withKnownLengths(cfg); err != nil {

@@ -24,7 +24,8 @@ from .._threads import READ_AHEAD_THREAD
 _SPACING = 200  # looking at the CPU time or the memory takes about one part in so many of the time
 _LEAST_BYTES = 8 << 20  # that a worker copies as it starts
 _EXACT_SHARE = 1 / 32  # mapped files are subtracted once a worker uses this fraction of its limit
-# Linux's names for shared memory that ends with its process: that of a worker's batches, of mmap(-1), and of torch.
+# This shared memory is freed when its process ends. The names are Linux's for a worker's batches, for mmap(-1),
+# and for torch's shared tensors.
 _OWN_SHARED_MEMORY = re.compile("/memfd:shardfeed-worker|/dev/zero|/dev/shm/torch_")
 
 

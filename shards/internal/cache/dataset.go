@@ -165,7 +165,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned)+companions)
-	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(in.format)
+	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(entryVersion(in.format))
 	d.dir = d.entry(d.wanted, d.skips())
 	absolute := cachedir.Absolute(in.path)
 	d.createEntry = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }

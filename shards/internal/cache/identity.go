@@ -28,7 +28,7 @@ func Identity(r mapped.Reader) string {
 	if d == nil {
 		return ""
 	}
-	return d.identity + d.listing + suffixOfVersion(d.format.Version)
+	return d.identity + d.listing + versionSuffix(d.format.Version)
 }
 
 // identityOf hashes the options that decide the rows, and the directory of the files.
@@ -55,11 +55,8 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 // entryVersion returns the version of the cache entries of a format.
 func entryVersion(f *format.Format) int { return f.Version + f.ChecksVersion }
 
-// versionSuffix returns the entryVersion of a format as the end of a hash.
-func versionSuffix(f *format.Format) string { return suffixOfVersion(entryVersion(f)) }
-
-// suffixOfVersion returns a version as the end of a hash. It is "" for version 0.
-func suffixOfVersion(version int) string {
+// versionSuffix returns a version as the end of a hash. It is "" for version 0.
+func versionSuffix(version int) string {
 	if version == 0 {
 		return ""
 	}
@@ -70,5 +67,6 @@ func suffixOfVersion(version int) string {
 func (d *dataset) supersedes(variantKey string) bool {
 	hash, suffix, _ := strings.Cut(variantKey, "v")
 	version, _ := strconv.Atoi(suffix)
-	return version < entryVersion(d.format) && hash+versionSuffix(d.format) == d.variantKey
+	current := entryVersion(d.format)
+	return version < current && hash+versionSuffix(current) == d.variantKey
 }

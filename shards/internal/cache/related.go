@@ -47,9 +47,10 @@ func (d *dataset) useOtherEntry() {
 
 // useEquivalentEntry switches to the entry of the same files that differs only in options without an effect.
 func (d *dataset) useEquivalentEntry() {
+	suffix := versionSuffix(entryVersion(d.format))
 	for _, dir := range d.relatedEntries() {
 		a, err := readMetadata(dir)
-		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, versionSuffix(d.format)) || len(a.VariantKey) != len(d.variantKey) {
+		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, suffix) || len(a.VariantKey) != len(d.variantKey) {
 			continue
 		}
 		// What the other entry has found of nesting and bad rows holds only for its columns.

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// energonSplits is the file in which Megatron Energon assigns tar files to splits. Listings leave it out.
+	// energonSplits is the file in which Megatron Energon assigns tar files to splits. It is in a hidden
+	// directory, so it doesn't appear in a listing of the data set.
 	energonSplits = ".nv-meta/split.yaml"
 	// energonTimeout limits the search for that file, so that cached data still opens while its server is down.
 	energonTimeout = 5 * time.Second

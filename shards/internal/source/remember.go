@@ -36,7 +36,8 @@ func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, err
 // options and look for companions anew. If the mount doesn't know the file's time, they are kept only until Release.
 func Remember(ctx context.Context, what, name string, mount storage.Mount, v storage.Version, read func() ([]byte, error)) ([]byte, error) {
 	key := headName(what, cachedir.Absolute(name), fmt.Sprint(v.Size, v.Modified, v.Changed)) // a remount changes the inode
-	root := settingsOf(ctx).cache
+	s := settingsOf(ctx)
+	root := s.cache
 	if root == "" || isPlaceholderTime(ctx, name, mount, time.Unix(0, v.Modified)) {
 		return recall(ctx, key, "", save, read)
 	}
@@ -48,7 +49,6 @@ func Remember(ctx context.Context, what, name string, mount storage.Mount, v sto
 			return nil, context.Cause(ctx)
 		}
 	}
-	s := settingsOf(ctx)
 	s.touchHeaders.Do(func() { cachedir.Touch(cachedir.HeadersDir(root)) })
 	saveHeader := func(file string, content []byte) bool {
 		s.storedHeaders.Store(true)

@@ -36,6 +36,10 @@ class _Read:
     row: Index  # the sampler's index, for error messages
     call: Call | None = None  # None until it is given to the threads
 
+    @property
+    def method(self) -> _Method:
+        return id(self.dataset), self.mark
+
     def matches(self, index: Index) -> bool:
         """Report whether a call with an equal index is this read. The method may treat types differently."""
         is_converted = self.call is None and type(index) is int  # __getitem__ may pass int(index)
@@ -102,10 +106,11 @@ class Scheduler:
         this_thread.scheduler = self._outer_scheduler
         plan = self._plans.pop(id(self._task), None)
         if plan is not None:
-            self._current_report().rows = plan.rows
-            self._current_report().unused.update(read.mark.name for read in plan.drop())
-        report, self._report, self._task = self._report, None, None
-        return report
+            report = self._current_report()
+            report.rows = plan.rows
+            report.unused.update(read.mark.name for read in plan.drop())
+        finished, self._report, self._task = self._report, None, None
+        return finished
 
     def close(self) -> None:
         """Let the threads end, without waiting for them."""
@@ -154,15 +159,15 @@ class Scheduler:
         for row in rows:
             plan.rows += 1
             for dataset, mark, index in self._datasets.calls_for(row):
-                method, read = (id(dataset), mark), _Read(dataset, mark, index, row)
-                plan.reads[method, _key_of(index)].append(read)
-                if method in self._started:
+                read = _Read(dataset, mark, index, row)
+                plan.reads[read.method, _key_of(index)].append(read)
+                if read.method in self._started:
                     self._start(read)
         return plan
 
     def _start(self, read: _Read) -> None:
         mark = read.mark
-        if (id(read.dataset), mark) in self._called_with_int and _is_integer(read.index):
+        if read.method in self._called_with_int and _is_integer(read.index):
             read.index = operator.index(read.index)
         if mark not in self._pools:
             self._pools[mark] = ThreadPool(mark.threads)
@@ -179,12 +184,11 @@ class Scheduler:
         if source := _random_source_used_since(states, uses):
             self._current_report().warnings.add(USES_RANDOM.format(name=read.mark.name, source=source))
             return value
-        method = id(read.dataset), read.mark
-        self._started.add(method)
+        self._started.add(read.method)
         if type(index) is not type(read.index):
-            self._called_with_int.add(method)
+            self._called_with_int.add(read.method)
         for plan in self._plans.values():
-            for other in plan.reads_of(method):
+            for other in plan.reads_of(read.method):
                 if other.call is None:
                     self._start(other)
         return value

@@ -105,8 +105,9 @@ func (f *Flattener) FixedColumns() map[string]int {
 	return indexes
 }
 
-// Read calls use with some columns of a record, in turn. Their data may be that of the record. Read returns false as
-// soon as use does, or if a column can't be read, has another type than its schema says, or needs a warning.
+// Read calls use for each of the record's columns in indexes, where k is the position in indexes. A column may share
+// memory with the record. Read stops and returns false if use returns false, or if a column can't be read, has
+// another type than its schema says, or needs a warning.
 func (f *Flattener) Read(record arrow.Record, indexes []int, use func(k int, c *format.Column) bool) (ok bool) {
 	err := ipcfile.Guard(func() (err error) {
 		columns := borrowColumns(record)
