@@ -65,7 +65,7 @@ type Batch struct {
 // caller. If alloc is nil, the slab is on the Go heap.
 func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	if layout.Rows() != len(step.Samples) {
-		return nil, fmt.Errorf("batch: the layout has %d rows, the step %d samples", layout.Rows(), len(step.Samples))
+		return nil, fmt.Errorf("batch: the layout has %d rows, but the step has %d samples", layout.Rows(), len(step.Samples))
 	}
 	if alloc == nil {
 		alloc = Heap
@@ -76,7 +76,7 @@ func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	slab, err := alloc.Get(layout.Size())
 	if err != nil {
-		return nil, fmt.Errorf("batch: allocate %d bytes for %d rows: %w", layout.Size(), layout.Rows(), err)
+		return nil, fmt.Errorf("batch: failed to allocate %d bytes for %d rows: %w", layout.Size(), layout.Rows(), err)
 	}
 	b := &Batch{Step: step, Layout: layout, Slab: slab, alloc: alloc}
 	b.refs.Store(1)
@@ -90,7 +90,7 @@ func From(step Step, columns ...Column) (*Batch, error) {
 	fields, items := make([]Field, len(columns)), []int(nil)
 	for i, c := range columns {
 		if c.Rows != len(step.Samples) {
-			return nil, fmt.Errorf("batch: column %v has %d rows, the step %d samples", c.Field, c.Rows, len(step.Samples))
+			return nil, fmt.Errorf("batch: column %v has %d rows, but the step has %d samples", c.Field, c.Rows, len(step.Samples))
 		}
 		fields[i] = c.Field
 		if c.Ragged() {
@@ -132,14 +132,14 @@ func (c Column) items() (int, error) {
 		return 0, nil
 	}
 	if len(c.Offsets) != c.Rows+1 {
-		return 0, fmt.Errorf("batch: column %v has %d Offsets for %d rows: give the start of each row, and then the number of items", c.Field, len(c.Offsets), c.Rows)
+		return 0, fmt.Errorf("batch: column %v has %d Offsets for %d rows; Offsets must contain the start of each row, followed by the total number of items", c.Field, len(c.Offsets), c.Rows)
 	}
 	if c.Offsets[0] != 0 {
-		return 0, fmt.Errorf("batch: column %v: its Offsets start at %d: cut Data to its rows, and count from 0", c.Field, c.Offsets[0])
+		return 0, fmt.Errorf("batch: column %v: Offsets must start at 0, but start at %d; trim Data to the column's rows and adjust the offsets", c.Field, c.Offsets[0])
 	}
 	for row := range c.Rows {
 		if c.Offsets[row+1] < c.Offsets[row] {
-			return 0, fmt.Errorf("batch: column %v: its Offsets fall from %d to %d in row %d: give the start of each row, not its length", c.Field, c.Offsets[row], c.Offsets[row+1], row)
+			return 0, fmt.Errorf("batch: column %v: Offsets decrease from %d to %d in row %d; each offset must be the start of a row, not its length", c.Field, c.Offsets[row], c.Offsets[row+1], row)
 		}
 	}
 	return int(c.Offsets[c.Rows]), nil
@@ -152,16 +152,16 @@ func (c Column) checkData(p columnSpan) error {
 		return nil
 	}
 	if c.Ragged() {
-		return fmt.Errorf("batch: column %v has %d bytes of Data, but the %d items of its Offsets need %d: check its Type, Shape and Offsets", c.Field, len(c.Data), p.items, size)
+		return fmt.Errorf("batch: column %v has %d bytes of Data, but %d items require %d bytes; check the column's Type, Shape and Offsets", c.Field, len(c.Data), p.items, size)
 	}
-	return fmt.Errorf("batch: column %v has %d bytes of Data, but its %d rows need %d: check its Type and Shape", c.Field, len(c.Data), c.Rows, size)
+	return fmt.Errorf("batch: column %v has %d bytes of Data, but %d rows require %d bytes; check the column's Type and Shape", c.Field, len(c.Data), c.Rows, size)
 }
 
 // Column returns the named column. It panics if there is none, if the batch was
 // released, or if the host can't access the memory.
 func (b *Batch) Column(name string) Column {
 	if b.Slab == nil && b.Addr != 0 {
-		panic(fmt.Sprintf("batch: column %q is in device memory, which the host can't access", name))
+		panic(fmt.Sprintf("batch: column %q is in device memory, which the host cannot access", name))
 	}
 	return b.Layout.Column(b.Slab, name)
 }
@@ -177,7 +177,7 @@ func (b *Batch) Column(name string) Column {
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {
-		return nil, errors.New("batch: it was released, or doesn't come from New or From")
+		return nil, errors.New("batch: cannot move a batch that was released or was not created by New or From")
 	}
 	if refs == 1 && (alloc == nil || sameAllocator(alloc, b.alloc)) {
 		return b, nil
@@ -209,7 +209,7 @@ func (b *Batch) Bytes() int { return b.Layout.Size() }
 // Retain keeps the batch valid until another call of Release.
 func (b *Batch) Retain() {
 	if b.refs.Add(1) <= 1 {
-		panic("batch: Retain after the last Release, or of a batch in device memory")
+		panic("batch: Retain called on a batch that was already released or is in device memory")
 	}
 }
 
@@ -222,7 +222,7 @@ func (b *Batch) Release() {
 		b.alloc.Put(slab)
 	case n == -1 && b.moved.Load(): // by the loop that had lent it
 	case n < 0:
-		panic("batch: Release after the last Release")
+		panic("batch: Release called on a batch that was already released")
 	}
 }
 
@@ -305,7 +305,7 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 			return t, err
 		}
 		if k := slices.Index(read, false); k >= 0 {
-			return t, &SampleError{step.Samples[k], errors.New("the read called runtime.Goexit")}
+			return t, &SampleError{step.Samples[k], errors.New("the read function called runtime.Goexit")}
 		}
 		return join(step, samples)
 	}

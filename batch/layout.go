@@ -63,7 +63,7 @@ func (t Type) String() string {
 // MarshalText returns the name of the type.
 func (t Type) MarshalText() ([]byte, error) {
 	if t.Size() == 0 {
-		return nil, fmt.Errorf("batch: %v is not a type", t)
+		return nil, fmt.Errorf("batch: invalid data type %v", t)
 	}
 	return []byte(types[t].name), nil
 }
@@ -76,7 +76,7 @@ func (t *Type) UnmarshalText(text []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("batch: %q is not a type of values", text)
+	return fmt.Errorf("batch: unknown data type %q", text)
 }
 
 // Field describes a column: its name, the type of its values and the shape of a
@@ -132,11 +132,11 @@ func (f Field) String() string {
 
 func (f Field) validate() error {
 	if f.Name == "" {
-		return fmt.Errorf("batch: a column has no name")
+		return fmt.Errorf("batch: column name must not be empty")
 	}
 	size := f.Type.Size()
 	if size == 0 {
-		return fmt.Errorf("batch: column %s has no type", f.Name)
+		return fmt.Errorf("batch: column %s has a missing or invalid type", f.Name)
 	}
 	shape := f.Shape
 	if f.Ragged() && shape[0] == -1 {
@@ -144,7 +144,7 @@ func (f Field) validate() error {
 	}
 	for _, d := range shape {
 		if d < 0 || d > 0 && size > math.MaxInt/d {
-			return fmt.Errorf("batch: column %s: no memory holds a row of shape %v", f.Name, f.Shape)
+			return fmt.Errorf("batch: column %s: invalid shape %v: a dimension is negative or too large", f.Name, f.Shape)
 		}
 		size *= d
 	}
@@ -181,7 +181,7 @@ type columnSpan struct {
 func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 	l := Layout{fields: fields, spans: make([]columnSpan, len(fields)), rows: rows}
 	if rows < 0 {
-		return Layout{}, fmt.Errorf("batch: a layout of %d rows", rows)
+		return Layout{}, fmt.Errorf("batch: invalid row count %d: must not be negative", rows)
 	}
 	if len(fields) > 32 {
 		l.names = make(map[string]int, len(fields))
@@ -191,7 +191,7 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 			return Layout{}, err
 		}
 		if _, twice := l.names[f.Name]; twice || l.names == nil && slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name }) {
-			return Layout{}, fmt.Errorf("batch: two columns are named %s", f.Name)
+			return Layout{}, fmt.Errorf("batch: duplicate column name %s", f.Name)
 		}
 		if l.names != nil {
 			l.names[f.Name] = i
@@ -204,19 +204,19 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 				n, items = items[0], items[1:]
 			}
 			if n < 0 || n > math.MaxInt32 {
-				return Layout{}, fmt.Errorf("batch: column %s: %d items are out of range: a batch can have up to 2³¹-1: use fewer rows", f.Name, n)
+				return Layout{}, fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; use a smaller batch size", f.Name, n)
 			}
 			l.spans[i].items = n
 			fits = l.add(uint(rows)+1, 4)
 		}
 		l.spans[i].begin = l.size
 		if !fits || !l.add(uint(n), f.RowBytes()) {
-			return Layout{}, fmt.Errorf("batch: column %s: no memory holds %d %s of %d bytes", f.Name, n, what, f.RowBytes())
+			return Layout{}, fmt.Errorf("batch: column %s is too large to allocate (%d %s of %d bytes each)", f.Name, n, what, f.RowBytes())
 		}
 		l.spans[i].end = l.spans[i].begin + n*f.RowBytes()
 	}
 	if len(items) > 0 {
-		return Layout{}, fmt.Errorf("batch: NewLayout got items for %d columns too many: only ragged columns need them", len(items))
+		return Layout{}, fmt.Errorf("batch: too many item counts passed to NewLayout (%d extra); pass one count per ragged column", len(items))
 	}
 	return l, nil
 }
@@ -244,7 +244,7 @@ func (l Layout) Size() int { return l.size }
 func (l Layout) At(slab []byte, i int) Column {
 	p := l.spans[i]
 	if slab == nil && l.Size() > 0 {
-		panic(fmt.Sprintf("batch: column %q is used after the batch was released, or in device memory: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
+		panic(fmt.Sprintf("batch: cannot access column %q: the batch was released or is in device memory; to use a batch after the loop body returns, copy it or call Retain", l.fields[i].Name))
 	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end], Bool: p.bools}
 	if c.Ragged() {
@@ -267,7 +267,7 @@ func (l Layout) Offset(name string) (offset int, f Field) {
 func (l Layout) Offsets(name string) (offset, items int) {
 	i := l.index(name)
 	if !l.fields[i].Ragged() {
-		panic(fmt.Sprintf("batch: column %v has no offsets: it isn't ragged", l.fields[i]))
+		panic(fmt.Sprintf("batch: column %v has no offsets because it is not ragged", l.fields[i]))
 	}
 	return l.spans[i].offsets, l.spans[i].items
 }
@@ -285,7 +285,7 @@ func (l Layout) index(name string) int {
 			return i
 		}
 	}
-	panic(fmt.Sprintf("batch: no column %q: there are %v", name, l.fields))
+	panic(fmt.Sprintf("batch: column %q not found; available columns: %v", name, l.fields))
 }
 
 // Column is a column of a batch. It points into the slab and is valid as long
@@ -338,7 +338,7 @@ func Values[T Element | int | bool](name string, values []T, shape ...int) Colum
 		c.Rows = len(values) / n
 	}
 	if c.Ragged() || c.Rows*c.Values() != len(values) {
-		panic(fmt.Sprintf("batch: %d values don't fill whole rows of column %v", len(values), c.Field))
+		panic(fmt.Sprintf("batch: cannot split %d values evenly into rows of column %v", len(values), c.Field))
 	}
 	return c
 }
@@ -413,7 +413,7 @@ func Append[T Element | int](dst []T, c Column) []T {
 	case Float64:
 		return convert[float64](dst, c)
 	}
-	panic(fmt.Sprintf("batch: can't convert column %v: view it as uint16", c.Field))
+	panic(fmt.Sprintf("batch: cannot convert column %v: Go has no 16-bit float type; use View[uint16] instead", c.Field))
 }
 
 func convert[F Element, T Element | int](dst []T, c Column) []T {
@@ -434,7 +434,7 @@ func View[T Element](c Column) []T {
 	var zero T
 	want := TypeOf[T]()
 	if c.Type != want && !((c.Type == Float16 || c.Type == BFloat16) && want == Uint16) {
-		panic(fmt.Sprintf("batch: can't view column %v as %v", c.Field, want))
+		panic(fmt.Sprintf("batch: cannot view column %v as type %v", c.Field, want))
 	}
 	if len(c.Data) == 0 {
 		return nil

@@ -50,7 +50,7 @@ func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
 		return known.(*tree), nil
 	}
 	if t.Kind() != reflect.Struct {
-		return nil, fmt.Errorf("batch: rows of type %v aren't structs", t)
+		return nil, fmt.Errorf("batch: row type %v is not a struct", t)
 	}
 	root := &tree{member: member{typ: t, path: cmp.Or(t.Name(), "struct"), inJSON: inJSON}, columns: map[string]bool{}}
 	if err := root.addFields(t, "", nil, []reflect.Type{t}); err != nil {
@@ -88,7 +88,7 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: m.inJSON}
 		field.readOptions()
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
-			return fmt.Errorf("batch: field %s is a pointer that can't be set: export its type, or embed the struct itself", field.path)
+			return fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; export the struct type or embed it by value", field.path)
 		}
 		if name := nameIn(f.Tag, "json"); name != "" || !embedded {
 			field.column = prefix + cmp.Or(name, nameIn(f.Tag, "parquet"), nameIn(f.Tag, "csv"), f.Name)

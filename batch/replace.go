@@ -59,7 +59,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 				return t, err
 			}
 			if !slices.Contains(step.Samples, e.Sample) {
-				return t, fmt.Errorf("batch: the error names a sample that isn't in the step: give a number from Step.Samples, not a row of the batch: %w", err)
+				return t, fmt.Errorf("batch: SampleError.Sample must be one of Step.Samples, not a row index within the batch: %w", err)
 			}
 			if err := r.add(e, step.Epoch); err != nil {
 				return t, err
@@ -113,7 +113,7 @@ func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
 	for other := range r.candidates(epoch, e.Sample) {
 		return other, nil
 	}
-	return 0, fmt.Errorf("no sample can be read: %w", e)
+	return 0, fmt.Errorf("cannot replace a bad sample because no readable samples remain: %w", e)
 }
 
 // good returns the step without the samples that are known to be bad. Others replace them, except
@@ -150,7 +150,7 @@ func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error)
 		group := step.Samples[step.Groups[g]:end]
 		limit.Replace(group, r.isBad, candidates)
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
-			return step, fmt.Errorf("no sample that fits the limit can be read: %w", r.bad[group[0]])
+			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is within the batch's length limit: %w", r.bad[group[0]])
 		}
 	}
 	return r.withoutBad(step)

@@ -104,7 +104,7 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 		return rows, err
 	}
 	if b == nil || b.Slab == nil && b.Layout.Size() > 0 {
-		return rows, errors.New("batch: Scan got a batch that is nil, released, or in device memory: scan it in the loop's body, before it goes to a device")
+		return rows, errors.New("batch: cannot scan a batch that is nil, released, or in device memory; call Scan inside the loop body, before the batch is copied to a device")
 	}
 	var finders []*finder
 	formats := []traits.Format{traits.Unknown}
@@ -157,7 +157,7 @@ type scanner struct {
 	columnScanner
 }
 
-var errNull = errors.New("a value is null: use a pointer for it")
+var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
 // failIn returns the error for a row, or nil if err is.
 func (s *scanner) failIn(row int, err error) error {
@@ -266,7 +266,7 @@ func (s *scanner) zip(to reflect.Value, parts []reflect.Value, row int) error {
 	}
 	for k, list := range parts {
 		if list.Len() != to.Len() {
-			return s.fields[k].failIn(row, fmt.Errorf("it has %d items, and its list has %d", list.Len(), to.Len()))
+			return s.fields[k].failIn(row, fmt.Errorf("list length mismatch: the field has %d items, but the enclosing list has %d", list.Len(), to.Len()))
 		}
 	}
 	items := make([]reflect.Value, len(parts))

@@ -80,7 +80,7 @@ func (s *scanner) bind(b *Batch) error {
 }
 
 func (s *scanner) mismatch() error {
-	return fmt.Errorf("batch: field %s of type %v can't hold the column %v: use a type that suits it, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
+	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
 // isBytes reports whether a row is text or bytes. They become wider numbers only if they are known to be numbers,

@@ -38,7 +38,7 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	case decodingOf(t.typ, format) == byUnmarshalJSON:
 		f.root, err = f.objectScanner(t.member, "")
 	case t.fieldsErr != nil:
-		err = fmt.Errorf("%w; its UnmarshalJSON is called only if all rows are known to come from JSON", t.fieldsErr)
+		err = fmt.Errorf("%w; the type's UnmarshalJSON method is only used if all rows are known to come from JSON files", t.fieldsErr)
 	default:
 		f.root, err = f.structScanner(t.member, "")
 	}
@@ -119,7 +119,7 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 		}
 		matches := slices.DeleteFunc(f.matching(prefix+name), isForeign)
 		if len(matches) > 1 {
-			return nil, fmt.Errorf("batch: field %s matches the columns %q: name one in its tag json", m.path, matches)
+			return nil, fmt.Errorf("batch: field %s matches multiple columns %q; select one with a json tag", m.path, matches)
 		}
 		if len(matches) == 1 {
 			return f.leafScanner(m, matches[0])
@@ -131,7 +131,7 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 	if tagged == "-" || f.hasNoValues(m, prefix) {
 		return nil, nil
 	}
-	return nil, fmt.Errorf("batch: field %s has no column %q: name one of %v in its tag json, or leave it out with `json:\"-\"`", m.path, m.column, f.batch.Layout.fields)
+	return nil, fmt.Errorf("batch: field %s: column %q not found (available columns: %v); set the column name in a json tag, or skip the field with `json:\"-\"`", m.path, m.column, f.batch.Layout.fields)
 }
 
 // hasNoValues reports whether a field lacks a column since no row of some JSON files has a value for it. Unless
@@ -156,9 +156,9 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	case t == reflect.TypeFor[any]():
 		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
 	case item.Kind() == reflect.Struct && methodsOf(item).json && format == traits.Unknown:
-		return nil, fmt.Errorf("batch: field %s of type %v has UnmarshalJSON, but the columns that begin with %q aren't known to come from JSON; write the shards again, or use a struct without that method", m.path, m.typ, prefix)
+		return nil, fmt.Errorf("batch: field %s of type %v implements UnmarshalJSON, but the columns with prefix %q are not known to come from JSON; regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
 	case item.Kind() != reflect.Struct || !isPlain(item):
-		return nil, fmt.Errorf("batch: field %s of type %v can't hold the columns that begin with %q: use a struct for them", m.path, m.typ, prefix)
+		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; use a struct type", m.path, m.typ, prefix)
 	case len(m.members) == 0: // the tree ends at maps, at nested lists and at recursive types
 		if err := m.addFields(item, prefix, nil, []reflect.Type{item}); err != nil {
 			return nil, err

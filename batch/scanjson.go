@@ -31,7 +31,7 @@ func (p *parser) parse(to reflect.Value, text string) error {
 		p.End()
 	}
 	if p.Err != nil {
-		return fmt.Errorf("%v needs JSON, so use a string or []byte for text or bytes: %w", to.Type(), p.Err)
+		return fmt.Errorf("cannot decode the value as JSON into type %v: %w; use a string or []byte for plain text or bytes", to.Type(), p.Err)
 	}
 	return err
 }
@@ -143,7 +143,7 @@ func copyBase64(to reflect.Value, text string) error {
 	case to.Len() == len(data):
 		copy(to.Bytes(), data)
 	default:
-		return fmt.Errorf("%d bytes don't fit %v", len(data), to.Type())
+		return fmt.Errorf("cannot store %d bytes in type %v", len(data), to.Type())
 	}
 	return err
 }
@@ -153,13 +153,13 @@ func setBase64(to reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
 	case err != nil || encoding != traits.Base64:
-		return fmt.Errorf("only some sources have bytes for %v: store the same type in all", to.Type())
+		return fmt.Errorf("cannot decode into type %v: the value is binary in some sources but not in others; use the same column type in all sources", to.Type())
 	case to.Kind() == reflect.String:
 		return setText(to, string(data))
 	case isSQLScanner(to.Type()):
 		return setSQLScanner(to, data)
 	case to.Type().Elem().Kind() != reflect.Uint8 || to.Len() != len(data):
-		return fmt.Errorf("%d bytes don't fit %v", len(data), to.Type())
+		return fmt.Errorf("cannot store %d bytes in type %v", len(data), to.Type())
 	}
 	copy(to.Bytes(), data)
 	return nil
@@ -181,7 +181,7 @@ func (p *parser) list(to reflect.Value) error {
 		}
 	}
 	if n != to.Len() {
-		return fmt.Errorf("%d items don't fit %v", n, to.Type())
+		return fmt.Errorf("cannot store %d items in type %v", n, to.Type())
 	}
 	if n == 0 && to.Kind() == reflect.Slice {
 		to.Set(reflect.MakeSlice(to.Type(), 0, 0))
@@ -238,7 +238,7 @@ func (p *parser) pairs(to reflect.Value) error {
 			}
 		}
 		if !isPair || p.More('}', len(pair)) || !pair[0].Comparable() {
-			return fmt.Errorf("%v needs an object, or a list of keys and values", t)
+			return fmt.Errorf("cannot decode into type %v: expected a JSON object or a list of key-value pairs", t)
 		}
 		to.SetMapIndex(pair[0], pair[1])
 	}
@@ -267,7 +267,7 @@ func (p *parser) object(to reflect.Value) error {
 	}
 	for i, match := range found {
 		if f := &tree.keys[i]; match == noMatch && !f.optional {
-			return fmt.Errorf("%s: the object has no key %q: name its key in the tag json, or use a pointer if it may be absent", f.path, f.key)
+			return fmt.Errorf("%s: the JSON object has no key %q; set the key in the field's json tag, or use a pointer if the key is optional", f.path, f.key)
 		}
 	}
 	return nil

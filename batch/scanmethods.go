@@ -134,7 +134,7 @@ func (s *scanner) callWithCell(to reflect.Value, row int) (err error) {
 	case s.isBytes():
 		cell = bytes.Clone(s.rowOf(row).Data)
 	case len(s.values.Shape) > 0 || s.numbers.unit > 0:
-		return fmt.Errorf("%v needs the text of a cell, but the column is %v; give it the type \"string\" in Options.Types", to.Type(), s.values.Field)
+		return fmt.Errorf("type %v can only be decoded from CSV text, but the column is %v; set the column's type to \"string\" in Options.Types", to.Type(), s.values.Field)
 	default:
 		if cell, err = s.appendJSON(nil, row); err != nil {
 			return err
@@ -146,7 +146,7 @@ func (s *scanner) callWithCell(to reflect.Value, row int) (err error) {
 		err = to.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
 	}
 	if err != nil && !s.isBytes() {
-		return fmt.Errorf("%v rejected %q: %w; to keep the cell's spelling, give the column the type \"string\" in Options.Types", to.Type(), cell, err)
+		return fmt.Errorf("type %v failed to parse %q: %w; to preserve the original CSV text, set the column's type to \"string\" in Options.Types", to.Type(), cell, err)
 	}
 	return err
 }
@@ -227,7 +227,7 @@ func (s *scanner) appendJSON(text []byte, row int) (_ []byte, err error) {
 // appendNonFinite appends NaN or an infinity, which a CSV cell can hold, but valid JSON can't.
 func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	if s.format != traits.CSV {
-		return nil, fmt.Errorf("UnmarshalJSON needs valid JSON, but the value is %v; use a float64", x)
+		return nil, fmt.Errorf("cannot pass %v to UnmarshalJSON because it is not valid JSON; use a float64 field", x)
 	}
 	return strconv.AppendFloat(text, x, 'g', -1, 64), nil
 }
@@ -276,7 +276,7 @@ func scanMixed(finders []*finder, to reflect.Value, row int) (err error) {
 			to.Set(value)
 		case !sameValue(to, value, 0):
 			return f.tree.differingMember(to, value).fail(f.batch.Samples[row], fmt.Errorf(
-				"the sources have several formats, and the type's methods give different values for %s and %s data; scan each format separately, or use a type without methods",
+				"the dataset mixes file formats, and this type decodes to different values for %s and %s data; scan each format separately, or use a type without unmarshal methods",
 				first.format, f.format))
 		}
 	}

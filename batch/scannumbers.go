@@ -55,7 +55,7 @@ func setCount(to reflect.Value, count int64, unit time.Duration) error {
 	if to.Type() == durationType {
 		to.SetInt(count * int64(unit))
 		if to.Int()/int64(unit) != count {
-			return fmt.Errorf("%d times %v doesn't fit time.Duration", count, unit)
+			return fmt.Errorf("duration %d * %v overflows time.Duration", count, unit)
 		}
 		return nil
 	}
@@ -70,11 +70,11 @@ func setCount(to reflect.Value, count int64, unit time.Duration) error {
 // setDecimal sets an integer to the digits of a decimal, of which scale follow the point.
 func setDecimal(to reflect.Value, x float64, scale int, encoding traits.Encoding) error {
 	if encoding != traits.Decimal {
-		return errors.New("its tag says decimal, but the column isn't known to have decimals alone: use a float64")
+		return errors.New("the field is tagged decimal, but the column's type is not known to be DECIMAL in every file; use a float64 field")
 	}
 	digits := math.Round(x * math.Pow10(scale))
 	if math.Abs(digits) >= 1e15 || digits/math.Pow10(scale) != x {
-		return fmt.Errorf("%v has over 15 digits, or over %d after the point: use a float64", x, scale)
+		return fmt.Errorf("decimal %v has more than 15 digits or more than %d decimal places; use a float64 field", x, scale)
 	}
 	return setFloat(to, digits)
 }
@@ -111,7 +111,7 @@ func (f *numberFormat) setList(to reflect.Value, c Column, nulls []bool) error {
 		to.Set(reflect.MakeSlice(to.Type(), c.Rows, c.Rows))
 	}
 	if to.Len() != c.Rows {
-		return fmt.Errorf("%d items don't fit %v", c.Rows, to.Type())
+		return fmt.Errorf("cannot store %d items in type %v", c.Rows, to.Type())
 	}
 	if memory := memoryOf(to, c.Type); memory != nil && nulls == nil && f.isPlainFor(to.Type().Elem()) {
 		copy(memory, c.Data)
@@ -188,7 +188,7 @@ func setInteger[T int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint6
 		fits = n == 0 || n == 1
 	}
 	if !fits {
-		return fmt.Errorf("%v doesn't fit %v", n, to.Type())
+		return fmt.Errorf("value %v cannot be represented as %v", n, to.Type())
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func setFloat(to reflect.Value, x float64) error {
 		to.SetFloat(x)
 		return nil
 	case x != math.Trunc(x) || x < math.MinInt64 || x >= 1<<64:
-		return fmt.Errorf("%v doesn't fit %v", x, to.Type())
+		return fmt.Errorf("value %v cannot be represented as %v", x, to.Type())
 	case x < 0:
 		return setInteger(to, int64(x))
 	}

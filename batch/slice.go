@@ -20,7 +20,7 @@ func Slice[T any](items []T) func(context.Context, Step) (Of[T], error) {
 		b := Of[T]{Step: step, Items: make([]T, len(step.Samples))}
 		for i, sample := range step.Samples {
 			if sample < 0 || sample >= len(items) {
-				return Of[T]{}, fmt.Errorf("batch: the step has sample %d, but the slice has %d items: make the order for that length", sample, len(items))
+				return Of[T]{}, fmt.Errorf("batch: sample %d is out of range for a slice of %d items; create the sampling order with the length of the slice", sample, len(items))
 			}
 			b.Items[i] = items[sample]
 		}
@@ -35,7 +35,7 @@ func Chunk[T any](source func(context.Context) iter.Seq2[T, error], size int) fu
 	return func(ctx context.Context) iter.Seq2[[]T, error] {
 		return func(yield func([]T, error) bool) {
 			if size < 1 {
-				yield(nil, fmt.Errorf("batch: Chunk got the size %d: a chunk has at least one item", size))
+				yield(nil, fmt.Errorf("batch: invalid chunk size %d: must be at least 1", size))
 				return
 			}
 			var chunk []T

@@ -63,7 +63,7 @@ func (p Plan) Steps() int {
 	p.checkSize()
 	n := p.Len
 	if n < 0 {
-		panic(fmt.Sprintf("batch: Plan.Len is %d", n))
+		panic(fmt.Sprintf("batch: invalid Plan.Len %d: must not be negative", n))
 	}
 	if n == 0 && p.Samples != nil {
 		n = p.count()
@@ -83,7 +83,7 @@ func (p Plan) count() (n int) {
 	for range p.Samples(0, 0) {
 		n++
 		if n > most {
-			panic("batch: Plan.Len is 0, and Samples is endless or too long to count: set Len to the number of samples in an epoch")
+			panic("batch: Plan.Len is 0, and Plan.Samples is infinite or too long to count; set Len to the number of samples in an epoch")
 		}
 	}
 	return n
@@ -91,7 +91,7 @@ func (p Plan) count() (n int) {
 
 func (p Plan) checkSize() {
 	if p.Size < 1 {
-		panic(fmt.Sprintf("batch: Plan.Size is %d: a step has at least one sample", p.Size))
+		panic(fmt.Sprintf("batch: invalid Plan.Size %d: must be at least 1", p.Size))
 	}
 }
 
@@ -101,9 +101,9 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	p.checkSize()
 	switch {
 	case p.Padded < 0:
-		panic(fmt.Sprintf("batch: Plan.Padded is %d", p.Padded))
+		panic(fmt.Sprintf("batch: invalid Plan.Padded %d: must not be negative", p.Padded))
 	case skip < 0:
-		panic(fmt.Sprintf("batch: skip is %d", skip))
+		panic(fmt.Sprintf("batch: invalid skip %d: must not be negative", skip))
 	}
 	if p.Group == nil {
 		return p.steps(epoch, skip)

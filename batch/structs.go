@@ -31,7 +31,7 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 		}
 	}
 	if len(rows) != len(step.Samples) {
-		return nil, fmt.Errorf("batch: FromStructs got %d rows for a step of %d samples", len(rows), len(step.Samples))
+		return nil, fmt.Errorf("batch: FromStructs got %d rows, but the step has %d samples", len(rows), len(step.Samples))
 	}
 	values := make([]reflect.Value, len(rows))
 	for i := range rows {
@@ -82,7 +82,7 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 	for row, v := range values {
 		hasValue := func(c Column) bool { return e.draft.Nulls[c.Name] == nil || !e.draft.Nulls[c.Name][row].Row }
 		if m.typ.Kind() == reflect.Pointer && v.IsValid() && !slices.ContainsFunc(e.columns[first:], hasValue) {
-			return m.fail(e.draft.Samples[row], errors.New("it has only nil fields, so it would come back as nil: make it nil, or no pointer"))
+			return m.fail(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, because it would be read back as nil; use a nil pointer or a non-pointer struct"))
 		}
 	}
 	return nil
@@ -175,7 +175,7 @@ func textOf(v reflect.Value, kind string) ([]byte, error) {
 		text, err := json.Marshal(pointer)
 		// Marshal writes this escape only in place of a byte that it has dropped.
 		if !hasEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
-			return nil, errors.New("JSON can't hold text that isn't UTF-8: use []byte for it")
+			return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 		}
 		return text, err
 	}
@@ -183,7 +183,7 @@ func textOf(v reflect.Value, kind string) ([]byte, error) {
 		return marshaler.MarshalText()
 	}
 	if v.Kind() != reflect.String {
-		return nil, fmt.Errorf("%v has UnmarshalText, so it needs MarshalText too", v.Type())
+		return nil, fmt.Errorf("type %v implements UnmarshalText, so it must also implement MarshalText", v.Type())
 	}
 	return []byte(v.String()), nil
 }

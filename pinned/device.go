@@ -77,7 +77,7 @@ type Mem struct {
 // Slice returns bytes i to j-1 of m.
 func (m Mem) Slice(i, j int) Mem {
 	if i < 0 || j < i || j > m.Len {
-		panic(fmt.Sprintf("pinned: slice [%d:%d] of %d bytes of device memory", i, j, m.Len))
+		panic(fmt.Sprintf("pinned: slice bounds [%d:%d] are out of range for %d bytes of device memory", i, j, m.Len))
 	}
 	s := Mem{Len: j - i}
 	if m.Addr != 0 {

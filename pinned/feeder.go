@@ -46,7 +46,7 @@ const (
 	copyRegion = "shardfeed.copy"
 )
 
-var errBusy = errors.New("pinned: the feeder is in use by a loop: end the loop first")
+var errBusy = errors.New("pinned: the feeder is in use; finish the current iteration first")
 
 // FeederConfig configures a Feeder. The zero FeederConfig suits most programs.
 type FeederConfig struct {
@@ -90,7 +90,7 @@ func (f *Feeder) Close() error {
 	late := f.late
 	f.late = nil
 	if err := f.settle(); err != nil {
-		return errors.Join(late, fmt.Errorf("pinned: close: %w", err))
+		return errors.Join(late, fmt.Errorf("pinned: failed to close the feeder: %w", err))
 	}
 	return errors.Join(late, f.free())
 }
@@ -102,7 +102,7 @@ func (f *Feeder) settle() error {
 		return nil // nothing was copied yet
 	}
 	if err := f.dev.DelayCopies(); err != nil {
-		return fmt.Errorf("delay copies: %w", err)
+		return fmt.Errorf("failed to make the copy stream wait for the compute stream: %w", err)
 	}
 	// An empty copy ends when the compute does.
 	fence, err := f.dev.Copy(f.buffers[i], nil)
@@ -110,7 +110,7 @@ func (f *Feeder) settle() error {
 		err = fence.Wait(context.Background())
 	}
 	if err != nil {
-		return fmt.Errorf("wait for compute: %w", err)
+		return fmt.Errorf("failed to wait for the compute stream: %w", err)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (f *Feeder) free() error {
 		}
 		err := f.dev.Free(m)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("pinned: free a buffer of %d bytes: %w", m.Len, err))
+			errs = append(errs, fmt.Errorf("pinned: failed to free a buffer of %d bytes: %w", m.Len, err))
 		}
 		return err == nil
 	})
@@ -163,7 +163,7 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 		p.beginWait()
 		defer p.finish()
 		if err := f.dev.DelayCopies(); err != nil { // in case the previous loop failed to
-			p.fail(fmt.Errorf("pinned: epoch %d: delay copies: %w", first, err))
+			p.fail(fmt.Errorf("pinned: epoch %d: failed to make the copy stream wait for the compute stream: %w", first, err))
 			return
 		}
 		err := p.drain(ctx, first, skip, end)
@@ -208,7 +208,7 @@ func (p *iteration) drain(ctx context.Context, first, skip, end int) (err error)
 			return // let the panic of the body pass
 		}
 		if v := recover(); v != nil {
-			err = fmt.Errorf("pinned: epoch %d: the source panicked: %v\n%s", first, v, debug.Stack())
+			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
 			if p.over {
 				p.unheard = errors.Join(p.unheard, err)
 			}
@@ -235,12 +235,12 @@ func (p *iteration) drain(ctx context.Context, first, skip, end int) (err error)
 func (p *iteration) start(host *batch.Batch) error {
 	defer trace.StartRegion(p.ctx, copyRegion).End()
 	if err := p.grow(p.next, host.Bytes()); err != nil {
-		return at(host.Step, "allocate device memory", err)
+		return at(host.Step, "failed to allocate device memory", err)
 	}
 	mem := p.buffers[p.next].Slice(0, host.Bytes())
 	fence, err := p.dev.Copy(mem, host.Slab)
 	if err != nil {
-		p.unheard = at(host.Step, "copy", err)
+		p.unheard = at(host.Step, "failed to copy the batch", err)
 		return p.unheard
 	}
 	host.Retain()
@@ -277,11 +277,11 @@ func (f *Feeder) grow(buffer, bytes int) error {
 func (p *iteration) deliver(ctx context.Context) {
 	b := p.pending[0].Batch
 	if ctx.Err() != nil {
-		p.fail(at(b.Step, "deliver", context.Cause(ctx)))
+		p.fail(at(b.Step, "failed to deliver the batch", context.Cause(ctx)))
 		return
 	}
 	if err := p.pending[0].fence.DelayCompute(); err != nil {
-		p.fail(at(b.Step, "delay compute", err))
+		p.fail(at(b.Step, "failed to make the compute stream wait for the copy", err))
 		return
 	}
 	if err := p.complete(ctx, p.pending[0]); err != nil {
@@ -311,7 +311,7 @@ func (p *iteration) complete(ctx context.Context, f pendingCopy) error {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return at(f.Step, "deliver", context.Cause(ctx))
+		return at(f.Step, "failed to deliver the batch", context.Cause(ctx))
 	case wait.Err() != nil && errors.Is(err, context.DeadlineExceeded):
 		p.patience = 0
 		f.Slab, err = batch.Heap.Get(len(f.host.Slab))
@@ -319,7 +319,7 @@ func (p *iteration) complete(ctx context.Context, f pendingCopy) error {
 		return err
 	}
 	_ = p.awaitCopy() // its error is err
-	return at(f.Step, "copy", err)
+	return at(f.Step, "failed to copy the batch", err)
 }
 
 // body runs the loop's body. Then it delays copies until the compute that the
@@ -336,7 +336,7 @@ func (p *iteration) body(b *batch.Batch) (err error) {
 		p.stats.Work += p.idle.Sub(begin)
 		p.mu.Unlock()
 		if err = p.dev.DelayCopies(); err != nil {
-			err = at(b.Step, "delay copies", err)
+			err = at(b.Step, "failed to make the copy stream wait for the compute stream", err)
 		}
 		if p.inBody { // the body panicked, so nobody gets err
 			p.unheard = errors.Join(p.unheard, err)
@@ -381,7 +381,7 @@ func (p *iteration) awaitCopy() error {
 	defer f.host.Release()
 	// The copy still reads the batch, so wait even if ctx is cancelled.
 	if err := f.fence.Wait(context.Background()); err != nil {
-		return at(f.Step, "copy", err)
+		return at(f.Step, "failed to copy the batch", err)
 	}
 	return nil
 }

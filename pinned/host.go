@@ -78,7 +78,7 @@ func (h *Host) alloc(n, kind int) ([]byte, error) {
 		return nil, errClosed
 	}
 	if n < 1 {
-		return nil, fmt.Errorf("pinned: can't allocate %d bytes: allocate at least 1", n)
+		return nil, fmt.Errorf("pinned: invalid allocation size %d: must be at least 1 byte", n)
 	}
 	b, err := allocate(n)
 	if err != nil {
@@ -97,10 +97,10 @@ func (h *Host) release(method string, b []byte, kind int) error {
 	first := unsafe.SliceData(b)
 	allocation, ok := h.allocations[first]
 	if !ok || allocation.kind != kind {
-		return fmt.Errorf("pinned: %s of %d bytes that are not allocated: they were freed before, or come from elsewhere", method, len(b))
+		return fmt.Errorf("pinned: %s called on %d bytes that are already freed or were allocated elsewhere", method, len(b))
 	}
 	if len(b) != len(allocation.mem) {
-		return fmt.Errorf("pinned: %s of %d bytes of an allocation of %d: pass all of it", method, len(b), len(allocation.mem))
+		return fmt.Errorf("pinned: %s called on %d bytes of a %d-byte allocation; pass the entire allocation", method, len(b), len(allocation.mem))
 	}
 	delete(h.allocations, first)
 	return free(allocation.mem)
@@ -110,10 +110,10 @@ func (h *Host) release(method string, b []byte, kind int) error {
 // until the copy has ended.
 func (h *Host) Copy(dst Mem, src []byte) (Fence, error) {
 	if len(src) > dst.Len {
-		return nil, fmt.Errorf("pinned: can't copy %d bytes to device memory of %d bytes", len(src), dst.Len)
+		return nil, fmt.Errorf("pinned: cannot copy %d bytes to a device buffer of %d bytes", len(src), dst.Len)
 	}
 	if !h.allocated(dst) {
-		return nil, fmt.Errorf("pinned: can't copy %d bytes to memory that is not allocated on the device", len(src))
+		return nil, fmt.Errorf("pinned: cannot copy %d bytes to memory that is not allocated on the device", len(src))
 	}
 	f := &hostFence{h, make(chan struct{})}
 	if !h.copies.push(func() { copy(dst.Bytes, src); close(f.done) }) {
@@ -156,7 +156,7 @@ func (h *Host) Queue(f func()) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			if h.failed == nil {
-				h.failed = fmt.Errorf("pinned: queued compute panicked: %v\n%s", p, debug.Stack())
+				h.failed = fmt.Errorf("pinned: a function on the compute stream panicked: %v\n%s", p, debug.Stack())
 			}
 		}
 	})
@@ -191,7 +191,7 @@ func (h *Host) queue(f func(), ended func(panicked any)) {
 		returned = true
 	})
 	if !queued {
-		panic("pinned: compute queued after Close")
+		panic("pinned: Queue or Run called after Close")
 	}
 }
 
@@ -225,7 +225,7 @@ func (h *Host) Close() error {
 	}
 	var leak error
 	if len(h.allocations) > 0 {
-		leak = fmt.Errorf("pinned: memory is still allocated: %d pieces (%d bytes) on the host, %d pieces (%d bytes) on the device: free it before closing the device",
+		leak = fmt.Errorf("pinned: memory is still allocated: %d allocations (%d bytes) on the host, %d allocations (%d bytes) on the device; free them before closing the device",
 			allocations[onHost], bytes[onHost], allocations[onDevice], bytes[onDevice])
 	}
 	return errors.Join(h.failed, leak)
@@ -259,7 +259,7 @@ func (f *hostFence) DelayCompute() error {
 
 var (
 	errClosed = errors.New("pinned: the device is closed")
-	errGoexit = errors.New("it called runtime.Goexit")
+	errGoexit = errors.New("the queued function called runtime.Goexit")
 )
 
 func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }

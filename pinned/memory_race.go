@@ -12,12 +12,12 @@ import (
 // The race detector only watches the Go heap.
 func allocate(n int) ([]byte, error) {
 	if n > 1<<36 {
-		return nil, fmt.Errorf("no memory for %d bytes", n) // make would crash the program
+		return nil, fmt.Errorf("cannot allocate %d bytes: out of memory", n) // make would crash the program
 	}
 	b := make([]byte, n+batch.Align)
 	skip := -address(b) & (batch.Align - 1)
 	return b[skip : skip+uintptr(n)], nil
 }
 
-func lock([]byte) error { return errors.New("a program built with -race keeps memory on the Go heap") }
+func lock([]byte) error { return errors.New("cannot page-lock memory in a program built with -race") }
 func free([]byte) error { return nil }

@@ -77,7 +77,7 @@ func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p
 // Other calls don't wait for an allocation.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
-		return nil, fmt.Errorf("pinned: can't allocate a slab of %d bytes", n)
+		return nil, fmt.Errorf("pinned: invalid buffer size %d", n)
 	}
 	size := sizeClass(n)
 	p.mu.Lock()
@@ -110,7 +110,7 @@ func (p *Pool) Get(n int) ([]byte, error) {
 		}
 	}
 	if p.cfg.Poison && s.n < 0 && bytes.Count(s.mem, []byte{poison}) != len(s.mem) {
-		panic(fmt.Sprintf("pinned: a slab of %d bytes was changed after Put: a batch is used after its release", len(s.mem)))
+		panic(fmt.Sprintf("pinned: a buffer of %d bytes was modified after Put; do not use a batch after releasing it", len(s.mem)))
 	}
 	s.n = n
 	p.stats.InUse++
@@ -128,11 +128,11 @@ func (p *Pool) Put(b []byte) {
 	s := p.slabs[unsafe.SliceData(b)]
 	switch {
 	case s == nil:
-		panic(fmt.Sprintf("pinned: Put of %d bytes that don't belong to this pool", len(b)))
+		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that does not belong to this pool", len(b)))
 	case s.n < 0:
-		panic(fmt.Sprintf("pinned: Put of a slab of %d bytes that is already free", len(b)))
+		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that is already free", len(b)))
 	case s.n != len(b):
-		panic(fmt.Sprintf("pinned: Put of %d bytes of a slab of %d: pass the whole slab", len(b), s.n))
+		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer", len(b), s.n))
 	}
 	if p.cfg.Poison {
 		for i := range s.mem {
@@ -171,7 +171,7 @@ func (p *Pool) Close() error {
 		})
 	}
 	if p.stats.InUse > 0 {
-		errs = append(errs, fmt.Errorf("pinned: %d slabs (%d bytes) are still in use: release all batches before closing the pool",
+		errs = append(errs, fmt.Errorf("pinned: %d buffers (%d bytes) are still in use; release all batches before closing the pool",
 			p.stats.InUse, p.stats.InUseBytes))
 	}
 	return errors.Join(errs...)
@@ -244,7 +244,7 @@ func (p *Pool) makeRoom(size int) bool {
 // release gives a slab back to the device.
 func (p *Pool) release(s *slab) error {
 	if err := p.dev.FreeHost(s.mem); err != nil {
-		return fmt.Errorf("pinned: free a slab of %d bytes: %w", len(s.mem), err)
+		return fmt.Errorf("pinned: failed to free a buffer of %d bytes: %w", len(s.mem), err)
 	}
 	p.forget(s)
 	return nil
@@ -267,14 +267,14 @@ func (p *Pool) forget(s *slab) {
 // grow allocates a slab.
 func (p *Pool) grow(size int) (*slab, error) {
 	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.allocating {
-		return nil, fmt.Errorf("pinned: a slab of %d bytes exceeds the pool's limit of %d bytes: it has %d slabs with %d bytes, %d of them in use: raise the limit, or prefetch and retain fewer batches",
+		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
 			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.allocating, p.stats.InUse)
 	}
 	var mem []byte
 	var err error
 	p.unlocked(size, func() { mem, err = p.dev.AllocHost(size) })
 	if err != nil {
-		return nil, fmt.Errorf("pinned: allocate a slab of %d bytes: %w", size, err)
+		return nil, fmt.Errorf("pinned: failed to allocate a buffer of %d bytes: %w", size, err)
 	}
 	s := &slab{mem: mem}
 	p.register(s)

@@ -82,40 +82,40 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return Cursor{}, err
 	}
 	if d.Global == 0 {
-		return Cursor{}, errors.New("sampler: Global is 0: set it to the size of the global batch")
+		return Cursor{}, errors.New("sampler: Distributed.Global is 0; set it to the global batch size")
 	}
 	if c == (Cursor{}) {
 		return d.Cursor(0, 0), nil
 	}
 	if c.Epoch < 0 || c.Step < 0 || c.Global < 1 {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is at epoch %d, step %d of a global batch of %d: epoch and step must not be negative, and the batch must be at least 1", c.Epoch, c.Step, c.Global)
+		return Cursor{}, fmt.Errorf("sampler: the cursor is invalid (epoch %d, step %d, global batch size %d): epoch and step must not be negative, and the batch size must be at least 1", c.Epoch, c.Step, c.Global)
 	}
 	var differ []string
 	compare := func(field string, then, now any) {
 		if then != now {
-			differ = append(differ, fmt.Sprintf("%s %v, now %v", field, then, now))
+			differ = append(differ, fmt.Sprintf("%s changed from %v to %v", field, then, now))
 		}
 	}
 	then, now := kindAndRows().FindStringSubmatch(c.Order), kindAndRows().FindStringSubmatch(d.name())
 	if then != nil && now != nil && then[1] == now[1] && then[2] != now[2] {
-		differ = append(differ, fmt.Sprintf("the data had %s rows, and has %s now: use the same files and options as that run, or start a new run", then[2], now[2]))
+		differ = append(differ, fmt.Sprintf("the dataset size changed from %s to %s rows; use the same files and options as the original run, or start a new run", then[2], now[2]))
 	} else if ofBatch().ReplaceAllString(c.Order, "") != ofBatch().ReplaceAllString(d.name(), "") || c.Global == d.Global && c.Step > 0 {
 		compare("order", c.Order, d.name())
 	}
 	compare("seed", c.Seed, d.Seed)
 	compare("tail", c.Tail, d.Tail)
 	if differ != nil {
-		return Cursor{}, errors.New("sampler: the cursor is from another run: " + strings.Join(differ, "; "))
+		return Cursor{}, errors.New("sampler: the cursor does not match the current run: " + strings.Join(differ, "; "))
 	}
 	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, which has only %d steps with a global batch of %d: count steps within the epoch, and keep the Size of the plan from Batches; to go on with the next epoch, resume from Cursor(%d, 0)", c.Step, c.Epoch, steps(n, c.Global), c.Global, c.Epoch+1)
+		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, but an epoch has only %d steps with global batch size %d; count steps from the start of each epoch and do not modify Plan.Size, or resume from Cursor(%d, 0) to start the next epoch", c.Step, c.Epoch, steps(n, c.Global), c.Global, c.Epoch+1)
 	}
 	end := min(d.total(), d.Order.Len()) // of the epoch, without padding
 	if c.Step >= steps(end, c.Global) {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
 	if c.Step > 0 && c.Order != d.name() {
-		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d with a global batch of %d, and now that is %d: this order depends on the global batch, so keep it until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
+		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d, and the global batch size cannot change from %d to %d mid-epoch with this sampling order; keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
 	}
 	if position := c.Step * c.Global; position%d.Global == 0 {
 		return d.Cursor(c.Epoch, position/d.Global), nil
@@ -159,11 +159,11 @@ func (d Distributed) misaligned(c Cursor, end int) error {
 	}
 	var fitting string
 	if below, above := d.divisors(position); below > 0 && above > 0 {
-		fitting = fmt.Sprintf(", or resume here with a global batch of %d or %d", below, above)
+		fitting = fmt.Sprintf(", or resume from this checkpoint with global batch size %d or %d", below, above)
 	} else if below+above > 0 {
-		fitting = fmt.Sprintf(", or resume here with a global batch of %d", below+above)
+		fitting = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", below+above)
 	}
-	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with a global batch of %d), which is not a multiple of the new global batch of %d: resume from a checkpoint at step %d (position %d) or %s%s",
+	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with global batch size %d), which is not a multiple of the new global batch size %d; resume from a checkpoint at step %d (position %d) or %s%s",
 		position, c.Epoch, c.Step, c.Global, global, before, before*c.Global, after, fitting)
 }
 

@@ -18,7 +18,7 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 			return nil, err
 		}
 		if given.Epoch < 0 || given.Epoch >= maxTime/mixture.n || given.Position < 0 {
-			return nil, fmt.Errorf("sampler: stage %d begins at position %d of epoch %d, which no run reaches", i, given.Position, given.Epoch)
+			return nil, fmt.Errorf("sampler: the start of mixture stage %d is out of range (position %d of epoch %d)", i, given.Position, given.Epoch)
 		}
 		s := stage{mixture: mixture, start: given.Epoch*mixture.n + min(given.Position, mixture.n)}
 		next := Stage{Epoch: epoch, Position: min(position, mixture.n)}

@@ -53,7 +53,7 @@ func (o *Endless) slots() int { return o.Global }
 func (o *Endless) even() bool { return false }
 
 func (o *Endless) endless(uint64) func(slot, k int) int {
-	panic("sampler: Endless can't be a part of a mixture")
+	panic("sampler: an Endless order cannot be used in a mixture")
 }
 
 // Epoch returns the sample at each position.
@@ -363,12 +363,12 @@ func (d *EndlessRank) Taken(epoch, step int) []int {
 // Validate returns an error if the order is impossible, as one from a damaged cursor may be.
 func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().suits(o.Global, o.Slots) {
-		return fmt.Errorf("sampler: %d slots, %d stages and a global batch of %d don't fit together", o.Slots, len(o.Stages), o.Global)
+		return fmt.Errorf("sampler: invalid stream configuration: slot count %d, stage count %d and global batch size %d are inconsistent", o.Slots, len(o.Stages), o.Global)
 	}
 	slots := o.Slots
 	for i, s := range slices.Backward(o.Stages) {
 		if !s.valid(slots, len(o.Sources)) {
-			return fmt.Errorf("sampler: stage %d is impossible: %+v", i, s)
+			return fmt.Errorf("sampler: mixture stage %d is invalid: %+v", i, s)
 		}
 		slots /= max(1, s.Split)
 	}

@@ -113,14 +113,14 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 	o := &groups{digest: digest(len(lengths), func(i int) uint64 { return uint64(lengths[i]) })}
 	o.name = fmt.Sprintf("%s/1(%d samples %016x, %d tokens)", name, len(lengths), o.digest, tokens)
 	if tokens < 1 {
-		return nil, fmt.Errorf("sampler: there is room for %d tokens: allow at least 1", tokens)
+		return nil, fmt.Errorf("sampler: invalid token limit %d: must be at least 1", tokens)
 	}
 	o.tokens = tokens
 	o.lengths = make([]int32, len(lengths))
 	longest := 0
 	for sample, n := range lengths {
 		if n > tokens {
-			return nil, fmt.Errorf("sampler: sample %d has the length %d, and there is room for %d tokens: allow more tokens, or give it the length -1 to leave it out", sample, n, tokens)
+			return nil, fmt.Errorf("sampler: sample %d has length %d, which exceeds the limit of %d tokens; raise the limit, or set the sample's length to -1 to skip it", sample, n, tokens)
 		}
 		o.lengths[sample] = int32(n)
 		longest = max(longest, n)

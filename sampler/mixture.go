@@ -70,16 +70,16 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 		}
 		switch {
 		case d.Rows < 0 || d.Weight < 0:
-			return nil, fmt.Errorf("sampler: data set %d of the mixture has %d rows and the weight %d: neither may be negative", i, d.Rows, d.Weight)
+			return nil, fmt.Errorf("sampler: dataset %d of the mixture has a negative row count or weight (%d rows, weight %d)", i, d.Rows, d.Weight)
 		case d.Weight > 0 && d.Order.Len() == 0:
-			return nil, fmt.Errorf("sampler: data set %d of the mixture has no samples: give it the weight 0", i)
+			return nil, fmt.Errorf("sampler: dataset %d of the mixture has no samples; set its weight to 0", i)
 		case d.Weight > 0:
 			o.components = append(o.components, &component{Dataset: d, offset: offset, index: uint64(s.ID)})
 			o.n += d.Order.Len()
 			names = append(names, fmt.Sprintf("%d×%v at %d", d.Weight, d.Order, offset))
 		}
 		if offset += d.Rows; offset < 0 || o.n < 0 {
-			return nil, errors.New("sampler: the mixture has more samples than fit an int")
+			return nil, errors.New("sampler: the total number of samples in the mixture overflows int")
 		}
 	}
 	if checkLength(n) > 0 {
@@ -96,11 +96,11 @@ func (o *mixture) divide() error {
 		divisor = gcd(divisor, p.Weight)
 	}
 	if divisor == 0 {
-		return errors.New("sampler: no data set of the mixture has a weight")
+		return errors.New("sampler: at least one dataset in the mixture must have a positive weight")
 	}
 	for _, p := range o.components {
 		if p.Weight /= divisor; p.Weight > maxWeights-o.sum {
-			return fmt.Errorf("sampler: the sum of the mixture's weights is above %d: use rounder weights, such as 70 and 30", maxWeights)
+			return fmt.Errorf("sampler: the sum of the mixture weights exceeds %d; use smaller weights, such as 70 and 30", maxWeights)
 		}
 		o.sum += p.Weight
 	}
@@ -144,7 +144,7 @@ func sourceSeed(id, ofMixture uint64) uint64 {
 // inMixture returns the number that a sample of the data set has in the mixture.
 func (p *component) inMixture(sample int) int {
 	if uint(sample) >= uint(p.Rows) {
-		panic(fmt.Sprintf("sampler: data set %d of the mixture reads its sample %d, but has %d rows: use an order of its own samples", p.index, sample, p.Rows))
+		panic(fmt.Sprintf("sampler: dataset %d of the mixture: sample %d is out of range for %d rows; Dataset.Order must only return indices below Dataset.Rows", p.index, sample, p.Rows))
 	}
 	return p.offset + sample
 }

@@ -22,7 +22,7 @@ func (o *mixture) globalBatch() (int, error) {
 		if slots := slotsOf(p.Order); global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {
-			return 0, fmt.Errorf("sampler: data set %d of the mixture streams for a global batch of %d, and another for %d: use the same", p.index, slots, global)
+			return 0, fmt.Errorf("sampler: dataset %d of the mixture uses global batch size %d, but an earlier dataset uses %d; create all streaming orders with the same global batch size", p.index, slots, global)
 		}
 	}
 	return global, nil

@@ -51,12 +51,12 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 		}
 	}
 	if name == "streaming:auto" {
-		return nil, errors.New("sampler: the order streaming:auto chooses its lanes by the sizes of the files and the number of ranks: use it with a pipeline of files, or give a number of lanes, as in streaming:64")
+		return nil, errors.New("sampler: order streaming:auto is only supported in a pipeline that reads files; specify the number of lanes explicitly, for example streaming:64")
 	}
 	n := 0
 	for shard, r := range rows {
 		if n += r; r < 0 || n < 0 {
-			return nil, fmt.Errorf("sampler: shard %d has %d rows: a number of rows must not be negative, and all shards together must fit an int", shard, r)
+			return nil, fmt.Errorf("sampler: shard %d has an invalid row count %d: must not be negative, and the total must not overflow int", shard, r)
 		}
 	}
 	switch name {
@@ -67,13 +67,13 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	}
 	switch {
 	case lanes < 0:
-		return nil, fmt.Errorf("sampler: %d lanes: use 1 or more, or 0 for the default", lanes)
+		return nil, fmt.Errorf("sampler: invalid number of lanes %d: must be positive, or 0 for the default", lanes)
 	case name == "streaming" && global < 1:
-		return nil, errors.New("sampler: the order streaming depends on the global batch: give its size to ForBatch or Streaming")
+		return nil, errors.New("sampler: the streaming order requires a global batch size; pass one to ForBatch or Streaming")
 	case name == "streaming":
 		return Streaming(rows, global, lanes), nil
 	case lanes > 0 && name != "lanes":
-		return nil, fmt.Errorf("sampler: the order %s has no lanes: use the order lanes, or leave out their number", name)
+		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes; use \"interleaved\", or omit the number of lanes", name)
 	}
 	switch name {
 	case "lanes":
@@ -89,7 +89,7 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	if global > 0 {
 		known += ", or streaming:auto if several machines download the data"
 	}
-	return nil, fmt.Errorf("sampler: unknown order %q: use %s", name, known)
+	return nil, fmt.Errorf("sampler: unknown order %q; use %s", name, known)
 }
 
 // Sequential returns the order 0, 1, …, n-1. It panics if n is negative.
@@ -145,20 +145,20 @@ func invert[T int32 | int64](at func(pos int) int, inverse []T) func(sample int)
 
 func checkPosition(pos, n int) {
 	if uint(pos) >= uint(n) {
-		panic(fmt.Sprintf("sampler: position %d is out of range: the order has %d samples", pos, n))
+		panic(fmt.Sprintf("sampler: position %d is out of range for %d samples", pos, n))
 	}
 }
 
 func checkSample(sample, n int) {
 	if uint(sample) >= uint(n) {
-		panic(fmt.Sprintf("sampler: sample %d is out of range: the order has %d samples", sample, n))
+		panic(fmt.Sprintf("sampler: sample %d is out of range for %d samples", sample, n))
 	}
 }
 
 // checkLength returns n. It panics if n is negative.
 func checkLength(n int) int {
 	if n < 0 {
-		panic(fmt.Sprintf("sampler: an order of %d samples", n))
+		panic(fmt.Sprintf("sampler: invalid number of samples %d: must not be negative", n))
 	}
 	return n
 }

@@ -44,27 +44,27 @@ func (d Distributed) Validate() error {
 	var wrong []string
 	add := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	if d.World < 0 {
-		add("World is %d: it is the number of ranks, or 0 for one", d.World)
+		add("invalid World %d: the number of ranks must not be negative", d.World)
 	} else if d.Rank < 0 || d.Rank >= d.world() {
-		add("Rank is %d: in a World of %d, ranks are from 0 to %d", d.Rank, d.world(), d.world()-1)
+		add("invalid Rank %d for world size %d: must be between 0 and %d", d.Rank, d.world(), d.world()-1)
 	}
 	if !d.Tail.valid() {
-		add("Tail is %d: use Pad, Drop or Uneven", d.Tail)
+		add("invalid Tail %d: must be Pad, Drop or Uneven", d.Tail)
 	}
 	if d.Global < 0 {
-		add("Global is %d: it is the size of the global batch, or 0", d.Global)
+		add("invalid Global %d: the global batch size must not be negative", d.Global)
 	} else if d.Global > 0 && d.Global < d.World {
-		add("Global is %d: a global batch below the World of %d leaves ranks without samples; enlarge it or use fewer ranks", d.Global, d.World)
+		add("global batch size %d is smaller than world size %d, so some ranks would get no samples; increase the batch size or use fewer ranks", d.Global, d.World)
 	}
 	switch {
 	case d.Order == nil:
-		add("Order is nil: use an order, such as Shuffled(n)")
+		add("Order is nil; set it to a sampling order such as Shuffled(n)")
 	case d.Order.Len() < 0:
-		add("Order %v has the length %d", d.Order, d.Order.Len())
+		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
 	case slotsOf(d.Order) > 0 && slotsOf(d.Order) != d.Global:
-		add("Global is %d, and the order streams for a global batch of %d: use the same", d.Global, slotsOf(d.Order))
+		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, slotsOf(d.Order))
 	case wrong == nil && d.total() < 0: // the sum has overflowed
-		add("Order %v is too long to be padded: use Drop or Uneven", d.Order)
+		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
 	if wrong != nil {
 		return errors.New("sampler: " + strings.Join(wrong, "; "))
@@ -80,7 +80,7 @@ func (d Distributed) check() {
 
 func (d Distributed) checkGlobal() {
 	if d.check(); d.Global == 0 {
-		panic("sampler: Global is 0: set it to the size of the global batch")
+		panic("sampler: Distributed.Global is 0; set it to the global batch size")
 	}
 }
 
@@ -104,7 +104,7 @@ func (d Distributed) Padded() int {
 func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	d.check()
 	if skip < 0 {
-		panic(fmt.Sprintf("sampler: skip is %d", skip))
+		panic(fmt.Sprintf("sampler: invalid skip %d: must not be negative", skip))
 	}
 	if !d.grouped() {
 		return d.deal(epoch, skip)

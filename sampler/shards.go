@@ -16,7 +16,7 @@ func newShardList(rows []int) shardList {
 	l, digest := shardList{first: make([]int, 1, len(rows)+1)}, sha256.New()
 	for shard, n := range rows {
 		if n < 0 {
-			panic(fmt.Sprintf("sampler: shard %d has %d rows", shard, n))
+			panic(fmt.Sprintf("sampler: shard %d has a negative row count %d", shard, n))
 		}
 		if n > 0 {
 			l.first = append(l.first, checkLength(l.Len()+n))

@@ -42,7 +42,7 @@ type Source struct {
 // Staged fails as Mixture does, if a source has lost rows, or if the stages aren't in order.
 func Staged(stages ...Stage) (Order, error) {
 	if len(stages) == 0 {
-		return nil, errors.New("sampler: there is no stage")
+		return nil, errors.New("sampler: Staged requires at least one stage")
 	}
 	last := stages[len(stages)-1]
 	now, err := newMixture(last.Length, last.Sources)
@@ -130,10 +130,10 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 				continue
 			}
 			if s.Rows < before {
-				return fmt.Errorf("sampler: source %d has %d rows in stage %d, and had %d: a source can only grow", s.ID, s.Rows, i, before)
+				return fmt.Errorf("sampler: source %d has %d rows in mixture stage %d, but previously had %d; rows cannot be removed from a source during a run", s.ID, s.Rows, i, before)
 			}
 			if s.Weight > 0 && (s.Rows == 0 || s.Order != nil && s.Order.Len() == 0) {
-				return fmt.Errorf("sampler: source %d has a weight in stage %d, but no samples", s.ID, i)
+				return fmt.Errorf("sampler: source %d has a positive weight in mixture stage %d, but contains no samples", s.ID, i)
 			}
 			rows[s.ID] = s.Rows
 			next.sources = append(next.sources, s)
@@ -145,7 +145,7 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 			next.start = given.Epoch*next.n + min(given.Position, next.n)
 		}
 		if given.Epoch >= maxTime/next.n {
-			return fmt.Errorf("sampler: stage %d begins in epoch %d, which no run reaches", i, given.Epoch)
+			return fmt.Errorf("sampler: the start of mixture stage %d is out of range (epoch %d)", i, given.Epoch)
 		}
 		o.stages = append(o.stages, next)
 	}
@@ -156,7 +156,7 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 // pastMixture returns the mixture of an earlier stage, of which only the schedule is needed.
 func pastMixture(s Stage) (*mixture, error) {
 	if s.Length < 1 {
-		return nil, fmt.Errorf("sampler: an earlier stage has the length %d: give it the length that it had", s.Length)
+		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: every stage except the last must specify its number of samples per epoch", s.Length)
 	}
 	o := &mixture{n: s.Length}
 	for _, source := range s.Sources {
@@ -171,7 +171,7 @@ func pastMixture(s Stage) (*mixture, error) {
 func (s *stage) endAt(next Stage) error {
 	s.end = next.Epoch*s.n + next.Position
 	if next.Epoch < 0 || next.Epoch >= maxTime/s.n || next.Position < 0 || next.Position > s.n || s.end < s.start {
-		return fmt.Errorf("sampler: a stage begins at position %d of epoch %d, which the stage before it doesn't have", next.Position, next.Epoch)
+		return fmt.Errorf("sampler: a mixture stage starts at position %d of epoch %d, which is outside the range of the previous stage", next.Position, next.Epoch)
 	}
 	return nil
 }

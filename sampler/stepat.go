@@ -17,7 +17,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	h, samples := d.rankPositions(), samplesOf(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
 		if n := steps(h.len(), h.share); index < 0 || index >= n {
-			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d", index, n))
+			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))
 		}
 		first := index * h.share
 		all := make([]int, min(h.share, h.len()-first))

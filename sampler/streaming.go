@@ -44,7 +44,7 @@ func StreamingEvenly(rows []int, global, lanes int) Order {
 
 func checkLanes(global, lanes int) {
 	if global < 1 || lanes < 0 {
-		panic(fmt.Sprintf("sampler: a global batch of %d in %d lanes: the batch must be at least 1, and lanes must not be negative", global, lanes))
+		panic(fmt.Sprintf("sampler: invalid global batch size %d or number of lanes %d: the batch size must be at least 1, and lanes must not be negative", global, lanes))
 	}
 }
 

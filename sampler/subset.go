@@ -17,11 +17,11 @@ func Subset(order Order, samples []int) (Order, error) {
 		return nil, err
 	}
 	if order.Len() != len(samples) {
-		return nil, fmt.Errorf("sampler: a subset of %d samples in the order %v: use an order of %d", len(samples), order, len(samples))
+		return nil, fmt.Errorf("sampler: the subset has %d samples, but sampling order %v has a different length; use an order of length %d", len(samples), order, len(samples))
 	}
 	for i, sample := range samples {
 		if sample < 0 {
-			return nil, fmt.Errorf("sampler: sample %d of the subset is %d: samples count from 0", i, sample)
+			return nil, fmt.Errorf("sampler: element %d of the subset is %d, but sample indices must not be negative", i, sample)
 		}
 	}
 	return &subset{order, slices.Clone(samples), digest(len(samples), func(i int) uint64 { return uint64(samples[i]) })}, nil
@@ -61,11 +61,11 @@ func Exclude(order Order, samples []int) (Order, error) {
 	}
 	all, ok := order.(Invertible)
 	if !ok || slotsOf(order) > 0 { // closing the gaps would move samples to other slots
-		return nil, fmt.Errorf("sampler: samples can't be excluded from the order %v: exclude them from the orders in it, leave them out of the subset, or give them the weight 0", order)
+		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; apply Exclude to the underlying orders, omit the samples from the subset, or set their weights to 0", order)
 	}
 	sorted := slices.Compact(slices.Sorted(slices.Values(samples)))
 	if n := len(sorted); n > 0 && (sorted[0] < 0 || sorted[n-1] >= order.Len()) {
-		return nil, fmt.Errorf("sampler: the excluded samples are from %d to %d, but the order %v has samples from 0 to %d", sorted[0], sorted[n-1], order, order.Len()-1)
+		return nil, fmt.Errorf("sampler: excluded sample indices range from %d to %d, but valid indices for order %v are 0 to %d", sorted[0], sorted[n-1], order, order.Len()-1)
 	}
 	return &without{all, sorted, digest(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
 }
@@ -102,7 +102,7 @@ func (o *without) Epoch(seed uint64, epoch int) func(pos int) int {
 // checkSamples returns an error if the order is one of groups.
 func checkSamples(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: the order %v can't be a part of another one: to leave samples out of it, give them the length -1; to mix packed data, use pipeline.Mix", order)
+		return fmt.Errorf("sampler: bucketed or packed order %v cannot be nested in another order; to skip samples, set their length to -1; to mix packed data, use pipeline.Mix", order)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 		}
 	}
 	if row < 0 || row >= len(samples) {
-		return 0, fmt.Errorf("sampler: no row %d: rank %d has %d rows in step %d, and the epoch has %d steps; both count from 0",
+		return 0, fmt.Errorf("sampler: row index %d is out of range: rank %d has %d rows in step %d (the epoch has %d steps, numbered from 0)",
 			row, d.Rank, len(samples), step, steps(d.total(), d.period()))
 	}
 	return samples[row], nil

@@ -23,13 +23,13 @@ func Weighted(weights []float64, n int) (Order, error) {
 	sum := 0.0
 	for sample, w := range weights {
 		if !(w >= 0) || math.IsInf(w, 1) {
-			return nil, fmt.Errorf("sampler: sample %d has the weight %v: use a finite weight of 0 or more", sample, w)
+			return nil, fmt.Errorf("sampler: sample %d has invalid weight %v: must be finite and non-negative", sample, w)
 		}
 		sum += w
 		o.cumulative[sample] = sum
 	}
 	if sum == 0 || math.IsInf(sum, 1) {
-		return nil, fmt.Errorf("sampler: the sum of the weights is %v: at least one must be above 0, and the sum must be finite", sum)
+		return nil, fmt.Errorf("sampler: the sum of the weights must be positive and finite, but got %v", sum)
 	}
 	for sample := range o.cumulative {
 		o.cumulative[sample] /= sum

@@ -62,10 +62,10 @@ func Describe(ordinal int) (Info, error) {
 		return Info{}, err
 	}
 	if ordinal < 0 || ordinal >= n {
-		return Info{}, fmt.Errorf("cuda: there is no GPU %d: this process sees %d, numbered from 0%s", ordinal, n, driver.Visible())
+		return Info{}, fmt.Errorf("cuda: invalid GPU index %d: the number of visible GPUs is %d%s", ordinal, n, driver.Visible())
 	}
 	if v := cu.Version(); v < oldest {
-		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but %s is needed: install driver 520 or newer", version(v), version(oldest))
+		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but CUDA %s is required; install driver 520 or newer", version(v), version(oldest))
 	}
 	info, err := inspect(ordinal)
 	if err != nil {
@@ -237,7 +237,7 @@ func (d *Device) do(closed bool, f func(t *Thread) error) error {
 	}
 }
 
-var errGoexit = errors.New("the function ended its goroutine (runtime.Goexit)")
+var errGoexit = errors.New("the function passed to Device.Do called runtime.Goexit")
 
 // replace starts a new thread for the Device. The old one ends.
 func (d *Device) replace() {
@@ -299,7 +299,7 @@ func (d *Device) leave() error {
 		return nil
 	}
 	if lost != nil {
-		lost = fmt.Errorf("cuda: still in use when GPU %d was closed: %w", d.info.Ordinal, lost)
+		lost = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, lost)
 	}
 	d.gate.Lock()
 	defer d.gate.Unlock()

@@ -28,7 +28,7 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 	m, err := cu.LoadData(string(ptx))
 	if err != nil {
 		if err = driver.Failed("cuModuleLoadData", err); errors.Is(err, driver.NewerPTX) {
-			err = fmt.Errorf("cuda: the driver, for CUDA %s, is too old for these kernels: update it: %w", version(t.d.info.Driver), err)
+			err = fmt.Errorf("cuda: the driver (CUDA %s) is too old for these kernels: %w; update the NVIDIA driver", version(t.d.info.Driver), err)
 		}
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 // Unload frees a module. Its kernels must have ended.
 func (t *Thread) Unload(m *Module) error {
 	if !t.d.allocations.modules[m] {
-		return errors.New("cuda: Unload of a module that isn't loaded")
+		return errors.New("cuda: cannot unload a module that is not loaded")
 	}
 	err := driver.Failed("cuModuleUnload", m.m.Unload())
 	if err == nil {

@@ -32,7 +32,7 @@ func (l allocations) err() error {
 	if len(l.host)+len(l.memory)+len(l.streams)+len(l.modules) == 0 {
 		return nil
 	}
-	return fmt.Errorf("pieces of host memory: %d (%d bytes), of device memory: %d (%d bytes), streams: %d, modules: %d",
+	return fmt.Errorf("leaked %d host allocations (%d bytes), %d device allocations (%d bytes), %d streams and %d modules",
 		len(l.host), total(l.host), len(l.memory), total(l.memory), len(l.streams), len(l.modules))
 }
 
@@ -47,7 +47,7 @@ func total[K comparable](sizes map[K]int) (n int) {
 // process can read. The caller owns it until FreeHost.
 func (d *Device) AllocHost(n int) (b []byte, err error) {
 	if n < 1 {
-		return nil, fmt.Errorf("cuda: an allocation of %d bytes: it must have at least 1", n)
+		return nil, fmt.Errorf("cuda: invalid allocation size %d: must be at least 1 byte", n)
 	}
 	err = d.Do(func(t *Thread) (err error) {
 		b, err = t.allocHost(n)
@@ -60,7 +60,7 @@ func (t *Thread) allocHost(n int) ([]byte, error) {
 	var p unsafe.Pointer
 	const portable = 1 // CU_MEMHOSTALLOC_PORTABLE
 	if err := driver.Failed("cuMemHostAlloc", driver.Call("cuMemHostAlloc", uintptr(unsafe.Pointer(&p)), uintptr(n), portable)); err != nil {
-		return nil, fmt.Errorf("cuda: allocating %d bytes of page-locked host memory: %w", n, err)
+		return nil, fmt.Errorf("cuda: failed to allocate %d bytes of page-locked host memory: %w", n, err)
 	}
 	t.d.allocations.host[(*byte)(p)] = n
 	return unsafe.Slice((*byte)(p), n), nil
@@ -72,10 +72,10 @@ func (d *Device) FreeHost(b []byte) error {
 	return d.giveBack(func(t *Thread) error {
 		n, ok := t.d.allocations.host[unsafe.SliceData(b)]
 		if !ok || len(b) == 0 {
-			return fmt.Errorf("cuda: FreeHost of %d bytes that are already freed or don't come from AllocHost", len(b))
+			return fmt.Errorf("cuda: FreeHost called on %d bytes that are already freed or were not allocated by AllocHost", len(b))
 		}
 		if n != len(b) {
-			return fmt.Errorf("cuda: FreeHost of %d bytes of an allocation of %d: pass all of it", len(b), n)
+			return fmt.Errorf("cuda: FreeHost called on %d bytes of a %d-byte allocation; pass the entire allocation", len(b), n)
 		}
 		return t.freeHost(b)
 	})
@@ -95,17 +95,17 @@ func (t *Thread) freeHost(b []byte) error {
 // says how much is free.
 func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 	if n < 1 {
-		return m, fmt.Errorf("cuda: an allocation of %d bytes: it must have at least 1", n)
+		return m, fmt.Errorf("cuda: invalid allocation size %d: must be at least 1 byte", n)
 	}
 	err = d.Do(func(t *Thread) error {
 		at, err := cu.MemAlloc(int64(n))
 		if err = driver.Failed("cuMemAlloc", err); errors.Is(err, OutOfMemory) {
 			if free, all, asked := cu.MemInfo(); asked == nil {
-				return fmt.Errorf("cuda: no room for %d bytes on GPU %d: %d of its %d bytes are free: use smaller batches or a smaller model: %w", n, d.info.Ordinal, free, all, err)
+				return fmt.Errorf("cuda: failed to allocate %d bytes on GPU %d (%d of %d bytes are free): %w; use smaller batches or a smaller model", n, d.info.Ordinal, free, all, err)
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("cuda: allocating %d bytes on GPU %d: %w", n, d.info.Ordinal, err)
+			return fmt.Errorf("cuda: failed to allocate %d bytes on GPU %d: %w", n, d.info.Ordinal, err)
 		}
 		m = pinned.Mem{Addr: uintptr(at), Len: n}
 		d.allocations.memory[m.Addr] = n
@@ -120,10 +120,10 @@ func (d *Device) Free(m pinned.Mem) error {
 	return d.giveBack(func(t *Thread) error {
 		n, ok := d.allocations.memory[m.Addr]
 		if !ok {
-			return fmt.Errorf("cuda: Free of %d bytes that are already freed or don't come from Alloc of GPU %d", m.Len, d.info.Ordinal)
+			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not allocated on GPU %d", m.Len, d.info.Ordinal)
 		}
 		if n != m.Len {
-			return fmt.Errorf("cuda: Free of %d bytes of an allocation of %d: pass all of it", m.Len, n)
+			return fmt.Errorf("cuda: Free called on %d bytes of a %d-byte allocation; pass the entire allocation", m.Len, n)
 		}
 		err := driver.Failed("cuMemFree", cu.MemFree(cu.DevicePtr(m.Addr)))
 		if err == nil {
@@ -153,12 +153,12 @@ func (d *Device) giveBack(f func(t *Thread) error) error {
 // keeps for later copies until Close.
 func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	if len(src) > dst.Len {
-		return nil, fmt.Errorf("cuda: a copy of %d bytes to device memory of %d", len(src), dst.Len)
+		return nil, fmt.Errorf("cuda: cannot copy %d bytes to a device buffer of %d bytes", len(src), dst.Len)
 	}
 	f := &fence{d: d}
 	err := d.Do(func(t *Thread) error {
 		if !d.allocations.holds(dst) {
-			return fmt.Errorf("cuda: a copy of %d bytes to memory that doesn't come from Alloc of GPU %d", len(src), d.info.Ordinal)
+			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d", len(src), d.info.Ordinal)
 		}
 		if err := t.land(false); err != nil {
 			return err

@@ -53,7 +53,7 @@ func (s Stream) destroy() error { return driver.Failed("cuStreamDestroy", s.s.De
 // CloseStream closes a stream from NewStream. What is queued on it still runs.
 func (t *Thread) CloseStream(s Stream) error {
 	if !t.d.allocations.streams[s] {
-		return errors.New("cuda: CloseStream of a stream that is closed or doesn't come from NewStream")
+		return errors.New("cuda: cannot close a stream that is already closed or was not created by NewStream")
 	}
 	err := s.destroy()
 	if err == nil {

@@ -82,7 +82,7 @@ func (s Suite) SelfTest(t *testing.T) {
 			slowCompute := ignore == "DelayCopies"
 			wrong := d.feed(faulty{d.Device, ignore}, feeding{steps: 8, slowCopies: !slowCompute, slowCompute: slowCompute})
 			if reported := s.Reported != nil && s.Reported(); len(wrong) == 0 && !reported {
-				d.Errorf("the suite doesn't notice a device that ignores %s", ignore)
+				d.Errorf("the test suite failed to detect a device that ignores %s", ignore)
 			}
 		})
 	}
@@ -186,7 +186,7 @@ func (d *fixture) expect(what string, m pinned.Mem, want []byte) {
 	got, err := d.Read(m)
 	d.check("Read", err)
 	if !bytes.Equal(got, want) {
-		d.Errorf("%s: byte %d of %d is wrong", what, differs(got, want), len(got))
+		d.Errorf("%s: data mismatch at byte %d of %d", what, differs(got, want), len(got))
 	}
 }
 
@@ -194,7 +194,7 @@ func (d *fixture) expect(what string, m pinned.Mem, want []byte) {
 func (d *fixture) refuse(what string, err error) {
 	d.Helper()
 	if err == nil {
-		d.Errorf("%s: no error", what)
+		d.Errorf("%s: expected an error, but got nil", what)
 	}
 }
 
@@ -204,7 +204,7 @@ func (d *fixture) busyStill(what string, f pinned.Fence) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := f.Wait(ctx); !errors.Is(err, context.Canceled) {
-		d.Errorf("%s blocked: the copy has already ended (%v)", what, err)
+		d.Errorf("%s must not block, but the copy had already finished when it returned (Wait returned %v)", what, err)
 	}
 }
 
@@ -229,7 +229,7 @@ func memory(d *fixture) {
 	for _, n := range []int{1, 63, 64, 4095, 4096, 1<<20 + 1, 5 << 20} {
 		b := d.fill(n, n)
 		if at := reflect.ValueOf(b).Pointer(); len(b) != n || at%batch.Align != 0 {
-			d.Errorf("AllocHost(%d): %d bytes at %#x", n, len(b), at)
+			d.Errorf("AllocHost(%d) returned the wrong size or alignment: %d bytes at address %#x", n, len(b), at)
 		}
 		m := d.alloc(n)
 		at := m.Addr
@@ -237,7 +237,7 @@ func memory(d *fixture) {
 			at = reflect.ValueOf(m.Bytes).Pointer()
 		}
 		if m.Len != n || m.Bytes != nil && len(m.Bytes) != n || at == 0 || at%batch.Align != 0 {
-			d.Errorf("Alloc(%d): %d bytes at %#x, %d of them reachable", n, m.Len, at, len(m.Bytes))
+			d.Errorf("Alloc(%d) returned the wrong size or alignment: %d bytes at address %#x (%d bytes accessible from the host)", n, m.Len, at, len(m.Bytes))
 		}
 	}
 }
@@ -269,12 +269,12 @@ func waitContext(d *fixture) {
 	d.check("Stall", d.Stall(2*busy))
 	f := d.copy(dst, src)
 	if err := f.Wait(ctx); !errors.Is(err, gone) {
-		d.Errorf("Wait with a cancelled context: %v, want its cause", err)
+		d.Errorf("Wait with a cancelled context returned %v, want the context's cause", err)
 	}
 	soon, cancelSoon := context.WithTimeout(context.Background(), busy/4)
 	defer cancelSoon()
 	if err := f.Wait(soon); !errors.Is(err, context.DeadlineExceeded) {
-		d.Errorf("Wait until a deadline: %v, want %v", err, context.DeadlineExceeded)
+		d.Errorf("Wait with a deadline returned %v, want %v", err, context.DeadlineExceeded)
 	}
 	for range 2 {
 		d.check("Wait", f.Wait(context.Background()))
@@ -384,7 +384,7 @@ func trips(h Device, seed int) error {
 			return err
 		}
 		if !bytes.Equal(got, pattern(n, seed+k)) {
-			return fmt.Errorf("trip %d: the bytes differ", k)
+			return fmt.Errorf("round trip %d: the data read from the device does not match the data written", k)
 		}
 		if err := errors.Join(h.Free(m), h.FreeHost(src)); err != nil {
 			return err
@@ -404,7 +404,7 @@ func misuse(d *fixture) {
 	_, err := d.Copy(m.Slice(0, 100), b)
 	d.refuse("a copy longer than its destination", err)
 	if err != nil && !(strings.Contains(err.Error(), "128") && strings.Contains(err.Error(), "100")) {
-		d.Errorf("the error %v doesn't name both sizes", err)
+		d.Errorf("error %q does not mention both the source and destination sizes", err)
 	}
 	foreign := pinned.Mem{Addr: 64, Bytes: make([]byte, 128), Len: 128}
 	_, err = d.Copy(foreign, b)
@@ -457,7 +457,7 @@ func leaks(d *fixture) {
 	d.refuse("a leak", err)
 	for _, want := range []string{"2", "3000", "1", "70000"} {
 		if err != nil && !strings.Contains(err.Error(), want) {
-			d.Errorf("the error %v doesn't name the number and size of the leaks, %s", err, want)
+			d.Errorf("error %q does not report the number and size of the leaked allocations: missing %s", err, want)
 		}
 	}
 	// Memory stays valid until it is freed, and then Close succeeds.

@@ -26,7 +26,7 @@ func feeders(d *fixture) {
 		{steps: 3, slowCopies: true, direct: true}, {steps: 4, slowCompute: true, direct: true},
 	} {
 		if wrong := d.feed(d.Device, f); len(wrong) > 0 {
-			d.Errorf("%+v: wrong batches: %v", f, wrong)
+			d.Errorf("test case %+v: batches %v have incorrect data", f, wrong)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (d *fixture) feed(dev pinned.Device, f feeding) (wrong []batch.Step) {
 			}
 		}
 		if n != len(results) {
-			d.Errorf("%+v: %d batches of epoch %d, want %d", f, n, epoch, len(results))
+			d.Errorf("test case %+v: got %d batches in epoch %d, want %d", f, n, epoch, len(results))
 		}
 	}
 	d.check("Feeder.Close", feeder.Close())

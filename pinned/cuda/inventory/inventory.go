@@ -64,7 +64,7 @@ func (g GPU) String() string {
 		s += fmt.Sprintf(", NUMA node %d", g.NUMA)
 	}
 	if g.Exclusive {
-		s += ", for one process at a time"
+		s += ", exclusive compute mode"
 	}
 	for _, p := range g.Processes {
 		s += fmt.Sprintf("; process %d %s uses %.1f GiB", p.PID, p.Name, float64(p.Memory)/(1<<30))

@@ -25,7 +25,7 @@ var system = sync.OnceValues(func() (library, error) {
 	l.has = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
 	// If Init fails, no other function may be called.
 	if code := l.Init(); code != nvml.SUCCESS {
-		return l, fmt.Errorf("inventory: NVML doesn't start: %w: install NVIDIA's driver, which has libnvidia-ml.so.1", code)
+		return l, fmt.Errorf("inventory: failed to initialize NVML: %w; install the NVIDIA driver, which provides libnvidia-ml.so.1", code)
 	}
 	return l, nil
 })
@@ -50,7 +50,7 @@ func (l library) probe() (inv Inventory, err error) {
 	}
 	n, code := l.DeviceGetCount()
 	if code != nvml.SUCCESS {
-		return inv, fmt.Errorf("inventory: counting GPUs: %w", code)
+		return inv, fmt.Errorf("inventory: failed to count GPUs: %w", code)
 	}
 	for i := range n {
 		d, code := l.DeviceGetHandleByIndex(i)
@@ -138,13 +138,13 @@ func (l library) now(uuid string) (u Usage, err error) {
 	}
 	rates, code := d.GetUtilizationRates()
 	if code != nvml.SUCCESS {
-		return u, fmt.Errorf("inventory: the load of GPU %s: %w", uuid, code)
+		return u, fmt.Errorf("inventory: failed to query the utilization of GPU %s: %w", uuid, code)
 	}
 	u.GPU, u.Memory = int(rates.Gpu), int(rates.Memory)
 	for counter, bytes := range map[nvml.PcieUtilCounter]*int{nvml.PCIE_UTIL_RX_BYTES: &u.Received, nvml.PCIE_UTIL_TX_BYTES: &u.Sent} {
 		kilobytes, code := d.GetPcieThroughput(counter)
 		if code != nvml.SUCCESS {
-			return u, fmt.Errorf("inventory: the PCIe throughput of GPU %s: %w", uuid, code)
+			return u, fmt.Errorf("inventory: failed to query the PCIe throughput of GPU %s: %w", uuid, code)
 		}
 		*bytes = int(kilobytes) * 1000
 	}

@@ -100,7 +100,7 @@ func Ready() error {
 	if _, err := nvidia.Driver(); !nvidia.Supported {
 		return fmt.Errorf("cuda: %w: %w", err, NoLibrary)
 	} else if err != nil {
-		return fmt.Errorf("cuda: no driver: %w: install NVIDIA's driver, which has libcuda.so.1; start a container with the NVIDIA Container Toolkit: %w", err, NoLibrary)
+		return fmt.Errorf("cuda: no driver found: %w; install the NVIDIA driver (libcuda.so.1), or use the NVIDIA Container Toolkit if running in a container: %w", err, NoLibrary)
 	}
 	switch code := start(); code {
 	case nil:
@@ -108,17 +108,17 @@ func Ready() error {
 	case NoDevice:
 		return NoDeviceError()
 	case DriverMismatch, CompatNotSupported:
-		return fmt.Errorf("cuda: libcuda.so.1 doesn't match the NVIDIA driver in the kernel: %w; "+
-			"remove CUDA's compat folder, such as /usr/local/cuda/compat, from LD_LIBRARY_PATH and from ldconfig's paths, or update the driver; "+
+		return fmt.Errorf("cuda: libcuda.so.1 does not match the NVIDIA kernel driver: %w; "+
+			"remove CUDA's compat directory, such as /usr/local/cuda/compat, from LD_LIBRARY_PATH and from ldconfig's paths, or update the driver; "+
 			"if the driver was just updated, reboot", Failed("cuInit", code))
 	default:
-		return fmt.Errorf("cuda: the driver doesn't start: %w", Failed("cuInit", code))
+		return fmt.Errorf("cuda: failed to initialize the driver: %w", Failed("cuInit", code))
 	}
 }
 
 // NoDeviceError returns the error for a driver that finds no GPU.
 func NoDeviceError() error {
-	return fmt.Errorf("cuda: the driver finds no GPU%s: %w", Visible(), NoDevice)
+	return fmt.Errorf("cuda: no GPU found%s: %w", Visible(), NoDevice)
 }
 
 // Visible returns the value of CUDA_VISIBLE_DEVICES for an error; "" if it
