@@ -16,6 +16,7 @@ var (
 // testFoldersOf maps each package in python/shardfeed to the folders in python/tests that test it.
 // The modules directly in python/shardfeed serve all packages, and the core's tests cover them.
 var testFoldersOf = map[string][]string{
+	"_base":       {"package"},
 	"_batches":    {"loader"},
 	"_data":       {"dataset", "stream"},
 	"_dataloader": {"dataloader"},
@@ -28,6 +29,9 @@ var testFoldersOf = map[string][]string{
 	"_native":     {"images"},
 	"_options":    {"loader"},
 	"_pace":       {"dataloader"},
+	"_random":     {"dataloader", "loader"},
+	"_running":    {"dataloader", "loader"},
+	"_transforms": {"loader", "stream"},
 	"_workers":    {"dataloader", "loader"},
 	"_writing":    {"write"},
 }

@@ -9,11 +9,11 @@ from ._consumed import consumed
 from ._data.dataset import Dataset, concat, mix
 from ._data.stream import Stream
 from ._loading.loader import Loader
-from ._loading.stats import Stats
+from ._running.stats import Stats
 from ._options.images import Images
 from ._version import __version__ as __version__
 from ._workers.read_ahead.decorator import read_ahead
-from ._workers.seeds import sample_seed
+from ._random.seeds import sample_seed
 from ._writing.write import write
 
 __all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "Stats", "Stream", "concat", "consumed", "mix", "read_ahead", "sample_seed", "write"]

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._frameworks.wrapping import dataloader_class
-from ._gathering import gather
 from ._loading.loader import Loader
 from ._options.sequences import is_sequence
+from ._running.gathering import gather
 
 if TYPE_CHECKING:
     from torch.distributed import ProcessGroup

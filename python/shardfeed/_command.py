@@ -4,7 +4,8 @@ import os
 import sys
 from pathlib import Path
 
-from . import _handshake, _system
+from . import _handshake
+from ._base import system as _system
 
 
 def path() -> str:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from . import _command
-from ._forks import starting_child
+from ._base.forks import starting_child
 from ._loading.states import BOOKMARKS, joined, parse_note
 from ._options.checks import integer
 

@@ -8,7 +8,7 @@ import os
 import re
 import subprocess
 
-from ._forks import starting_child
+from ._base.forks import starting_child
 from ._version import __version__
 
 _PATIENCE = 60  # seconds, for an answer to --version

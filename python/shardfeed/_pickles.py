@@ -9,8 +9,10 @@ import sys
 from ._batches import batch, collate, device
 from ._data import dataset, files, operations, source
 from ._imaging import report
-from ._loading import loader, position, ranks, reader, runner, sampler, stats
+from ._loading import loader, position, reader, runner, sampler
 from ._options import images
+from ._random import seeds
+from ._running import ranks, stats
 from ._writing import write
 
 _MOVED = {
@@ -20,6 +22,8 @@ _MOVED = {
     "shardfeed._device": device,
     "shardfeed._images": images,
     "shardfeed._loader": loader,
+    "shardfeed._loading.ranks": ranks,
+    "shardfeed._loading.stats": stats,
     "shardfeed._native.report": report,
     "shardfeed._operations": operations,
     "shardfeed._position": position,
@@ -30,15 +34,27 @@ _MOVED = {
     "shardfeed._stats": stats,
     "shardfeed._steps": sampler,
     "shardfeed._workers.runner": runner,
+    "shardfeed._workers.seeds": seeds,
     "shardfeed._write": write,
+}
+
+# torch.load(weights_only=True) compares the names in a checkpoint with the current names of the classes and functions
+# that the user has allowed. These objects therefore keep reporting the module under which they were stored.
+_STORED_MODULES: dict[object, str] = {
+    batch.Batch: "shardfeed._batch",
+    dataset.Dataset: "shardfeed._dataset",
+    images.Images: "shardfeed._images",
+    loader.Loader: "shardfeed._loader",
+    ranks.Place: "shardfeed._loading.ranks",
+    ranks.Ranks: "shardfeed._loading.ranks",
+    seeds.sample_seed: "shardfeed._workers.seeds",
+    stats.Stats: "shardfeed._stats",
+    stats.Times: "shardfeed._loading.stats",
 }
 
 
 def keep_names() -> None:
     """Make the stored names importable."""
     sys.modules.update(_MOVED)
-    # torch.load(weights_only=True) compares a stored name with the name of each class that the user has allowed.
-    # So the classes that users can name go on using their stored names.
-    names = {module.__name__: name for name, module in _MOVED.items()}
-    for public in batch.Batch, dataset.Dataset, images.Images, loader.Loader, stats.Stats:
-        public.__module__ = names.get(public.__module__, public.__module__)
+    for moved, module in _STORED_MODULES.items():
+        moved.__module__ = module

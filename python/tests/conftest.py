@@ -14,7 +14,8 @@ if os.environ.get("SHARDFEED_PORTABLE") == "1" and sys.platform == "linux":
     importlib.import_module("like_macos")
 
 from launcher import Launcher
-from shardfeed import _command, _system
+from shardfeed import _command
+from shardfeed._base import system as _system
 
 os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests

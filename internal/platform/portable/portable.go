@@ -2,7 +2,7 @@
 //
 // Some calls exist only on Linux: memfd_create, pidfd_open, inotify, locks that belong to an open file, and
 // most kinds of madvise. Each use of one has a fallback for the other systems. With SHARDFEED_PORTABLE=1,
-// Linux takes those fallbacks too, so that they can be tested there. Python's twin is shardfeed/_system.py.
+// Linux takes those fallbacks too, so that they can be tested there. Python's twin is shardfeed/_base/system.py.
 package portable
 
 import (

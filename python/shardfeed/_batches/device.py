@@ -10,7 +10,7 @@ from dataclasses import is_dataclass
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Tuple
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .ahead import ahead
 from .batch import apply
 from .containers import map_leaves

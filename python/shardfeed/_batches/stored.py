@@ -1,4 +1,4 @@
-"""Values that know the type that they were stored with, which Python's numbers don't. See _workers/passing.py."""
+"""Values that know the type that they were stored with, which Python's numbers don't. See _transforms/passing.py."""
 
 from __future__ import annotations
 

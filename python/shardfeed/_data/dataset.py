@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypeVar, cast, ov
 
 import numpy
 
+from .._base.warning import warn
 from .._batches.step import row_numbers
 from .._feed.calls import Caller, ColumnInfo, Ended
 from .._feed.layout import Layout
@@ -22,7 +23,6 @@ from .._options import images as image_options
 from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.sequences import is_sequence
-from .._options.warning import warn
 from . import operations
 from .bad_rows import allows, may_skip, rows_after, samples_in
 from .blame import is_bad_row

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from .._forks import cached_property
+from .._base.forks import cached_property
 from .._options.checks import path_of
 from .._options.images import from_omegaconf
 from .._options.reading import config_of, overridden

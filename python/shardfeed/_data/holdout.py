@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._threads import BySample
+from .._random.threads import BySample
 from .bad_rows import ALL, as_set, set_of
 from .wrappers import is_concatenation, is_subset
 

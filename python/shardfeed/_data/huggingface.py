@@ -14,7 +14,7 @@ from urllib.parse import unquote_to_bytes
 from pyarrow import types
 
 from .. import _command
-from .._options.warning import warn
+from .._base.warning import warn
 
 
 def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str, Sequence[str]]:

@@ -9,8 +9,8 @@ from copy import copy
 from functools import partial
 from typing import Any
 
+from .._base.hints import Collator
 from .._batches import buckets, collate
-from .._hints import Collator
 from .._options import images as image_options
 from .._options.checks import one_split
 from .._options.reading import config_of, without_defaults

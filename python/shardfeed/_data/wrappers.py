@@ -6,7 +6,7 @@ import bisect
 import sys
 from collections.abc import Iterator, Sequence
 
-from .._hints import Index, UserDataset
+from .._base.hints import Index, UserDataset
 
 
 def is_subset(data: object) -> bool:

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 
 import numpy
 
-from .._hints import RandomGenerator
-from .._threads import BySample
+from .._base.hints import RandomGenerator
+from .._random.threads import BySample
 
 _MAKERS: dict[str, Callable[[int], RandomGenerator]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
 

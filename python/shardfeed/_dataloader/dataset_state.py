@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from .._hints import UserDataset
+from .._base.hints import UserDataset
 from .._workers.reach import reachable
 from . import typed_json
 from .identity import ByIdentity

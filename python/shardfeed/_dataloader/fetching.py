@@ -15,20 +15,20 @@ from typing import Any, Protocol, Union
 
 from torch._utils import ExceptionWrapper
 
+from .._base.hints import Collated
+from .._base.system import is_unix, spawn_by_default
 from .._batches.device import pin, pin_thread
-from .._hints import Collated
 from .._imaging.engine import Engine, end_idle
 from .._imaging.report import SharedVerdicts
-from .._loading.lifetime import Lifetime
 from .._pace.pacer import Pacer
 from .._pace.usage import Stopwatch
-from .._system import is_unix, spawn_by_default
+from .._random.seeds import ThreadWarning
+from .._running.lifetime import Lifetime
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.read_ahead.scheduler import Scheduler
-from .._workers.seeds import ThreadWarning
 from .map_reader import may_draw
-from .reader_spec import ReaderSpec, Result, Task
+from .reader_spec import ReaderSpec, ReaderTask, Result
 from .record import Record
 from .sampler_stack import TorchLoader
 from .torch_pool import TorchPool
@@ -42,10 +42,10 @@ class Iteration(Protocol):
     def is_live(self, worker: int) -> bool:
         """Report whether a worker takes tasks."""
 
-    def task(self) -> Task:
+    def task(self) -> ReaderTask:
         """Return the next task, or None at the end."""
 
-    def note(self, task: Task, worker: int, result: Result) -> bool:
+    def note(self, task: ReaderTask, worker: int, result: Result) -> bool:
         """Note the result of a task in the record. Report whether it is for the loop: a batch or an error."""
 
 
@@ -66,9 +66,9 @@ class InLoopFetcher:
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pins = pins
         self._iteration: Iteration  # from begin
-        self._task: Task = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
+        self._task: ReaderTask = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
-    def call_each(self, tasks: Sequence[Task]) -> list[Result]:
+    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Do a task for each copy of the Dataset."""
         return [self._read(task) for task in tasks]
 
@@ -120,11 +120,11 @@ class WorkerFetcher:
     def __init__(self, loader: TorchLoader, spec: ReaderSpec, pins: bool, pacer: Pacer) -> None:
         self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
         self._pacer, self._settings = pacer, pacer.settings
-        self._drawn: deque[Task] = deque()  # with "auto", the tasks beyond the depth
+        self._drawn: deque[ReaderTask] = deque()  # with "auto", the tasks beyond the depth
         self._iteration: Iteration  # from begin
         self._turn = 0  # the worker that gets the next task
         self._worker = 0  # that made the last result
-        self._waiting: dict[int, tuple[Task, int]] = {}  # tasks and their workers, by ticket
+        self._waiting: dict[int, tuple[ReaderTask, int]] = {}  # tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}
         context = loader.multiprocessing_context or multiprocessing
         self._pool = _start(context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
@@ -138,7 +138,7 @@ class WorkerFetcher:
         self._processes = self._pool.processes() or self._processes
         return self._processes
 
-    def call_each(self, tasks: Sequence[Task]) -> list[Result]:
+    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Give each worker a task, and wait for all."""
         self._forget()
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]

@@ -17,8 +17,8 @@ import numpy
 import torch
 from torch.utils.data import ConcatDataset, Subset
 
+from .._base.hints import Array, UserDataset
 from .._batches.memory import is_dense
-from .._hints import Array, UserDataset
 
 _MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list

@@ -6,7 +6,7 @@ whether to replay. It also remembers how earlier iterations began, and warns if 
 
 from __future__ import annotations
 
-from .._options.warning import warn
+from .._base.warning import warn
 from . import sampler_states
 from .record import Record, SamplerStates
 from .resume_rules import EPOCH_ADVICE, Action, Facts, rule_for

@@ -14,13 +14,13 @@ from typing import NamedTuple
 import numpy
 import torch
 
-from .._hints import Array, Index, Sample, Transform, UserDataset
+from .._base.hints import Array, Index, Sample, Transform, UserDataset
 from .._imaging.engine import ImageRows, Series, Shape
 from .._native import Plan, Planner, arrays, folders
 from .._native.arguments import Refusal
 from .._native.plan import skip_draws
-from .._states import torch_state
-from .._threads import owns_generators
+from .._random.states import torch_state
+from .._random.threads import owns_generators
 from .tensor_dataset import as_rows, rows_in
 
 _UNUSUAL_ROWS = "the sampler or a Subset gives unusual indices"

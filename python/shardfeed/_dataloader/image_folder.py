@@ -21,8 +21,8 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import PosixPath
 
+from .._base.hints import Index, Sample, Transform, UserDataset
 from .._data.wrappers import parts_of
-from .._hints import Index, Sample, Transform, UserDataset
 from .._imaging import NativeRunner
 from .._native import NativeBatch, Plan, Planner, SampleJob, arrays, folders, loaders
 from .image_arrays import ImageArrayReader

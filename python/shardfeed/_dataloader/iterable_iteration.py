@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from .._options.warning import warn
+from .._base.warning import warn
 from . import resume_checks
 from .fetching import Fetcher
 from .iterable_reader import UNCHECKED, BeginTask, ReadTask, ResumeProblem, holds_state

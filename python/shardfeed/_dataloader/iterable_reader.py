@@ -22,18 +22,18 @@ from typing import Any, NamedTuple
 
 from torch.utils.data._utils import fetch
 
+from .._base.hints import Collated
+from .._base.warning import warn
 from .._data.holdout import Holdout
 from .._deferred import Recorder
-from .._hints import Collated
 from .._imaging import NativeRunner
-from .._options.warning import warn
-from .._states import States, get_states, set_states
-from .._threads import owns_generators
+from .._random.seeds import borrowing_generators, keeping_seeds
+from .._random.states import States, get_states, set_states
+from .._random.threads import owns_generators
 from .._workers.context import WorkerContext
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .._workers.read_ahead.scheduler import Scheduler
-from .._workers.seeds import borrowing_generators, keeping_seeds
 from . import augmenters
 from .dataset_state import DatasetState
 from .fingerprint import extend, fingerprint

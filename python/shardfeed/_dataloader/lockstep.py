@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
-from .._hints import Index
-from .._threads import owns_generators
-from .._workers.seeds import keeping_seeds
+from .._base.hints import Index
+from .._random.seeds import keeping_seeds
+from .._random.threads import owns_generators
 from . import sampler_states, shares
 from .backup import Backup
 from .position import Position

@@ -14,12 +14,12 @@ from time import perf_counter
 
 from torch.utils.data import DataLoader, Sampler, Subset
 
-from .._hints import Index
-from .._options.warning import warn
-from .._states import get_states, set_states
-from .._threads import owns_generators, settable_torch_generator
+from .._base.hints import Index
+from .._base.warning import warn
+from .._random.seeds import borrowing_generators, keeping_seeds
+from .._random.states import get_states, set_states
+from .._random.threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
-from .._workers.seeds import borrowing_generators, keeping_seeds
 from . import resume_checks, sampler_states, sampler_trial, shares
 from .compact_orders import LARGE, compact_orders
 from .fetching import Fetcher
@@ -187,7 +187,7 @@ class MapIteration:
         """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
         samplers, record = self._samplers, self.record
         replayed = iter(()) if saved.first is None else self._indices  # starting it would be a call that other ranks don't make
-        trial = sampler_trial.Trial(samplers, saved, replayed, self._lockstep)
+        trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
         if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:

@@ -37,21 +37,21 @@ import torch
 from torch.utils.data import Subset, TensorDataset, default_collate
 from torch.utils.data._utils import collate, fetch
 
+from .._base.hints import Collated, Index, Sample, UserDataset
 from .._batches.collate import torch_collator
 from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
 from .._deferred import Recorder, all_diversions
 from .._feed.launch import check_before_forks
-from .._hints import Collated, Index, Sample, UserDataset
 from .._imaging import NativeRunner, Report, Settings, Tally, stock
-from .._loading.allowed import known_rows
-from .._loading.ranks import local_ranks, ranks_on_my_cores
-from .._threads import owns_generators
+from .._random.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
+from .._random.threads import owns_generators
+from .._running.ranks import local_ranks, ranks_on_my_cores
+from .._running.samplers import known_rows
 from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .._workers.read_ahead.scheduler import Scheduler
-from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
 from . import augmenters
 from .image_arrays import ImageArrayReader
 from .image_folder import FolderSamples, ImageFolderReader, has_image_folder, uses_array_reader

@@ -7,13 +7,13 @@ import os
 
 from torch.utils.data import IterableDataset
 
+from .._base.system import is_linux, is_unix
+from .._base.warning import warn
 from .._frameworks.wrapping import is_of_our_class
-from .._loading.ranks import local_ranks, ranks_on_my_cores
-from .._options.warning import warn
 from .._pace.advice import Setup
 from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
-from .._system import is_linux, is_unix
+from .._running.ranks import local_ranks, ranks_on_my_cores
 from .._workers.reach import has_custom_dataset
 from .position import Position
 from .sampler_stack import SamplerStack, TorchLoader

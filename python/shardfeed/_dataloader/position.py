@@ -11,11 +11,11 @@ from typing import Any
 import torch
 from torch.utils.data.dataloader import _get_distributed_settings
 
+from .._base.warning import warn
 from .._frameworks import resumes
-from .._loading.lifetime import Lifetime
-from .._loading.stats import Times
-from .._options.warning import warn
-from .._workers.seeds import ThreadWarning
+from .._random.seeds import ThreadWarning
+from .._running.lifetime import Lifetime
+from .._running.stats import Times
 from . import sampler_states, typed_json
 from .dataset_state import SHUFFLE_BUFFER, DatasetState
 from .fingerprint import fingerprint, of_dataset

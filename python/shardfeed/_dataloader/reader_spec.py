@@ -14,10 +14,10 @@ import torch
 from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settings
 from torch.utils.data._utils import collate, worker
 
+from .._base.hints import Collated, Collator, UserDataset, WorkerInit
 from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
-from .._hints import Collated, Collator, UserDataset, WorkerInit
 from .._imaging import NativeRunner, Report, Settings
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
@@ -28,7 +28,7 @@ from .._workers.read_ahead.scheduler import Scheduler
 from .record import Mark
 from .seed_warnings import FirstBatch
 
-Task = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
+ReaderTask = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
 
 
 class Result(NamedTuple):
@@ -51,7 +51,7 @@ class Reader(Protocol):
     runner: NativeRunner
     read_ahead: Scheduler
 
-    def __call__(self, task: Task) -> Result:
+    def __call__(self, task: ReaderTask) -> Result:
         """Do a task."""
 
 
@@ -76,7 +76,7 @@ class ReaderSpec:
     compares: bool = False  # whether to describe the first batch that draws, for seed_warnings
     reseeding: Reseeding = Reseeding()
 
-    def start(self, context: WorkerContext) -> Callable[[Task], Result]:
+    def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
         """Prepare a worker as PyTorch does, and return the function that does its tasks."""
         seed = self.base_seed + context.serial
         random.seed(seed)
@@ -109,7 +109,7 @@ class ReaderSpec:
             self.init(number)
 
 
-def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Task) -> Result:
+def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:
     """Do a task of a map-style Dataset."""
     to_reseed.begin_batch(f"{task.key} {task.checksum}")
     result = reader(task)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from .._states import States
+from .._random.states import States
 from . import typed_json
 from .sampler_stack import Snapshot
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .._hints import UserDataset
-from .._options.warning import warn
+from .._base.hints import UserDataset
+from .._base.warning import warn
 from .._workers.generators import is_own
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint

@@ -14,10 +14,10 @@ import numpy
 import torch
 from torch.utils.data import DataLoader, IterableDataset, Sampler
 
-from .._hints import RandomGenerator, Sample, UserDataset
-from .._loading.sampler import nested_samplers
-from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
-from .._threads import settable_torch_generator
+from .._base.hints import RandomGenerator, Sample, UserDataset
+from .._random.states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
+from .._random.threads import settable_torch_generator
+from .._running.samplers import nested_samplers
 from .._workers.generators import is_own
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours

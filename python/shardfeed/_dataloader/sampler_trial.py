@@ -1,7 +1,7 @@
 """Go on from the latest states of samplers that the loop had changed.
 
 Once those states are loaded, there are two iterators to go on with: the one that the replay has left, and a new one.
-Which is right depends on what the states hold, so a Trial draws the rest of the epoch from both, and compares them.
+Which is right depends on what the states hold, so a SamplerTrial draws the rest of the epoch from both, and compares them.
 
   - If the states have no position, as with only a weight for each row, the new iterator gives a whole epoch. The replayed
     one is right, as long as the replay gave the saved rows. Otherwise nothing can check it, and the user is warned.
@@ -19,8 +19,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from .._hints import Index
-from .._options.warning import warn
+from .._base.hints import Index
+from .._base.warning import warn
 from .._workers.copying import copy_row
 from . import sampler_states
 from .fingerprint import fingerprint
@@ -47,7 +47,7 @@ def load_latest(samplers: SamplerStack, saved: Record) -> None:
         raise ValueError(f"{refusal}: let it take what its state_dict returns")
 
 
-class Trial:
+class SamplerTrial:
     """Finds out what the latest states of a record hold. That uses up the replayed iterator, and moves the samplers."""
 
     def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index], lockstep: Lockstep) -> None:

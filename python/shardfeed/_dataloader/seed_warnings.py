@@ -23,11 +23,11 @@ import torch
 from torch.utils import dlpack
 from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 
+from .._base.hints import Collated, UserDataset
+from .._base.warning import warn
 from .._batches.containers import leaves
 from .._data.holdout import innermost
-from .._hints import Collated, UserDataset
-from .._options.warning import warn
-from .._states import States, checksums, get_states
+from .._random.states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
 from .fingerprint import fingerprint, of_dataset

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 import torch
 
-from .._states import States, checksums, get_states, set_states, set_torch_state
-from .._threads import owns_generators, settable_torch_generator
+from .._random.states import States, checksums, get_states, set_states, set_torch_state
+from .._random.threads import owns_generators, settable_torch_generator
 from .record import Record
 
 _ORIGINS = 4  # to keep for each generator, since a program may look at a few batches before it loads a state

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .compact_orders import randperm
 from .dataset_state import DatasetState
 from .loader import DataLoader

@@ -6,8 +6,8 @@ import numpy
 import torch
 from torch.utils.data import Subset, TensorDataset
 
+from .._base.hints import Array, Index, UserDataset
 from .._batches.memory import is_dense
-from .._hints import Array, Index, UserDataset
 from .._imaging import originals
 from .._workers.context import WorkerContext
 from .._workers.shared_memory import LARGE

@@ -16,9 +16,9 @@ from types import ModuleType
 from torch.utils.data import dataloader
 from torch.utils.data._utils import fetch, worker
 
+from .._base.hints import Index
+from .._base.warning import warn
 from .._frameworks.wrapping import is_of_our_class
-from .._hints import Index
-from .._options.warning import warn
 from .position import Position
 from .sampler_stack import TorchLoader
 

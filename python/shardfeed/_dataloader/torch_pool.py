@@ -15,7 +15,7 @@ from .._pace.pacer import Pacer
 from .._pace.usage import Cost, Stopwatch
 from .._workers.context import WorkerContext
 from .._workers.errors import Failure
-from .reader_spec import ReaderSpec, Result, Task
+from .reader_spec import ReaderSpec, ReaderTask, Result
 from .sampler_stack import TorchLoader
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class TorchPool:
     def processes(self) -> list[BaseProcess]:
         return list(self._iterator._workers)
 
-    def submit(self, task: Task, number: int) -> int:
+    def submit(self, task: ReaderTask, number: int) -> int:
         while True:
             ticket = next(self._tickets)
             is_turn = ticket % self._count == number
@@ -102,12 +102,12 @@ class _TaskSampler:
     """A sampler that yields the submitted tasks. It can yield more after it has raised StopIteration."""
 
     def __init__(self) -> None:
-        self.waiting: deque[tuple[int, Task]] = deque()
+        self.waiting: deque[tuple[int, ReaderTask]] = deque()
 
     def __iter__(self) -> _TaskSampler:
         return self
 
-    def __next__(self) -> tuple[int, Task]:
+    def __next__(self) -> tuple[int, ReaderTask]:
         if not self.waiting:
             raise StopIteration
         return self.waiting.popleft()
@@ -118,9 +118,9 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
 
     def __init__(self, spec: ReaderSpec) -> None:
         self._spec = spec
-        self._do: Callable[[Task], Result] | None = None
+        self._do: Callable[[ReaderTask], Result] | None = None
 
-    def __getitem__(self, numbered: tuple[int, Task]) -> tuple[int, Result | None, Cost]:
+    def __getitem__(self, numbered: tuple[int, ReaderTask]) -> tuple[int, Result | None, Cost]:
         ticket, task = numbered
         if self._do is None:
             self._do = self._start()
@@ -129,7 +129,7 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
         answer = None if task is None else self._do(task)
         return ticket, answer, stopwatch.stop()
 
-    def _start(self) -> Callable[[Task], Result]:
+    def _start(self) -> Callable[[ReaderTask], Result]:
         info = get_worker_info()
         assert info is not None
         try:

@@ -18,9 +18,9 @@ from typing import Any
 import torch
 from torch.utils.data import SequentialSampler
 
-from .._options.warning import warn
-from .._threads import settable_torch_generator
-from .._workers.seeds import keeping_seeds
+from .._base.warning import warn
+from .._random.seeds import keeping_seeds
+from .._random.threads import settable_torch_generator
 from . import sampler_states, typed_json
 from .fingerprint import extend, fingerprint, of_dataset
 from .record import Progress, Record

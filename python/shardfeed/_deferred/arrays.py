@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._hints import Array
+from .._base.hints import Array
 from .._imaging.interception import recording_into
 from . import images
 from .recording import Recording

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy
 
-from .._hints import Sample
+from .._base.hints import Sample
 from .._imaging.interception import recording_into
 from .._imaging.runner import NativeRunner
 from .recording import Recording

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._base.lazy_pixels import has_core
 from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
-from .._lazy_pixels import has_core
 from . import images, jpeg, rounding
 from .cost import area
 from .recording import Recording, is_pending

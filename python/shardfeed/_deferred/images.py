@@ -1,10 +1,10 @@
-"""Give a Pillow image a spec instead of its pixels. Such an image is lazy, as _lazy_pixels explains."""
+"""Give a Pillow image a spec instead of its pixels. Such an image is lazy, as lazy_pixels explains."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from .. import _lazy_pixels
+from .._base import lazy_pixels
 from .recording import Deferred, Recording
 from .request import Output
 from .specs import Core, ImageSpec, Size, SourceImage, pillow
@@ -81,7 +81,7 @@ class PixelAccess:
 
 def pixels_of(image: Image) -> Pixels | None:
     """Return the core of an image that is deferred, or None."""
-    pixels = _lazy_pixels.promise_of(image)
+    pixels = lazy_pixels.promise_of(image)
     return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
@@ -97,14 +97,14 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
 def new_canvas(recording: Recording, canvas: Canvas) -> Image:
     """Return a lazy image of one color."""
     image: Image = pillow().Image()._new(canvas)
-    _lazy_pixels.make_lazy(image, canvas)
-    recording.watch(image, pixels_of, _lazy_pixels.make_ordinary)
+    lazy_pixels.make_lazy(image, canvas)
+    recording.watch(image, pixels_of, lazy_pixels.make_ordinary)
     return image
 
 
 def canvas_of(image: Image) -> Canvas | None:
     """Return the core of an image that nothing has used since Image.new, or None."""
-    canvas = _lazy_pixels.promise_of(image)
+    canvas = lazy_pixels.promise_of(image)
     return canvas if type(canvas) is Canvas and (image.mode, image.size) == (canvas.mode, canvas.size) else None
 
 
@@ -124,5 +124,5 @@ def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
 
 
 def _defer(image: Image, pixels: Pixels) -> None:
-    _lazy_pixels.make_lazy(image, pixels)
-    pixels.recording.watch(image, pixels_of, _lazy_pixels.make_ordinary)
+    lazy_pixels.make_lazy(image, pixels)
+    pixels.recording.watch(image, pixels_of, lazy_pixels.make_ordinary)

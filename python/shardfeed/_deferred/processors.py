@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
-from .._hints import Sample
+from .._base.hints import Sample
 from .._imaging.interception import Diversion, Handler, thread
 from .._imaging.report import Verdict
 from . import arrays, check, handlers, images, processor_code

@@ -8,16 +8,15 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 
+from .._base.hints import Collated, Collator, Sample
+from .._base.importing import is_imported
+from .._base.lazy_pixels import unknown_version
 from .._feed.calls import Ended
-from .._hints import Collated, Collator, Sample
 from .._imaging import causes
 from .._imaging.engine import Unavailable
 from .._imaging.interception import Diversion, diverting, recording_into, thread
-from .._imaging.report import Report, Verdict
+from .._imaging.report import NO_CALLS, Report, Verdict
 from .._imaging.runner import NativeRunner
-from .._imaging.report import NO_CALLS
-from .._importing import is_imported
-from .._lazy_pixels import unknown_version
 from . import check, handlers, rounding
 from .recording import Recording
 from .specs import has_torchvision

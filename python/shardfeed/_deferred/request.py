@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy
 
-from .._hints import Array, Json
+from .._base.hints import Array, Json
 from .._imaging.engine import Buffer, resizes_width_first
 from .._imaging.runner import NativeRunner
 from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in, copy_out

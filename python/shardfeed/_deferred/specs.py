@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy
 
-from .._hints import Array
+from .._base.hints import Array
 from .._imaging.engine import Buffer
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import torch
 
-from .._forks import cached_property
+from .._base.forks import cached_property
 from .._imaging.interception import recording_into
 from .memo import recall
 from .miniatures import Miniature

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 
 import torch
 
-from .._hints import Array
+from .._base.hints import Array
+from .._base.system import is_linux
 from .._imaging.engine import Buffer
-from .._system import is_linux
 from .miniatures import Miniature, miniature_of
 from .pieces import Digit, Digits, Piece, Shape, whole, with_strides
 from .recording import Deferred, Recording

@@ -26,9 +26,9 @@ from typing import Any, TypedDict
 
 import numpy
 
-from .._frames import MOST_BYTES, has_hung_up, receive_exactly
-from .._hints import Array
-from .._options.warning import warn
+from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
+from .._base.hints import Array
+from .._base.warning import warn
 
 _RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK, _ARRIVED = range(6)  # the kinds of answers
 

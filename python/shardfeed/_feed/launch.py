@@ -10,8 +10,9 @@ import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 
-from .. import _command, _frames, _system
-from .._forks import starting_child
+from .. import _command
+from .._base import frames, system
+from .._base.forks import starting_child
 from .calls import Calls
 
 _SHORT_FRAME, _LONG_FRAME = 1 << 10, 1 << 15  # bytes
@@ -36,11 +37,11 @@ def usable_folder(folder: str) -> str | None:
 
 def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) -> tuple[subprocess.Popen[bytes], socket.socket]:
     """Start the command feed, and return it with the socket for its messages."""
-    _system.require_unix()
-    _system.allow_more_files()
+    system.require_unix()
+    system.allow_more_files()
     command = program()
     with starting_child:
-        ours, theirs = _frames.socket_pair()
+        ours, theirs = frames.socket_pair()
         try:
             with theirs:
                 process = subprocess.Popen(
@@ -60,22 +61,22 @@ def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) 
 def most_numbers(to: socket.socket) -> int:
     """Return how many numbers a message may have, so that its frame is written whole. The package comment of Go's feed says why."""
     size = _SHORT_FRAME
-    if _system.is_linux():
+    if system.is_linux():
         size = min(_LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64)  # the socket's largest packet
     return size // 8 - 1
 
 
 def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
     """Send a short message to the Go process. This is safe in forks, finalizers and signal handlers."""
-    _frames.send(to, array.array("q", numbers).tobytes(), descriptors)
+    frames.send(to, array.array("q", numbers).tobytes(), descriptors)
 
 
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
     """Open a new socket for calls: pass one end to the Go process with a message, and return the other. This is safe in forks."""
-    ours, theirs = _frames.socket_pair()
+    ours, theirs = frames.socket_pair()
     with theirs, suppress(OSError):  # the first call reports that the process has ended
         send(to, message, [theirs.fileno()])
-        if not _system.is_linux():  # macOS may shut down a socket that is on its way, if no process has it open
+        if not system.is_linux():  # macOS may shut down a socket that is on its way, if no process has it open
             arrival = select.poll()
             arrival.register(ours, select.POLLIN)
             arrival.poll(_ARRIVAL)

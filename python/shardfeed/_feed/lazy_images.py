@@ -1,6 +1,6 @@
 """Keep the image of a row encoded until the user's code needs its pixels.
 
-Such an image is a lazy one, as _lazy_pixels explains, whose promise is a Content. In a Stream's transform, the Content
+Such an image is a lazy one, as lazy_pixels explains, whose promise is a Content. In a Stream's transform, the Content
 has an intact image file and its crop, which the feed's protocol calls a photo. If the transform doesn't touch the image,
 the row keeps that small form while it waits in Go. The worker that makes its batch has Go decode the files into shared
 memory, where the loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, NoReturn
 
-from .. import _lazy_pixels
+from .._base import lazy_pixels
 
 MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode and a size
 
@@ -43,7 +43,7 @@ class Content:
         return ordinary(self.pixels, self.mode, self.size)
 
     def get(self) -> object:
-        """Return a new core, which is Pillow's pixel buffer. _lazy_pixels calls this when the pixels are first used."""
+        """Return a new core, which is Pillow's pixel buffer. lazy_pixels calls this when the pixels are first used."""
         return self.image().im
 
 
@@ -74,16 +74,16 @@ def lazy(content: Content) -> Any:
     This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded now.
     """
     empty = pillow().Image.Image()
-    if not _lazy_pixels.knows_version():
+    if not lazy_pixels.knows_version():
         return content.image()
     image = empty._new(content)
-    _lazy_pixels.make_lazy(image, content)
+    lazy_pixels.make_lazy(image, content)
     return image
 
 
 def content_of(value: Any) -> Content | None:
     """Return the content of a lazy image that nothing has changed, or None for any other value."""
-    content = _lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
+    content = lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
     if type(content) is not Content or value.info != {} or value.palette is not None:
         return None
     return content if (value.mode, value.size) == (content.mode, content.size) else None

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from .._memory_files import discard
+from .._base.memory_files import discard
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection

@@ -23,7 +23,7 @@ from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .. import _lazy_pixels
+from .._base import lazy_pixels
 from . import image_info
 from .image_info import Info
 from .lazy_images import pillow
@@ -109,7 +109,7 @@ def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
 class Original:
     """The file that an image was read from, and the way to decode it.
 
-    It also supplies the pixels of its lazy images when they are first used. _lazy_pixels calls that role a promise.
+    It also supplies the pixels of its lazy images when they are first used. lazy_pixels calls that role a promise.
     """
 
     def __init__(self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS) -> None:
@@ -175,9 +175,9 @@ class Original:
                 _loaded(image, self._where)
             if header.format != "TIFF":  # a TIFF file's tags aren't in its info, so they must stay here
                 image._exif = None
-        elif _lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
+        elif lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
             image = pillow().Image.Image()._new(self)
-            _lazy_pixels.make_lazy(image, self)
+            lazy_pixels.make_lazy(image, self)
         else:
             image = self.decoded().copy()
         image.info = dict(header.info)
@@ -200,7 +200,7 @@ class Original:
         return self._decoded
 
     def get(self) -> object:
-        """Return a new core, which is Pillow's pixel buffer. _lazy_pixels calls this when the pixels are first used."""
+        """Return a new core, which is Pillow's pixel buffer. lazy_pixels calls this when the pixels are first used."""
         return self.decoded().copy().im
 
     def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
@@ -390,7 +390,7 @@ def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
     members = vars(image)
     link = members.get(_LINK)
     is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
-    if link is None and is_in_memory and image.format in OPENED_FORMATS and not _lazy_pixels.has_core(image):
+    if link is None and is_in_memory and image.format in OPENED_FORMATS and not lazy_pixels.has_core(image):
         file = read_again(image)
         link = _Link(Original(file, "the image's file", False, Turning.NEVER)) if file else None
     if link is None:
@@ -465,10 +465,10 @@ def _is_undecoded(image: Image) -> bool:
     Two cases don't count, since the image can change without being decoded: Image.draft has set the decoder to another
     size or mode, or the image has a palette (mode P), which the program may have edited.
     """
-    if type(_lazy_pixels.promise_of(image)) is Original:
+    if type(lazy_pixels.promise_of(image)) is Original:
         return True
     is_drafted = bool(getattr(image, "decoderconfig", ()))
-    return not _lazy_pixels.has_core(image) and image.tell() == 0 and not is_drafted and image.mode != "P"
+    return not lazy_pixels.has_core(image) and image.tell() == 0 and not is_drafted and image.mode != "P"
 
 
 def untouched(image: Image) -> Any:

@@ -17,8 +17,8 @@ import weakref
 from contextlib import suppress
 from typing import Any, Callable, Deque, Dict, List, Optional, Sequence, Set, Tuple
 
-from .._frames import Receiver
-from .._memory_files import name_for_go
+from .._base.frames import Receiver
+from .._base.memory_files import name_for_go
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, kill, launch, most_numbers, send
 from .layout import ITEM_AXES

@@ -27,9 +27,9 @@ from zoneinfo import ZoneInfo
 
 import numpy
 
+from .._base.warning import warn
 from .._batches.stored import StoredList
 from .._options import images as image_options
-from .._options.warning import warn
 from . import lazy_images, originals, stored_times
 from .calls import error_of
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .._forks import after_fork
+from .._base.forks import after_fork
 from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, kill, launch, program, send, usable_folder
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy
 
-from .._hints import Array
+from .._base.hints import Array
 
 ARRAYS_TAG = b'{"$$arrays":'  # see Go's value.Meaning.AsArrays
 

@@ -13,7 +13,7 @@ list of patches that work only together, with a sentence about what is lost with
 
 installing.py applies the table. A Loader calls install whenever it is used, which applies FOR_LOADER to the frameworks
 that are imported by then. The first use of DataLoader calls hook_dataloaders, which applies FOR_DATALOADER now, or
-right after a framework's import (_importing.py). The import of shardfeed does the same for AT_IMPORT.
+right after a framework's import (_base/importing.py). The import of shardfeed does the same for AT_IMPORT.
 wrapping.py replaces a function, once for each wrapper.
 
 The version check

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy
 
+from .._base.warning import warn
 from .._batches.step import Step, slots
-from .._options.warning import warn
 from . import accelerate_checkpoints, schedule
 from .protocols import LoaderLike
 from .wrapping import Function, around, has_wrapper, is_loader

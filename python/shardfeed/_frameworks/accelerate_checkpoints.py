@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any, cast
 from weakref import WeakKeyDictionary, ref
 
-from .._importing import ACCELERATE
-from .._options.warning import warn
-from .._states import set_torch_state
+from .._base.importing import ACCELERATE
+from .._base.warning import warn
+from .._random.states import set_torch_state
 from . import resumes
 from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
 from .epochs import next_epoch

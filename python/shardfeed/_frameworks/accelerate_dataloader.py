@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._importing import ACCELERATE
-from .._options.warning import warn
+from .._base.importing import ACCELERATE
+from .._base.warning import warn
 from . import resumes
 from .epochs import next_epoch, note_epoch
 from .protocols import Adapter, DataLoaderLike

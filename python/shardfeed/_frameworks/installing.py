@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from .._importing import after_import, is_imported
-from .._options.oldest import is_before
+from .._base.importing import after_import, is_imported
+from .._base.oldest import is_before
 from .patches import AT_IMPORT, FOR_DATALOADER, FOR_LOADER, Feature
 from .versions import find, mismatch, warn_of_version
 from .wrapping import wrap, wrap_in_place

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import numpy
 
+from .._base.warning import warn
 from .._batches.batch import apply
-from .._options.warning import warn
 
 if TYPE_CHECKING:
     from numpy.typing import ArrayLike

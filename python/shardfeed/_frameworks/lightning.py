@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .lightning_cycles import first_epoch, note_loaders, warn_of_old_cycles
 from .lightning_dataloader import batches_ahead, is_ours, lags_by_a_batch
 from .lightning_gathering import joined, needs_gathering, of_ranks

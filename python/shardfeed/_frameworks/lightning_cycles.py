@@ -11,7 +11,7 @@ import math
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from .._options.oldest import is_before
-from .._options.warning import warn
+from .._base.oldest import is_before
+from .._base.warning import warn
 from . import resumes
 from .lightning_gathering import of_ranks
 from .protocols import DataLoaderLike

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .._gathering import gather
-from .._options.warning import warn
+from .._base.warning import warn
+from .._running.gathering import gather
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .._importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
+from .._base.importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
 from . import (
     accelerate,
     accelerate_checkpoints,

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 
 class LoaderTimes(Protocol):
-    """The Times of either loader, in _loading/stats.py."""
+    """The Times of either loader, in _running/stats.py."""
 
     batches: int  # the number of batches that the loader has yielded in this process
     given_at: float  # the time of the last one
@@ -22,14 +22,14 @@ class LoaderTimes(Protocol):
 
 
 class Place(Protocol):
-    """The Place of _loading/ranks.py."""
+    """The Place of _running/ranks.py."""
 
     @property
     def world_size(self) -> int: ...
 
 
 class Ranks(Protocol):
-    """The Ranks of _loading/ranks.py."""
+    """The Ranks of _running/ranks.py."""
 
     of_strategy: tuple[int, int] | None
 
@@ -37,7 +37,7 @@ class Ranks(Protocol):
 
 
 class Lifetime(Protocol):
-    """The Lifetime of _loading/lifetime.py."""
+    """The Lifetime of _running/lifetime.py."""
 
     closed: bool
 
@@ -124,7 +124,7 @@ class Share(Protocol):
 
 
 class GeneratorStates(Protocol):
-    """The States of _states.py."""
+    """The States of _random/states.py."""
 
     @property
     def torch(self) -> bytes | None: ...

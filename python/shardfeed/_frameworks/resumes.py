@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .protocols import LoaderTimes
 from .wrapping import Function, around
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from .._options.warning import warn
+from .._base.warning import warn
 
 _ENDS = ("T_max", "total_steps", "num_training_steps")  # settings that are the length of a whole schedule
 _COUNTERS = ("last_epoch", "T_cur")

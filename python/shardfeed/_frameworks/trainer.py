@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from types import FrameType
 from typing import Any
 
-from .._options.oldest import is_before
+from .._base.oldest import is_before
 
 # Layers that carry a state from token to token, and need seq_idx to reset it.
 _RECURRENT = {"conv", "mamba", "linear_attention"}

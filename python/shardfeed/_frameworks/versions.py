@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
-from .._options.oldest import upgrade_advice
-from .._options.warning import warn
+from .._base.oldest import upgrade_advice
+from .._base.warning import warn
 from .wrapping import Function, Wrapper
 
 _warned: set[tuple[str, str]] = set()

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
 
 import numpy
 
+from .._base.forks import after_fork
+from .._base.hints import Array, Json
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, kill, launch, send
-from .._forks import after_fork
-from .._hints import Array, Json
 
 if TYPE_CHECKING:
     import torch

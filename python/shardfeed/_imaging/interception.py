@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from types import CodeType, FunctionType
 from typing import Any
 
-from .._forks import after_fork
+from .._base.forks import after_fork
 
 # It takes the recording and the function's arguments. It returns the result, or NotImplemented to let the function run.
 Handler = Callable[..., object]

@@ -14,8 +14,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
-from .._memory_files import memory_file
-from .._options.warning import warn
+from .._base.memory_files import memory_file
+from .._base.warning import warn
 
 _Value = TypeVar("_Value")
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from time import perf_counter
 
+from .._base.hints import Array, Json
+from .._base.system import USE_WSL, is_unix
 from .._feed.calls import Ended
 from .._handshake import Misfit
-from .._hints import Array, Json
-from .._system import USE_WSL, is_unix
 from . import stock
 from .causes import LibraryObstacle
 from .engine import Buffer, Engine, FileBytes, Memory, Unavailable

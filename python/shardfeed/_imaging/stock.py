@@ -11,8 +11,8 @@ from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from .._hints import Transform
-from .._options.oldest import upgrade_advice
+from .._base.hints import Transform
+from .._base.oldest import upgrade_advice
 from . import causes, originals
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"

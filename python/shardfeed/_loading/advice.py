@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from .._base.warning import warn
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
-from .._options.warning import warn
 from .reader import Reader
 from .sampler import OwnSampler
 

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 from .._data.holdout import replaces_rows
 from .._data.source import Source
 from .._options.reading import OPTIONS, check_names
+from .._options.workers import is_auto as is_auto  # Loader calls all of its checks through this module
 from .sampler import OwnSampler
 
 _INSTEAD = {
@@ -50,13 +51,6 @@ def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, 
     if sampler is not None or batch_size != 1 or drop_last:
         raise ValueError("batch_sampler makes the batches alone: leave out sampler, batch_size and drop_last")
     return OwnSampler(batch_sampler, None, False)
-
-
-def is_auto(num_workers: object) -> bool:
-    """Report whether num_workers is "auto", and refuse other texts."""
-    if isinstance(num_workers, str) and num_workers != "auto":
-        raise TypeError(f'num_workers is {num_workers!r}: use an integer, or "auto"')
-    return isinstance(num_workers, str)
 
 
 def check_overlap(has_sampler: bool, persistent: bool) -> None:

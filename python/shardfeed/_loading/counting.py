@@ -17,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from .._base.warning import warn
 from .._frameworks import resumes
-from .._options.warning import warn
 from .position import Position, has_streams
 from .reader import Reader
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .._batches.batch import Batch, apply
 from .._batches.step import Step
 from .._frameworks import ActiveIteration
+from .._running.stats import Times
 from .arguments import advise_collate_rows
 from .position import Claim
-from .stats import Times
 
 if TYPE_CHECKING:
     import torch

@@ -16,23 +16,23 @@ from .._batches.origins import OFF, Origin
 from .._batches.step import Step
 from .._data.source import Source
 from .._data.summary import summary
-from .._forks import cached_property
+from .._base.forks import cached_property
 from .._frameworks import strategies
 from .._options.checks import integer, seconds
 from .._options.images import Crop, Images
 from .._options.reading import Series
-from .._options.warning import warn
+from .._base.warning import warn
 from .._pace.pacer import bytes_in
-from .._system import require_unix
+from .._base.system import require_unix
 from . import accumulation as accumulating
 from . import advice, arguments, counting, iteration, states, status
-from .lifetime import Loop
+from .._running.lifetime import Loop
 from .position import Claim, Position, has_streams, is_endless
-from .ranks import Ranks, warn_if_launched
+from .._running.ranks import Ranks, warn_if_launched
 from .reader import Reader
 from .runner import Runner
 from .starting import Workers
-from .stats import Stats, Times, are_shown
+from .._running.stats import Stats, Times, are_shown
 from .stepper import Stepper
 
 if TYPE_CHECKING:

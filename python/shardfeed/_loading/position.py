@@ -23,13 +23,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Optional
 
+from .._base.forks import cached_property
+from .._base.warning import warn
 from .._batches.step import Step
-from .._forks import cached_property
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
-from .._options.warning import warn
+from .._running.lifetime import OLD_ITERATOR
+from .._running.ranks import Place, group_size, in_group
 from .bookmarks import as_own, as_saved
-from .ranks import Place, group_size, in_group
 from .reader import Reader
 from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, parse_note
 
@@ -38,10 +39,6 @@ _Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]  #
 _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
 
-OLD_ITERATOR = (
-    "this iterator began before load_state_dict, and can't go to the loaded position: "
-    "leave the loop, and start it again, or call iter(loader) for a new iterator"
-)
 _UNFOLLOWED = (
     "state_dict doesn't count the batches of loader.epoch(...), so a run that loads this state gets them again: "
     "to skip batches, call loader.skip(n), and loop over the Loader itself"

@@ -23,12 +23,12 @@ from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed
 from .._feed.process import Stream as BatchQueue
+from .._random.seeds import ThreadWarning
+from .._running.lifetime import Lifetime
+from .._running.ranks import Place, Ranks, local_ranks, ranks_on_my_cores
+from .._transforms.jobs import TransformSpec
 from .._workers.errors import Failure
-from .._workers.jobs import TransformSpec
-from .._workers.seeds import ThreadWarning
 from .bookmarks import Bookmarks, as_own
-from .lifetime import Lifetime
-from .ranks import Place, Ranks, local_ranks, ranks_on_my_cores
 from .starting import Workers
 from .states import Order
 from .transforming import InLoop, InWorkers

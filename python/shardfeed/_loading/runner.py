@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy
 
+from .._base.warning import warn
 from .._batches.batch import Batch
 from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
@@ -18,22 +19,22 @@ from .._data.source import Source
 from .._feed.calls import Calls
 from .._feed.process import Feed
 from .._imaging import stock
-from .._options.warning import warn
 from .._pace.pacer import FIRST_WORKERS, Pacer, Settings
 from .._pace.usage import Stopwatch
-from .._workers import epochs, generators, init_generators
-from .._workers.builder import BatchBuilder, BatchSpec, Result
+from .._random.seeds import like_a_worker
+from .._running.stats import Times
+from .._transforms import epochs
+from .._transforms.builder import BatchBuilder, BatchSpec, Result
+from .._transforms.stateful import Finding
+from .._workers import generators, init_generators
 from .._workers.context import WorkerContext
 from .._workers.errors import Failure
 from .._workers.init_generators import Reseeding
 from .._workers.pool import Pool
 from .._workers.reach import code_of
-from .._workers.seeds import like_a_worker
-from .._workers.stateful import Finding
 from .dealing import Dealer
 from .reader import Reader, explained
 from .starting import Workers
-from .stats import Times
 
 Results = Generator[tuple[Step, Result], None, None]
 

@@ -12,13 +12,13 @@ because a step must say whether it is the epoch's last, and a sampler needn't ha
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator, Sized
 from hashlib import blake2b
 from typing import Any
 
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
-from .allowed import SampledRows, known_rows
+from .._running.samplers import SampledRows, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # samplers within one another
 _RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")  # of samplers that shard
@@ -150,21 +150,6 @@ class OwnSampler:
         indices = map(_plain, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):
             yield batch
-
-
-def nested_samplers(outer: object, wrapped_by: Callable[[Any], Iterable[object]], limit: int | None = None) -> list[Any]:
-    """Return a sampler and those that it wraps at any depth, each once, from the outside in.
-
-    wrapped_by returns the samplers that one sampler wraps directly, and may include None. Loader and DataLoader have different
-    rules for that, and their saved states depend on the result. limit ends the search if a property makes new samplers for ever.
-    """
-    found = [outer]
-    for sampler in found:
-        for inner in wrapped_by(sampler):
-            has_room = limit is None or len(found) < limit
-            if inner is not None and has_room and not any(inner is each for each in found):
-                found.append(inner)
-    return found
 
 
 def _wrapped_samplers(sampler: object) -> list[object]:

@@ -7,8 +7,8 @@ import pickle
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .._options.warning import warn
-from .._system import default_start_method, is_linux, spawn_by_default
+from .._base.system import default_start_method, is_linux, spawn_by_default
+from .._base.warning import warn
 from .._workers import main_module
 from .._workers.context import WorkerSpec
 from .._workers.pool import Connect, Pool

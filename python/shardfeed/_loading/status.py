@@ -8,11 +8,11 @@ from contextlib import suppress
 from .._data.dataset import end_process_of
 from .._data.summary import counted, name_of
 from .._pace.advice import Setup
+from .._running.stats import Stats, Times
 from .._workers.reach import has_custom_dataset
 from .position import Position, has_streams, is_endless
 from .reader import Reader
 from .runner import Runner
-from .stats import Stats, Times
 
 _PATIENCE = 5  # seconds
 

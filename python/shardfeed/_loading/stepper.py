@@ -9,10 +9,10 @@ from typing import Any
 
 from .._batches.step import Step
 from .._feed.calls import Calls
-from .._workers.stateful import Finding
+from .._running.stats import Times
+from .._transforms.stateful import Finding
 from .reader import Reader
 from .runner import Runner
-from .stats import Times
 
 
 class Stepper:

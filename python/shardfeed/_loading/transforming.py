@@ -16,16 +16,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from .._base.frames import widen
 from .._data.streamed import StreamTransform
 from .._feed import jobs
 from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
-from .._frames import widen
+from .._random.seeds import ThreadWarning, like_a_worker
+from .._transforms.jobs import Transformer, TransformSpec
 from .._workers.context import NO_ROW
 from .._workers.errors import Failure
-from .._workers.jobs import Transformer, TransformSpec
 from .._workers.pool import Pool
-from .._workers.seeds import ThreadWarning, like_a_worker
 from .starting import Workers
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy
 
-from .._hints import Transform
+from .._base.hints import Transform
 from .._options.sequences import is_sequence
 
 _NUMBERS = (int, float, numpy.floating, numpy.integer)

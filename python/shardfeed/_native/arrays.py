@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import numpy
 
-from .._hints import Array, Sample, UserDataset
+from .._base.hints import Array, Sample, UserDataset
 from .._imaging import causes, originals
 from .._imaging.engine import ImageRows
 from .arguments import Refusal

@@ -6,8 +6,8 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from .._forks import cached_property
-from .._hints import Sample
+from .._base.forks import cached_property
+from .._base.hints import Sample
 from .._imaging.engine import BatchArray, File, FileRequest, FileResult
 from .plan import Plan, skip_draws
 

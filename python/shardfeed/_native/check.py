@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 
 import numpy
 
-from .._hints import Array, Sample
+from .._base.hints import Array, Sample
 from .._imaging.engine import Engine, FileRequest, FileResult, ImageRows
 from .._imaging.interception import recording_into
 from .._imaging.report import Verdict
-from .._states import get_states, set_states, torch_state
-from .._threads import private_torch_generator
+from .._random.states import get_states, set_states, torch_state
+from .._random.threads import private_torch_generator
 from .loaders import TensorLoader
 from .plan import Plan, all_of, skip_draws
 

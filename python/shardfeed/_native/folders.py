@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy
 
+from .._base.hints import Index, UserDataset
 from .._data.wrappers import row_of_concatenation
-from .._hints import Index, UserDataset
 from .._imaging import causes, originals
 from .loaders import tensor_loader
 

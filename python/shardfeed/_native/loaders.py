@@ -7,9 +7,9 @@ import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from .._hints import Sample
+from .._base.hints import Sample
+from .._base.memory_files import memory_file
 from .._imaging import causes, originals
-from .._memory_files import memory_file
 
 _MODULE = "torchvision.io.image"
 

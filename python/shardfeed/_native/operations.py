@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any, Callable, NamedTuple
 
-from .._hints import Json, Transform
+from .._base.hints import Json, Transform
 from .._imaging import originals
 from .._imaging.engine import resizes_width_first
 from . import arguments

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import numpy
 
-from .._hints import Array, Json, Sample
+from .._base.hints import Array, Json, Sample
 from .._imaging.engine import File, Shape
-from .._threads import owns_generators, private_generator
+from .._random.threads import owns_generators, private_generator
 from .loaders import TensorLoader
 from .transforms import Translation
 

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from time import perf_counter
 
+from .._base.hints import Json, Transform
 from .._feed.calls import Ended
-from .._hints import Json, Transform
 from .._imaging import NativeRunner
 from .._imaging.engine import BatchArray, FileRequest, FileResult, Series, Shape, Unavailable
 from .._imaging.report import remember

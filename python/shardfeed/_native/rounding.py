@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 
 import numpy
 
+from .._base.hints import Json, Sample
 from .._deferred import rounding as of_pillow
-from .._hints import Json, Sample
 from .._imaging.engine import Engine, FileRequest
 from .._imaging.report import Verdict
 from .._imaging.runner import NativeRunner

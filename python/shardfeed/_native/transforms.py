@@ -7,7 +7,7 @@ import sys
 from types import CodeType, FunctionType
 from typing import Any
 
-from .._hints import Array, Sample, Transform
+from .._base.hints import Array, Sample, Transform
 from .._imaging import causes, originals, stock
 from .._imaging.engine import File, Shape
 from .._options.sequences import is_sequence

@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 import numpy
 
-from .._hints import Array
-from .._system import is_linux
-from .._threads import READ_AHEAD_THREAD
+from .._base.hints import Array
+from .._base.system import is_linux
+from .._random.threads import READ_AHEAD_THREAD
 
 _SPACING = 200  # looking at the CPU time or the memory takes about one part in so many of the time
 _LEAST_BYTES = 8 << 20  # that a worker copies as it starts

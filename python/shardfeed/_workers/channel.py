@@ -7,7 +7,7 @@ import socket
 from collections.abc import Sequence
 from typing import Any
 
-from .. import _frames
+from .._base import frames
 
 
 class Channel:
@@ -17,33 +17,33 @@ class Channel:
         end.setblocking(blocks)  # macOS ignores MSG_DONTWAIT when it sends
         self.socket = end
         self.unsent = bytearray()
-        self._receiver = _frames.Receiver(end, 1 << 16)
+        self._receiver = frames.Receiver(end, 1 << 16)
         self.descriptors = self._receiver.descriptors  # that were received
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
         """Send a message, and wait if the socket is full."""
-        _frames.send(self.socket, pickle.dumps(message, 5), descriptors)
+        frames.send(self.socket, pickle.dumps(message, 5), descriptors)
 
     def post(self, message: object) -> None:
         """Send a message without waiting. Call flush while something is unsent."""
-        self.unsent += _frames.frame_of(pickle.dumps(message, 5))
+        self.unsent += frames.frame_of(pickle.dumps(message, 5))
         self.flush()
 
     def flush(self) -> None:
         """Send as much as the socket takes."""
         try:
-            del self.unsent[: self.socket.send(self.unsent, _frames.NO_SIGNAL)]
+            del self.unsent[: self.socket.send(self.unsent, frames.NO_SIGNAL)]
         except BlockingIOError:
             pass
         except OSError as error:
-            if not _frames.has_hung_up(error):
+            if not frames.has_hung_up(error):
                 raise
             self.unsent.clear()  # receive reports the end
 
     def receive(self) -> list[Any]:
         """Read once without waiting, and return the messages that are complete. Raise EOFError at the end."""
         try:
-            self._receiver.read(_frames.DONT_WAIT)
+            self._receiver.read(frames.DONT_WAIT)
         except BlockingIOError:
             return []
         messages = [pickle.loads(message) for message in self._receiver.messages]

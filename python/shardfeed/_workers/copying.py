@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy
 
+from .._base.hints import Sample
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
 from .._feed import lazy_images, originals
-from .._hints import Sample
 
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
 

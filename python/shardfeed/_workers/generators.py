@@ -11,8 +11,8 @@ from typing import Any
 
 import numpy
 
-from .._hints import RandomGenerator
-from .._states import States, copies, get_states
+from .._base.hints import RandomGenerator
+from .._random.states import States, copies, get_states
 from .reach import reachable
 
 WARNING = (

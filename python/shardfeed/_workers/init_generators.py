@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import numpy
 
-from .._hints import RandomGenerator, WorkerInit
+from .._base.hints import RandomGenerator, WorkerInit
 from .generators import copy_of, has_advanced, is_own, unchanged
 from .reach import reachable
 

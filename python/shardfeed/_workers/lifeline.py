@@ -13,7 +13,7 @@ import signal
 import subprocess
 from typing import TYPE_CHECKING
 
-from .._system import is_linux
+from .._base.system import is_linux
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import numpy
 
+from .._base.hints import Sample, Transform
 from .._data.blame import as_exception, is_bad_row
 from .._feed.originals import is_image
-from .._hints import Sample, Transform
 from .copying import copy_row
 
 CALL_ROWS = 64  # that a batched transform of write gets at once

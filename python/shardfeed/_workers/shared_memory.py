@@ -23,12 +23,12 @@ from typing import Any
 
 import numpy
 
+from .._base.hints import Array
+from .._base.memory_files import discard, memory_file, reserve
+from .._base.system import is_linux
 from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
-from .._hints import Array
 from .._imaging import Location
-from .._memory_files import discard, memory_file, reserve
-from .._system import is_linux
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import numpy
 
+from .._base.hints import Array, Collated, Sample
 from .._batches.memory import is_dense
-from .._hints import Array, Collated, Sample
 from .shared_memory import LARGE
 from .tensor_pickling import explain_numpy
 

@@ -7,9 +7,9 @@ import pickle
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from .._base.hints import Array
 from .._batches.memory import is_dense
 from .._feed import lazy_images, originals
-from .._hints import Array
 from .errors import Failure
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ How a row is written
 --------------------
 
 write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
-the source's rows. There is a Source (source.py) for each kind of data: files, arrays, tables, lists, map-style Datasets and
+the source's rows. There is a WriteSource (source.py) for each kind of data: files, arrays, tables, lists, map-style Datasets and
 other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
 _loading/stepper.py.
 
-A worker calls the transform, and marks each value of the result that is still the source's (_workers/copies.py). The
+A worker calls the transform, and marks each value of the result that is still the source's (_transforms/copies.py). The
 Loader's collator is an Encoder (encoder.py), which turns the results into a block. A block has pieces for each key
 (pieces.py): a column of the source, or values of one type that Python has made. values.py converts numbers, images.py
 images, and tagged.py nested values. A block comes from 64 rows of the source, or from more rows of files if they are
@@ -29,7 +29,7 @@ Where the source's values are depends on the source:
 An unfinished write of v0.2.0 or v0.3.0 continues with the encoder and the column types of that release (package released).
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
-on a resume, unless the transform remembers earlier rows. The workers watch its variables (_workers/stateful.py), and
+on a resume, unless the transform remembers earlier rows. The workers watch its variables (_transforms/stateful.py), and
 write warns if one keeps changing while other workers, tasks or calls have some of the rows.
 
 Parts and resuming
@@ -64,7 +64,7 @@ With an executor
 ----------------
 
 driver.py runs in the calling process. It divides the data into parts, stores the job, and submits one trial task that
-writes nothing. It then submits a Task (tasks.py) for each unfinished part, through executors.py, and finally has Go
+writes nothing. It then submits a WriteTask (tasks.py) for each unfinished part, through executors.py, and finally has Go
 join the parts. A task calls the same job.run, always as a resume, so the executor may run it twice. Counted data is
 divided by rows. Files without a row count, such as JSON lines, are divided by file (division.py), and each task reads
 its own from first row to last (scanning.py).

@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import TypeVar
 
+from .._base.warning import warn
 from .._data.dataset import is_plain
 from .._data.stream import Stream
-from .._options.warning import warn
 from .._version import __version__
 from . import Executor, job, target
 from .division import Division, divide
@@ -28,7 +28,7 @@ from .probes import ProbeRecord, warn_of, warn_of_memory
 from .program import BLOCK
 from .rows import Rows
 from .sources import lists_paths
-from .tasks import TOKEN, Check, Outcome, Settings, Task, process
+from .tasks import TOKEN, Check, Outcome, Settings, WriteTask, process
 
 # A write has _USUAL_TASKS by default, or fewer if the data is small. It has more, up to _MOST_TASKS, if each task would
 # otherwise exceed _TASK_BYTES or _TASK_ROWS.
@@ -38,7 +38,7 @@ _MOST_CHECKS = 128  # after a change, at most this many stored parts are checked
 
 _WORKERS_DIFFER = "the workers differ in your code, its settings, or what it remembers"
 
-_Task = TypeVar("_Task", bound=Task)
+_Task = TypeVar("_Task", bound=WriteTask)
 
 
 def write(
@@ -129,7 +129,7 @@ class _Driver:
         if earlier.finished:
             return
         done = {number for number, part in earlier.progress.items() if part.done}
-        tasks = (self._task(Task, number) for number in range(self._settings.parts) if number not in done)
+        tasks = (self._task(WriteTask, number) for number in range(self._settings.parts) if number not in done)
         total = Outcome()
         with closing(job.ProgressLine(self._length, sum(part.used for part in earlier.progress.values()))) as progress:
             with closing(self._runner.outcomes(tasks, lambda: self._show(progress))) as outcomes:
@@ -182,7 +182,7 @@ class _Driver:
         return checks
 
     def _task(self, kind: type[_Task], number: int) -> _Task:
-        """Return the Task or Check for a part, with its rows or, if the data is divided by file, its files."""
+        """Return the WriteTask or Check for a part, with its rows or, if the data is divided by file, its files."""
         settings = self._settings
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._workers.copies import MarkedColumns, SourceRow, Tracking, columns_of
+from .._transforms.copies import MarkedColumns, SourceRow, Tracking, columns_of
 from .block import Block, encode
 from .images import LOSSLESS, ImageFormat, ImageNotes
 from .pieces import Column, Piece, column_of, of_array

@@ -15,7 +15,7 @@ from importlib.util import module_from_spec
 from types import BuiltinMethodType, MethodType, ModuleType
 from typing import Any
 
-from .._forks import after_fork
+from .._base.forks import after_fork
 
 _EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")  # a Dask worker's event loop draws for heartbeats, sizes and compression
 

@@ -11,9 +11,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .._options.warning import warn
+from .._base.warning import warn
 from . import Executor, Future
-from .tasks import Outcome, Task, run
+from .tasks import Outcome, WriteTask, run
 
 _PAUSE = 0.02  # the shortest wait between two polls of the tasks, in seconds
 
@@ -21,7 +21,7 @@ _PAUSE = 0.02  # the shortest wait between two polls of the tasks, in seconds
 class TaskLost(Exception):
     """The executor has failed to return a task's result. __cause__ is the executor's exception."""
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, task: WriteTask) -> None:
         super().__init__(task.name)
         self.task = task
 
@@ -36,13 +36,13 @@ class TaskRunner:
             self._options["pure"] = False  # or Dask would pickle each task again, to hash it
         self._warned: set[str] = set()
 
-    def outcomes(self, tasks: Iterable[Task], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
+    def outcomes(self, tasks: Iterable[WriteTask], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
         """Submit the tasks, and yield their outcomes as they finish. meanwhile is called between polls.
 
         Raise the first exception of a task, or TaskLost if the executor fails. That cancels the remaining tasks, and so
         does closing the generator.
         """
-        pending: dict[Task, Any] = {}
+        pending: dict[WriteTask, Any] = {}
         try:
             for task in tasks:
                 try:
@@ -70,7 +70,7 @@ class TaskRunner:
                 with suppress(Exception):  # the future may have no cancel method, or the executor may have shut down
                     future.cancel()
 
-    def _outcome(self, task: Task, future: Future) -> Outcome:
+    def _outcome(self, task: WriteTask, future: Future) -> Outcome:
         try:
             outcome: Outcome = future.result()
         except Exception as error:

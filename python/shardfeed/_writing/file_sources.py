@@ -16,11 +16,11 @@ from .division import Division
 from .held import HeldScan
 from .iterable import SequentialRows
 from .scanning import FileShare
-from .source import Source, SourceOptions
+from .source import SourceOptions, WriteSource
 
 
-class CountedFiles(Source):
-    """The Source for a shardfeed.Dataset, whose number of rows is known. Call learn before any other method."""
+class CountedFiles(WriteSource):
+    """The WriteSource for a shardfeed.Dataset, whose number of rows is known. Call learn before any other method."""
 
     is_files = True
 
@@ -44,8 +44,8 @@ class CountedFiles(Source):
         return self._stepper.stamp()
 
 
-class UncountedFiles(Source):
-    """The Source for files whose number of rows is unknown, and which are therefore read from first row to last.
+class UncountedFiles(WriteSource):
+    """The WriteSource for files whose number of rows is unknown, and which are therefore read from first row to last.
 
     In the process that calls write, share has all files of division. In an executor's task, it has only that task's
     files, and division is None.

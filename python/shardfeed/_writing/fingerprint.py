@@ -2,7 +2,7 @@
 
 This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
 one of them before you write a fifth: _writing/digest.py (whole data, and code), _dataloader/fingerprint.py (batches and
-indices), digest in _workers/pickled.py (a Stream's rows).
+indices), digest in _transforms/pickled.py (a Stream's rows).
 """
 
 from __future__ import annotations

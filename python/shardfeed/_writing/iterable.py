@@ -7,8 +7,8 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
-from .._forks import cached_property
-from .._options.warning import warn
+from .._base.forks import cached_property
+from .._base.warning import warn
 from .._workers.copying import copy_row
 from .program import BLOCK
 

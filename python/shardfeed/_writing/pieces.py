@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 
 import numpy
 
+from .._base.hints import Array
 from .._batches.stored import Code, ConvertedCode
 from .._feed import stored_times
 from .._feed.originals import is_image
-from .._hints import Array
 from .._options.sequences import is_sequence
-from .._workers.copies import Copy
+from .._transforms.copies import Copy
 from . import tagged
 from .values import BAD_VALUE, RowError, first_item, item_types, numbers, offsets, stack
 

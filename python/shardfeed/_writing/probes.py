@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from .._options.warning import warn
+from .._base.warning import warn
 from .block import Block
 from .fingerprint import spread
 from .program import BLOCK

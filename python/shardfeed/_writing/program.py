@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import IO, Any
 
 from .. import _command
-from .._forks import after_fork, starting_child
-from .._system import is_linux, is_unix
+from .._base.forks import after_fork, starting_child
+from .._base.system import is_linux, is_unix
 from .._workers.results import CALL_ROWS
 
 BLOCK = CALL_ROWS  # rows that are converted together

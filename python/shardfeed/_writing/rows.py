@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from .._base.forks import cached_property
+from .._base.system import is_unix
+from .._base.warning import warn
 from .._batches.step import Step
-from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
-from .._options.warning import warn
-from .._system import is_unix
+from .._transforms.stateful import Finding
 from .._workers.results import WriteTransforms
-from .._workers.stateful import Finding
 from . import fingerprint, without_loader
 from .block import Block
 from .digest import CodeDigest, DataDigest

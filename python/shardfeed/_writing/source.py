@@ -1,4 +1,4 @@
-"""The base class Source, through which write reads every kind of data. sources.py and file_sources.py have the subclasses."""
+"""The base class WriteSource, through which write reads every kind of data. sources.py and file_sources.py have the subclasses."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .._batches.step import Step
 from .._feed.calls import ColumnInfo
 from .._loading.stepper import Stepper
-from .._workers.copies import Tracking
+from .._transforms.copies import Tracking
 from .._workers.copying import copy_row
 from .images import for_pickle
 from .program import BLOCK
@@ -49,7 +49,7 @@ class Excerpt(NamedTuple):
         return Excerpt, (for_pickle(self.data), self.first)
 
 
-class Source:
+class WriteSource:
     """The data of a write.
 
     data is the user's object, and indexed is a map-style Dataset through which a Loader reads it. length is None if the

@@ -17,7 +17,7 @@ from .._data.stream import Stream
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.sequences import is_sequence
-from .._workers.copies import source_row
+from .._transforms.copies import source_row
 from . import fingerprint, image_sources, series, views
 from .division import Division, divide, files_of_stream
 from .file_sources import CountedFiles, UncountedFiles
@@ -25,7 +25,7 @@ from .images import for_pickle
 from .iterable import SequentialRows
 from .program import BLOCK
 from .scanning import FileShare
-from .source import Blocks, Excerpt, Indexed, Source, SourceOptions, has_columns, is_array
+from .source import Blocks, Excerpt, Indexed, SourceOptions, WriteSource, has_columns, is_array
 from .target import UNTYPED_STREAMS_VERSION, UNTYPED_VIEWS_VERSION
 from .values import is_arrow
 
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
 
 
-def source_of(data: object, options: SourceOptions) -> Source:
-    """Return the Source for the data of write, or for that of a task."""
+def source_of(data: object, options: SourceOptions) -> WriteSource:
+    """Return the WriteSource for the data of write, or for that of a task."""
     if not isinstance(data, Excerpt):
         return _of_kind(_unwrapped(data, options), options)
     source = _of_kind(data.data, options)
@@ -92,8 +92,8 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
     return data
 
 
-def _of_kind(data: Any, options: SourceOptions) -> Source:
-    """Choose the Source for the data. Data may pass several of these tests, so the more specific ones come first."""
+def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
+    """Choose the WriteSource for the data. Data may pass several of these tests, so the more specific ones come first."""
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
@@ -121,7 +121,7 @@ def _of_kind(data: Any, options: SourceOptions) -> Source:
     raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
 
 
-class Arrays(Source):
+class Arrays(WriteSource):
     """An array, or a dict or tuple of columns."""
 
     in_memory = True
@@ -160,7 +160,7 @@ class Arrays(Source):
         return list(islice(self.data, BLOCK)) if is_array(self.data) and len(self.data.shape) == 1 else ()
 
 
-class _ArrowRows(Source):
+class _ArrowRows(WriteSource):
     """Arrow data whose rows Python reads."""
 
     def _set_class_columns(self, types: dict[str, str]) -> None:
@@ -234,7 +234,7 @@ class HuggingFace(_ArrowRows):
         return self.data._fingerprint
 
 
-class Listed(Source):
+class Listed(WriteSource):
     """A list, tuple or range of rows."""
 
     in_memory = True
@@ -253,14 +253,14 @@ class Listed(Source):
         return ((block, list(self.data[block.start - self.first : block.stop - self.first])) for block in blocks)
 
 
-class MapStyle(Source):
+class MapStyle(WriteSource):
     """A Dataset of the user's, with __len__, and __getitem__ or __getitems__."""
 
     has_code = True
     may_hold_file = True
 
 
-class Iterated(Source):
+class Iterated(WriteSource):
     """Any other iterable. Its length may be an estimate."""
 
     has_code = True

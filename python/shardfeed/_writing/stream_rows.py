@@ -13,7 +13,7 @@ import numpy
 import pyarrow  # type: ignore[import-untyped, unused-ignore]
 from datasets.arrow_writer import TypedSequence  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
-from .._workers.copies import source_row
+from .._transforms.copies import source_row
 from .._workers.copying import copy_row
 from .arrow import ArrowSource, naming
 from .arrow_rows import decodes_sounds, has_images, leaves, map_leaves

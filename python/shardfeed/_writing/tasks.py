@@ -1,4 +1,4 @@
-"""The code that runs in an executor's workers: a Task writes one part, and a Check verifies stored rows. driver.py submits both."""
+"""The code that runs in an executor's workers: a WriteTask writes one part, and a Check verifies stored rows. driver.py submits both."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
+from .._base.forks import after_fork
 from .._data.blame import as_exception, is_from_signal
-from .._forks import after_fork
-from .._threads import claiming_generators
+from .._random.threads import claiming_generators
+from .._transforms.stateful import Finding
 from .._version import __version__
 from .._workers.errors import Failure
-from .._workers.stateful import Finding
 from . import executor_random, job
 from .images import ImageFormat
 from .probes import ProbeRecord, check_own, is_repeatable
@@ -64,7 +64,7 @@ class Outcome:
         self.failed = 0  # how many it has left out because the transform failed
 
 
-class Task:
+class WriteTask:
     """Writes one part. This is a plain class, since Dask would take a tuple or a dataclass apart."""
 
     def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
@@ -98,7 +98,7 @@ class Task:
         return rows
 
 
-class Check(Task):
+class Check(WriteTask):
     """Checks that a worker can do the write, and that it gives the rows that a part has stored."""
 
     stored: PartStatus | None = None
@@ -139,7 +139,7 @@ def process() -> tuple[str, int]:
     return _IMPORT, os.getpid()
 
 
-def run(task: Task) -> Outcome:
+def run(task: WriteTask) -> Outcome:
     """Run a task, and return its outcome with any exception and warnings. This is the function that the executor gets."""
     outcome = Outcome()
     where = f"{task.name}, on {socket.gethostname()}"
@@ -157,7 +157,7 @@ def run(task: Task) -> Outcome:
     return outcome
 
 
-def _checkpoint(task: Task) -> object:
+def _checkpoint(task: WriteTask) -> object:
     """Return the call that submitit requeues at a job's time limit. The task then resumes after its stored rows."""
     return sys.modules["submitit"].helpers.DelayedSubmission(run, task)
 

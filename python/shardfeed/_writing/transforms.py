@@ -6,11 +6,11 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from .._base.warning import warn
 from .._data.stream import Stream
 from .._data.streamed import Streamed
-from .._options.warning import warn
-from .._workers.copies import Copy, MarkedColumns
-from .._workers.passing import call_by_column
+from .._transforms.copies import Copy, MarkedColumns
+from .._transforms.passing import call_by_column
 from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
 from .block import Block
 from .encoder import Put

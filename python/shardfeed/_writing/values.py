@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy
 
-from .._hints import Array
+from .._base.hints import Array
 
 BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RuntimeError)  # what libraries raise for a value that they refuse
 

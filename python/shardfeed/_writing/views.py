@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from .._base.warning import warn
 from .._data.dataset import is_plain
-from .._data.wrappers import parts_of
 from .._data.operations import vector
-from .._options.warning import warn
+from .._data.wrappers import parts_of
 from . import arrow_rows
 from .image_sources import is_stream_of_datasets
 from .values import is_arrow

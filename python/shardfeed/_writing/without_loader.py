@@ -7,9 +7,9 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Union
 
+from .._random.seeds import like_a_worker, seeder
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
-from .._workers.seeds import like_a_worker, seeder
 from .block import Block
 from .program import BLOCK
 from .values import RowError

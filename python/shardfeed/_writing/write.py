@@ -6,7 +6,7 @@ import os
 from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
 from .._options.checks import integer, one_split, with_home
-from .._threads import claiming_generators
+from .._random.threads import claiming_generators
 from . import Executor
 
 _IN_THREAD = (

@@ -4,11 +4,13 @@ The releases wrote the fixtures: see internal/compat/testdata/record. If a test 
 """
 
 import functools
+import importlib
 import io
 import itertools
 import os
 import pathlib
 import pickle
+import re
 import shutil
 import struct
 import subprocess
@@ -160,6 +162,16 @@ def test_weights_only(released, release):
     torch = pytest.importorskip("torch")
     with torch.serialization.safe_globals([Images]):
         assert torch.load(io.BytesIO(released[release]["torch"][0]), weights_only=True) == {"images": Images(size=2)}
+
+
+def test_stored_names_are_current(released):
+    """weights_only=True needs each class and function to report the module that the last release stored for it."""
+    pickles = b"".join(pickled for pickled, _ in released["4b2b8afc"].values())
+    names = re.findall(r"c(shardfeed[\w.]*)\n(\w+)\n", pickles.decode("latin-1"))
+    assert ("shardfeed._workers.seeds", "sample_seed") in names
+    pytest.importorskip("torch")
+    for module, name in names:
+        assert getattr(importlib.import_module(module), name).__module__ == module, name
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from test_pace import BOTH, Rows
 
 import shardfeed
 from shardfeed import DataLoader, Loader, Stream
-from shardfeed._loading import stats
+from shardfeed._running import stats
 from shardfeed._pace import usage
 
 PATIENCE = 60  # seconds

@@ -16,7 +16,7 @@ from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Su
 
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._states import get_states, keep_states, set_states  # noqa: E402
+from shardfeed._random.states import get_states, keep_states, set_states  # noqa: E402
 
 
 def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):

@@ -7,7 +7,7 @@ import torch
 from test_pace import BOTH, Rows
 
 from shardfeed import DataLoader
-from shardfeed._loading import stats
+from shardfeed._running import stats
 
 
 def compute(row):

@@ -23,7 +23,7 @@ from torch.utils.data import DistributedSampler, TensorDataset  # noqa: E402
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader, Loader  # noqa: E402
 from shardfeed._feed import launch  # noqa: E402
-from shardfeed._states import get_states  # noqa: E402
+from shardfeed._random.states import get_states  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
 
@@ -147,7 +147,7 @@ def test_sample_seed_belongs_to_its_thread():
 def test_states_are_only_read_in_a_thread():
     for normals in 0, 1, 1:
         numpy.random.standard_normal(normals)
-        with mock.patch("shardfeed._states._take_left_normal", side_effect=AssertionError):
+        with mock.patch("shardfeed._random.states._take_left_normal", side_effect=AssertionError):
             states = in_thread(get_states)
         assert states == get_states()
 

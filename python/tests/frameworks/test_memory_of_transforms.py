@@ -26,8 +26,8 @@ import numpy
 import pytest
 
 from shardfeed import Dataset, Loader, Stream, mix, sample_seed, write
-from shardfeed._workers import stateful, trial
-from shardfeed._workers.trial import Trial
+from shardfeed._transforms import stateful, trial
+from shardfeed._transforms.trial import TrialProcess
 
 ROWS = [{"n": n} for n in range(300)]
 SEEN = set()
@@ -533,7 +533,7 @@ def test_resuming_on_a_pool_of_one_worker(tmp_path, tasks):
 
 
 def try_once(function, argument=None):
-    fork = Trial(function)
+    fork = TrialProcess(function)
     try:
         return fork.call(argument)
     finally:
@@ -566,7 +566,7 @@ def test_a_trial_runs_no_exit_handler_and_no_finalizer(tmp_path):
 
 
 def test_the_children_of_a_trial_end_with_it():
-    fork = Trial(lambda _: subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"]).pid)
+    fork = TrialProcess(lambda _: subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"]).pid)
     child = fork.call(None)
     ended = os.pidfd_open(child)
     fork.close()

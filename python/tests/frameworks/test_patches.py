@@ -12,7 +12,7 @@ import pytest
 import shardfeed
 from shardfeed._frameworks import installing, patches, versions
 from shardfeed._frameworks.versions import Patch
-from shardfeed._options.oldest import OLDEST
+from shardfeed._base.oldest import OLDEST
 
 PACKAGE = Path(shardfeed.__file__).parent
 REPOSITORY = Path(__file__).parents[3]

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from shardfeed._importing import after_import
+from shardfeed._base.importing import after_import
 from shardfeed._frameworks.wrapping import wrap, wrap_in_place
 
 

@@ -29,7 +29,7 @@ from image_folders import no_warnings  # noqa: E402, F401
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._imaging import NativeRunner, Settings, stock  # noqa: E402
 from shardfeed._native import check  # noqa: E402
-from shardfeed._states import get_states  # noqa: E402
+from shardfeed._random.states import get_states  # noqa: E402
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Loader
-from shardfeed._loading.ranks import ranks_on_my_cores
+from shardfeed._running.ranks import ranks_on_my_cores
 from test_loader_bad import children
 
 SIGNALS = signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2

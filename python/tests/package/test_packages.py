@@ -13,10 +13,8 @@ from shardfeed._workers.reach import origin
 ROOT = Path(shardfeed.__file__).parent
 # Each may import only those before it.
 LAYERS = [
-    "_version", "_hints", "_system", "_frames", "_importing", "_forks", "_threads", "_handshake",
-    "_command", "_memory_files", "_states", "_options", "_pace",
-    "_lazy_pixels", "_batches", "_feed", "_imaging", "_deferred", "_data", "_native", "_workers",
-    "_gathering", "_frameworks", "_loading", "_dataloader", "_writing", "_consumed", "_all_ranks",
+    "_version", "_base", "_random", "_handshake", "_command", "_options", "_pace", "_batches", "_feed", "_imaging", "_data", "_workers",
+    "_deferred", "_native", "_transforms", "_running", "_frameworks", "_loading", "_dataloader", "_writing", "_consumed", "_all_ranks",
     "_pickles", "__init__", "_launcher", "__main__",
 ]
 
@@ -46,6 +44,12 @@ def test_imports_go_one_way():
     assert {layer_of(file) for file in files} == set(LAYERS)
     upward = [(str(file), other) for file in files for other in imported_layers(file) if LAYERS.index(other) > LAYERS.index(layer_of(file))]
     assert not upward
+
+
+def test_dataloader_is_independent_of_loader():
+    imported = {layer for file in (ROOT / "_dataloader").rglob("*.py") for layer in imported_layers(file)}
+    assert "_workers" in imported
+    assert not imported & {"_loading", "_transforms"}
 
 
 def test_each_package_says_what_it_does():

@@ -20,7 +20,7 @@ import numpy
 import pytest
 
 import shardfeed
-from shardfeed import _frames
+from shardfeed._base import frames
 from shardfeed._feed.launch import most_numbers
 from stream_data import load, write_files
 
@@ -156,7 +156,7 @@ def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
 
 
 def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):
-    monkeypatch.setattr("shardfeed._workers.trial.Trial.call", lambda *_: None)
+    monkeypatch.setattr("shardfeed._transforms.trial.TrialProcess.call", lambda *_: None)
     data = shardfeed.Stream(f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}).pack(4)
     with load(data, 28, shuffle=False) as loader:
         assert sorted(next(iter(loader))["input_ids"][:, 0].tolist()) == list(range(3, 31))
@@ -208,7 +208,7 @@ def test_more_files_than_the_soft_limit(folder, tmp_path):
 def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path, monkeypatch, portable):
     """The socket is full in both directions: each batch has a long message, and each step has many."""
     monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
-    monkeypatch.setattr(_frames, "widen", lambda end, _: end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048))
+    monkeypatch.setattr(frames, "widen", lambda end, _: end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048))
     numpy.savez(tmp_path / "wide.npz", **{f"c{number}": numpy.arange(500, dtype="int16") for number in range(1200)})
     steps = numpy.random.default_rng(0).integers(0, 500, (30, 3000)).tolist()
     with shardfeed.Loader(str(tmp_path / "wide.npz"), batch_sampler=steps, as_="numpy") as loader:
@@ -252,7 +252,7 @@ def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable,
         with suppress(OSError):  # like_macos refuses
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer)
         ours.setblocking(False)
-        frame = _frames.frame_of(bytes(8 * most_numbers(ours)))
+        frame = frames.frame_of(bytes(8 * most_numbers(ours)))
         with pytest.raises(BlockingIOError):
             while True:
                 assert ours.send(frame) == len(frame)
@@ -262,9 +262,9 @@ def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable,
 def test_frames_arrive_in_any_pieces(seed):
     rng = random.Random(seed)
     messages = [rng.randbytes(rng.choice([0, 1, 8, 9, 40, 300])) for _ in range(50)]
-    data = b"".join(map(_frames.frame_of, messages))
-    ours, theirs = _frames.socket_pair()
-    receiver, got = _frames.Receiver(ours, 1000), []
+    data = b"".join(map(frames.frame_of, messages))
+    ours, theirs = frames.socket_pair()
+    receiver, got = frames.Receiver(ours, 1000), []
     with ours, theirs:
         while data:
             size = rng.choice([1, 3, 8, 17, 500])
@@ -281,14 +281,14 @@ def test_frames_arrive_in_any_pieces(seed):
 
 
 def test_a_lost_descriptor_is_an_error():
-    ours, theirs = _frames.socket_pair()
+    ours, theirs = frames.socket_pair()
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ours, theirs:
-        _frames.send(theirs, b"memory", [0])
+        frames.send(theirs, b"memory", [0])
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
         try:
             with pytest.raises(OSError) as caught:
-                _frames.Receiver(ours, 100).read()
+                frames.Receiver(ours, 100).read()
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS gives either

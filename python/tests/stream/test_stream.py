@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Dataset, Images, Stream, mix
-from shardfeed._workers.pickled import digest
+from shardfeed._transforms.pickled import digest
 from stream_data import FEW_LANES, SIZES, flat, load, on_ranks, take, text_of, together, tokenize, tokens_of, write_files
 
 ROWS = sum(SIZES)

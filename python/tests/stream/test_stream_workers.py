@@ -23,9 +23,9 @@ from PIL import Image
 
 import shardfeed
 from shardfeed import Loader, Stream
-from shardfeed._workers.jobs import DrawWatch
-from shardfeed._workers.pickled import digest
-from shardfeed._workers.tokens import Tokens
+from shardfeed._transforms.jobs import DrawWatch
+from shardfeed._transforms.pickled import digest
+from shardfeed._transforms.tokens import Tokens
 from test_loader_bad import left
 
 FILES, ROWS = 4, 100  # in each

@@ -42,10 +42,10 @@ class Serial:
         future, sent = Future(), pickle.dumps(task)
         task = pickle.loads(sent)
         self.before(task)
-        if type(task) is tasks.Task and task.number == self.dies_at:
+        if type(task) is tasks.WriteTask and task.number == self.dies_at:
             future.set_exception(ConnectionError("the worker is gone"))
             return future
-        if type(task) is tasks.Task:
+        if type(task) is tasks.WriteTask:
             self.written.append(task.number)
             self.sizes.append(len(sent))
         future.set_result(pickle.loads(pickle.dumps(function(task))))
@@ -366,7 +366,7 @@ def test_resume(counted, monkeypatch):
 def test_workers_with_different_settings(monkeypatch):
     def move_to_worker(task):  # each task gets a new worker; the worker of part 1 has a different FACTOR
         monkeypatch.setattr(tasks, "_code_hashes", {})
-        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.Task and task.number == 1 else 1)
+        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == 1 else 1)
 
     path = corpus(3)
     for executor in Serial(before=move_to_worker), Serial():
@@ -380,7 +380,7 @@ def test_workers_with_different_settings(monkeypatch):
 def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
-        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.Task and task.number == odd else 1)
+        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == odd else 1)
 
     data = [{"n": n} for n in range(140)]
     for _ in "the write", "its resume":
@@ -392,7 +392,7 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
     workers = [({}, {}, 1), ({}, {}, 2)]
 
     def move_to_worker(task):
-        hashes, cache, factor = workers[task.number if type(task) is tasks.Task else 0]
+        hashes, cache, factor = workers[task.number if type(task) is tasks.WriteTask else 0]
         monkeypatch.setattr(tasks, "_code_hashes", hashes)
         monkeypatch.setitem(globals(), "CACHE", cache)
         monkeypatch.setitem(globals(), "FACTOR", factor)
@@ -406,7 +406,7 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
 def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
-        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.Task and task.number == bad_row // 140 else 1)
+        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == bad_row // 140 else 1)
 
     def write(executor):
         shardfeed.write("out", [{"n": n} for n in range(280)], transform=multiplied_unless_bad, executor=executor, tasks=2, resume=True)
@@ -427,7 +427,7 @@ class Retrying(Serial):
         self.monkeypatch, self.attempts = monkeypatch, attempts
 
     def submit(self, function, task):
-        for factor, bad_row in self.attempts if type(task) is tasks.Task else self.attempts[-1:]:
+        for factor, bad_row in self.attempts if type(task) is tasks.WriteTask else self.attempts[-1:]:
             with self.monkeypatch.context() as worker:
                 worker.setattr(tasks, "_code_hashes", {})
                 worker.setitem(globals(), "FACTOR", factor)
@@ -471,7 +471,7 @@ def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
     hashes, factors = [{}, {}], [1, 1]
 
     def move_to_worker(task):
-        worker = task.number if type(task) is tasks.Task else 0
+        worker = task.number if type(task) is tasks.WriteTask else 0
         monkeypatch.setattr(tasks, "_code_hashes", hashes[worker])
         monkeypatch.setitem(globals(), "FACTOR", factors[worker])
 
@@ -499,7 +499,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
 @pytest.mark.parametrize("transform", [unseen, unique])
 def test_workers_that_remember_other_rows(monkeypatch, transform):
     def move_to_worker(task):  # each part has a new one, which knows the rows before
-        if type(task) is tasks.Task:
+        if type(task) is tasks.WriteTask:
             monkeypatch.setattr(tasks, "_code_hashes", {})
 
     monkeypatch.setitem(globals(), "SEEN", set())
@@ -514,7 +514,7 @@ def test_a_task_of_the_earlier_driver_has_other_code():
         shardfeed.write("out", data, transform=changed_late, executor=Serial(dies_at=1, before=old.append), tasks=4)
 
     def finish_old(task):
-        if type(task) is tasks.Task and task.number == 1:
+        if type(task) is tasks.WriteTask and task.number == 1:
             assert tasks.run(old[-1]).failure is None
 
     with pytest.raises(ValueError, match="give other values"):
@@ -581,7 +581,7 @@ def test_waiting_tasks_are_cancelled(error):
         def submit(self, function, task):
             runs = type(task) is tasks.Check or (task.number == 3 and error is ZeroDivisionError)
             future = super().submit(function, task) if runs else Interrupted() if error is KeyboardInterrupt else Future()
-            futures.extend([future] * (type(task) is tasks.Task))
+            futures.extend([future] * (type(task) is tasks.WriteTask))
             return future
 
     futures = []

@@ -225,7 +225,7 @@ def test_marking_by_column_is_marking_by_row(tmp_path, monkeypatch, transform):
     ids = pa.array([[1] * (n % 3) for n in range(150)], pa.list_(pa.int16()))
     source = parquet(tmp_path, n=pa.array(range(200, 350), pa.int32()), text=["abc"] * 150, meta=meta, ids=ids)
     write(tmp_path / "columns", source, transform=transform, batched=True, num_workers=0)
-    monkeypatch.setattr("shardfeed._workers.copies.columns_of", lambda rows, kind: None)
+    monkeypatch.setattr("shardfeed._transforms.copies.columns_of", lambda rows, kind: None)
     write(tmp_path / "rows", source, transform=transform, batched=True, num_workers=0)
     assert arrow_of(tmp_path / "columns").equals(arrow_of(tmp_path / "rows"), check_metadata=True)
 

@@ -45,6 +45,6 @@ _FOLDER = os.path.dirname(os.path.abspath(__file__))
 
 if __name__ == "sitecustomize":
     if sys.version_info >= (3, 9):  # noqa: UP036
-        _importing = _load("_importing.py")
+        _importing = _load("_base/importing.py")
         _load("_launcher", "patching.py")["watch"](_importing["after_import"], _importing["FRAMEWORKS"])
     _run_hidden()

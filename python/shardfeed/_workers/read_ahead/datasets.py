@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ..._base.hints import Index, UserDataset
 from ..._data.wrappers import inner_datasets, inner_row
-from ..._hints import Index, UserDataset
 from .decorator import Mark, marks_of
 
 

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, TypeVar, overload
 
-from ..._forks import after_fork
+from ..._base.forks import after_fork
 from ..._options.checks import integer
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..._options.warning import warn
+from ..._base.warning import warn
 
 HIDDEN = (
     "{name} is marked with read_ahead, but it can't be read ahead, because the loader doesn't know which index it "

@@ -10,12 +10,12 @@ from functools import partial
 from numbers import Integral
 from typing import Any
 
+from ..._base.hints import Index, UserDataset
 from ..._data.holdout import Holdout
-from ..._hints import Index, UserDataset
-from ..._states import States, get_states
-from ..._threads import owns_generators
+from ..._random.seeds import seed_uses
+from ..._random.states import States, get_states
+from ..._random.threads import owns_generators
 from ..context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, row_in_status
-from ..seeds import seed_uses
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread
 from .report import HIDDEN, USES_RANDOM, ReadAheadReport

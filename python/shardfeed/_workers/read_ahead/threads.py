@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
 
-from ..._threads import READ_AHEAD_THREAD
+from ..._random.threads import READ_AHEAD_THREAD
 
 
 class Call:

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from pyarrow import types
 
 from ..._data.huggingface import formatted
-from ..._forks import cached_property
+from ..._base.forks import cached_property
 from .type_inference import deciding_rows, is_list, values_decide
 
 BLOCK_BYTES = 8 << 20

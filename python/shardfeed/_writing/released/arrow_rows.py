@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class ArrowRows:
-    """A callable that returns the row with a given number. stored and classes describe the columns, as in Source."""
+    """A callable that returns the row with a given number. stored and classes describe the columns, as in WriteSource."""
 
     def __init__(self, get: Callable[[int], dict[str, Any]], schema: Iterable[pyarrow.Field], classes: dict[str, list[str]], images: dict[str, datasets.Image]) -> None:
         self.classes = classes

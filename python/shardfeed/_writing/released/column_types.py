@@ -9,10 +9,10 @@ from typing import Any, NamedTuple, TypeVar
 
 import numpy
 
+from ..._base.hints import Array
 from ..._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from ..._feed.calls import ColumnInfo
-from ..._hints import Array
-from ..._workers.passing import Known
+from ..._transforms.passing import Known
 from .columns import Column
 
 _Fact = TypeVar("_Fact")

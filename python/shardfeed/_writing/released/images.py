@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from ... import _lazy_pixels
+from ..._base import lazy_pixels
 from ..._feed import originals, rows
 from ..._feed.image_info import ORIENTATION
 from ..._feed.lazy_images import pillow
@@ -36,7 +36,7 @@ def _decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
 
 
 class Original:
-    """The file that an image was read from. It supplies the pixels of its lazy images: see _lazy_pixels."""
+    """The file that an image was read from. It supplies the pixels of its lazy images: see lazy_pixels."""
 
     mode = "RGB"  # of a lazy image
 
@@ -104,9 +104,9 @@ class Original:
 
     def _lazy(self, info: dict[Any, Any]) -> Image:
         empty = pillow().Image.Image()
-        if _lazy_pixels.knows_version():
+        if lazy_pixels.knows_version():
             image: Image = empty._new(self)
-            _lazy_pixels.make_lazy(image, self)
+            lazy_pixels.make_lazy(image, self)
         else:
             image = self.decoded().copy()
         image.info = info
@@ -158,10 +158,10 @@ def _undecoded_original(image: Any) -> Original | None:
         return None
     # An image lacks pixels in two cases: it is our lazy image, whose promise supplies them on first use, or Pillow has
     # only opened its file. In the second case, seek, draft or an edit of the palette may still have changed it.
-    is_promised = _lazy_pixels.promise_of(image) is original
+    is_promised = lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
-    is_as_opened = not _lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
+    is_as_opened = not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 

@@ -14,7 +14,7 @@ import pyarrow as pa  # type: ignore[import-untyped, unused-ignore]
 import pyarrow.compute as pc  # type: ignore[import-untyped, unused-ignore]
 from pyarrow import types
 
-from ..._hints import Array
+from ..._base.hints import Array
 
 _FLOAT_DIGITS = 15  # float64 holds all integers of this length
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy
 
-from ..._hints import Array
+from ..._base.hints import Array
 from ..values import check_exact, may_be_rounded
 
 

@@ -15,7 +15,7 @@ from lightning.pytorch.utilities import CombinedLoader
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
 from shardfeed import DataLoader, Loader
-from shardfeed._options.oldest import is_before
+from shardfeed._base.oldest import is_before
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 

@@ -16,7 +16,7 @@ import shardfeed
 from common import fork
 from shardfeed._frameworks import hook_dataloaders, installing, patches, versions
 from shardfeed._frameworks.wrapping import has_wrapper
-from shardfeed._options.oldest import OLDEST, is_before
+from shardfeed._base.oldest import OLDEST, is_before
 
 LIBRARIES = "torch", "accelerate", "lightning", "transformers"
 BACKENDS = "transformers.image_processing_backends"  # which transformers 4 doesn't have

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._forks import after_fork
+from .._base.forks import after_fork
 
 if TYPE_CHECKING:
     import torch

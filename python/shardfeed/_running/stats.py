@@ -13,13 +13,13 @@ from dataclasses import replace
 from time import perf_counter
 from typing import Any, TypeVar
 
-from .._hints import Json
+from .._base.hints import Json
+from .._base.system import is_linux
 from .._imaging import Tally, describe
 from .._pace.advice import Report, Setup, cure, diagnose
 from .._pace.meter import Sums
 from .._pace.pacer import Pacer
 from .._pace.usage import Stopwatch, tells_demand
-from .._system import is_linux
 from .._workers.read_ahead.report import ReadAheadTotals
 
 _STAGES = "download", "decode", "gather", "user_code"

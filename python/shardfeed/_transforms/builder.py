@@ -14,6 +14,7 @@ from operator import attrgetter
 from time import perf_counter
 from typing import Any, NamedTuple
 
+from .._base.hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
 from .._batches.batch import Batch
 from .._batches.dropped import Drops, drops_of
 from .._batches.origins import Origins
@@ -26,24 +27,23 @@ from .._deferred import Recorder
 from .._feed import stored_times
 from .._feed.held import HeldFiles, HeldRows
 from .._feed.rows import decode, held
-from .._hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
 from .._imaging.report import Report, Settings
 from .._imaging.runner import NativeRunner
-from .._states import get_states
+from .._random.seeds import seed_loader_worker, seeder, torch_seeder
+from .._random.states import get_states
+from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, expect_many_rows, prepare_worker, row_in_status
+from .._workers.copying import copy_row
+from .._workers.errors import Failure
+from .._workers.generators import GeneratorWatch
+from .._workers.init_generators import InitGenerators, Reseeding
+from .._workers.reach import code_of
+from .._workers.read_ahead.report import ReadAheadReport
+from .._workers.read_ahead.scheduler import Scheduler
+from .._workers.results import CALL_ROWS, WriteTransforms, advise_column, call_together
 from . import passing
-from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, expect_many_rows, prepare_worker, row_in_status
 from .copies import Tracking, source_row
-from .copying import copy_row
-from .errors import Failure
-from .generators import GeneratorWatch
 from .image_decoder import ImageDecoder, NotDecoded
-from .init_generators import InitGenerators, Reseeding
 from .native_columns import NativeColumns
-from .reach import code_of
-from .read_ahead.report import ReadAheadReport
-from .read_ahead.scheduler import Scheduler
-from .results import CALL_ROWS, WriteTransforms, advise_column, call_together
-from .seeds import seed_loader_worker, seeder, torch_seeder
 from .stateful import Finding, StateWatch
 
 

@@ -8,7 +8,7 @@ from types import ModuleType
 import numpy
 
 from .._data.source import Source
-from .reach import code_of, reachable
+from .._workers.reach import code_of, reachable
 
 WARNING = (
     "%s.set_epoch has no effect on the workers, which keep their copy from an earlier loop: "

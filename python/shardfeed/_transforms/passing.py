@@ -19,9 +19,9 @@ from typing import Any
 
 import numpy
 
+from .._base.hints import Sample, Transform
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
-from .._hints import Sample, Transform
-from .copying import copy_row
+from .._workers.copying import copy_row
 
 _Row = dict[Any, Sample]  # the keys of a user's row needn't be text
 

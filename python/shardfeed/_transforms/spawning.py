@@ -1,7 +1,7 @@
-"""Start a new interpreter that gets the user's code, for a Trial where forks aren't safe.
+"""Start a new interpreter that gets the user's code, for a TrialProcess where forks aren't safe.
 
-The code must see there what it sees here, or the Trial would find other columns. A spawned worker has got its code by importing
-the main module and unpickling names, so its Trial does the same. In any other process, the program may have changed its variables
+The code must see there what it sees here, or the TrialProcess would find other columns. A spawned worker has got its code by importing
+the main module and unpickling names, so its TrialProcess does the same. In any other process, the program may have changed its variables
 since, and doesn't expect its main module to run twice. There, cloudpickle sends the user's functions themselves, with the
 variables that they use. Only libraries are imported.
 
@@ -20,10 +20,10 @@ from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
-from .._forks import starting_child
-from .._memory_files import memory_file
-from . import signals
-from .reach import is_users
+from .._base.forks import starting_child
+from .._base.memory_files import memory_file
+from .._workers import signals
+from .._workers.reach import is_users
 
 # The interpreter reads three pickles from its standard input. It can import this package once it has the first, sys.path.
 _PROGRAM = "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); importlib.import_module({!r}).{}(*{!r})"

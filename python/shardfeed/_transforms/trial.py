@@ -32,9 +32,10 @@ from multiprocessing.connection import Connection
 from subprocess import Popen
 from typing import Any, NoReturn
 
-from .._system import is_linux
-from . import signals, spawning
-from .lifeline import end_with
+from .._base.system import is_linux
+from .._workers import signals
+from .._workers.lifeline import end_with
+from . import spawning
 
 _START = 120  # seconds for the imports of a spawned process
 _PATIENCE = 20  # seconds for a call
@@ -44,7 +45,7 @@ _GRACE = 1  # seconds for an interrupted call to release its locks
 Function = Callable[[Any], object]
 
 
-class Trial:
+class TrialProcess:
     """A copy of this process that calls a function. It ends with this object."""
 
     def __init__(self, function: Function) -> None:
@@ -148,7 +149,7 @@ def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Conne
 
 
 def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connection) -> NoReturn:
-    """Be the process of a Trial. prepare returns its function."""
+    """Be the process of a TrialProcess. prepare returns its function."""
     try:
         gc.freeze()  # the parent's garbage has finalizers
         end_with(lifeline)

@@ -11,9 +11,9 @@ from hashlib import blake2b
 
 import numpy.random
 
-from .._options.warning import warn
-from .._states import get_states, keep_states, seed_torch
-from .._threads import BySample, claim_warning, claiming_generators, owns_generators
+from .._base.warning import warn
+from .states import get_states, keep_states, seed_torch
+from .threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
     "a thread other than the main one reads this loader, which has no workers. Seeding there would undo the random numbers of "

@@ -30,8 +30,8 @@ from zlib import crc32
 
 import numpy
 
-from .generators import is_own
-from .reach import is_users, names_in, names_of, reachable
+from .._workers.generators import is_own
+from .._workers.reach import is_users, names_in, names_of, reachable
 
 _MOST_VALUES = 400  # that one look visits
 _CLOSE_MARKS = 3000  # that the looks after single calls take in all

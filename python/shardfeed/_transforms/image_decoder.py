@@ -13,10 +13,10 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .. import _lazy_pixels
+from .._base import lazy_pixels
+from .._base.hints import Sample
 from .._feed import lazy_images, rows
 from .._feed.lazy_images import Content
-from .._hints import Sample
 from .._imaging.runner import NativeRunner
 
 if TYPE_CHECKING:
@@ -59,9 +59,9 @@ class ImageDecoder:
         images, self._images = self._images, []
         for reference in images:
             image = reference()
-            content = _lazy_pixels.promise_of(image)
+            content = lazy_pixels.promise_of(image)
             if content is not None and content.pixels is not None:
-                _lazy_pixels.make_ordinary(image)
+                lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Decode the unchecked images of a payload, and return its rows. A row may raise NotDecoded."""

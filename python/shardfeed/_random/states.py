@@ -19,8 +19,8 @@ from zlib import crc32
 
 import numpy.random
 
-from ._importing import after_import
-from ._threads import owns_generators, private_generator
+from .._base.importing import after_import
+from .threads import owns_generators, private_generator
 
 if TYPE_CHECKING:
     import numpy

@@ -14,8 +14,8 @@ from typing import Any
 
 import numpy
 
+from .._base.hints import Sample
 from .._feed import originals
-from .._hints import Sample
 
 # The modules whose objects a source's rows can have, and whose pickles are quick and complete.
 _KNOWN = frozenset({"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"})

@@ -11,7 +11,7 @@ import functools
 import sys
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ._options.oldest import OLDEST, is_before
+from .oldest import OLDEST, is_before
 
 if TYPE_CHECKING:
     from PIL.Image import Image

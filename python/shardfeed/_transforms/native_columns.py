@@ -5,16 +5,16 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
+from .._base.hints import Collated, Sample, Transform
 from .._data.source import Source
 from .._deferred import is_pending
 from .._feed.rows import Undecoded, undecoded
-from .._hints import Collated, Sample, Transform
 from .._imaging.report import Report, is_enabled
 from .._imaging.runner import NativeRunner
 from .._native import NativeBatch, Plan, Planner, SampleJob
-from .._states import torch_state
+from .._random.states import torch_state
+from .._workers.stack import Stacker
 from . import passing
-from .stack import Stacker
 
 Row = Mapping[str, Sample]
 

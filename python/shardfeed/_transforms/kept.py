@@ -8,8 +8,8 @@ from numbers import Number
 
 import numpy
 
+from .._base.hints import Array, Sample
 from .._feed.jobs import Column
-from .._hints import Array, Sample
 
 _POSITIONS = "position_ids"
 

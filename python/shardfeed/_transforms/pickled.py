@@ -13,11 +13,11 @@ from zlib import crc32
 
 import numpy
 
+from .._base.hints import Array, Sample
 from .._batches.memory import is_dense
 from .._feed.jobs import Column
-from .._hints import Array, Sample
-from .errors import Failure
-from .tensor_pickling import dumps
+from .._workers.errors import Failure
+from .._workers.tensor_pickling import dumps
 
 _MOST_DEPTH = 16  # of containers within containers
 _INTEGERS = (int, numpy.integer, numpy.bool_)

@@ -1,5 +1,6 @@
-"""Find the rows that the user's sampler allows. Only those may replace a bad one.
+"""Inspect a custom sampler: find the samplers that it wraps, and the rows that it allows.
 
+Only an allowed row may replace a bad one.
 RandomSampler, SequentialSampler and DistributedSampler allow all rows of their data, and WeightedRandomSampler those
 with a weight above 0. Any other sampler allows the rows that it yields in this epoch. It can't be run twice to learn
 those, since it may draw random numbers. So the Loader runs it ahead, and keeps the indices for their turn. That happens
@@ -10,7 +11,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from numbers import Integral
 from typing import Any
@@ -21,6 +22,21 @@ from .._data.bad_rows import ALL, as_set, set_of
 
 # How many indices of an epoch count: some for each row, but within these limits, since a sampler may be endless.
 _PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
+
+
+def nested_samplers(outer: object, wrapped_by: Callable[[Any], Iterable[object]], limit: int | None = None) -> list[Any]:
+    """Return a sampler and those that it wraps at any depth, each once, from the outside in.
+
+    wrapped_by returns the samplers that one sampler wraps directly, and may include None. Loader and DataLoader have different
+    rules for that, and their saved states depend on the result. limit ends the search if a property makes new samplers for ever.
+    """
+    found = [outer]
+    for sampler in found:
+        for inner in wrapped_by(sampler):
+            has_room = limit is None or len(found) < limit
+            if inner is not None and has_room and not any(inner is each for each in found):
+                found.append(inner)
+    return found
 
 
 def known_rows(sampler: Any, rows: int) -> bytes | None:

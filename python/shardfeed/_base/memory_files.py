@@ -8,7 +8,7 @@ import os
 import tempfile
 from contextlib import suppress
 
-from ._system import is_linux
+from .system import is_linux
 
 _ZEROS = 1 << 20  # bytes that reserve writes at once
 

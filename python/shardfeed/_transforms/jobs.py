@@ -15,25 +15,26 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Union
 
+from .._base.hints import Json, Sample, Transform, UserDataset, WorkerInit
 from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
-from .._hints import Json, Sample, Transform, UserDataset, WorkerInit
 from .._imaging.report import Settings, is_enabled
 from .._imaging.runner import NativeRunner
 from .._pace.usage import Stopwatch
-from .._states import get_states
-from . import generators, passing
-from .context import MUST_EXIT, NO_ROW, Status, WorkerContext, expect_many_rows, prepare_worker
-from .errors import Failure
+from .._random.seeds import seed_loader_worker, seed_uses, seeder
+from .._random.states import get_states
+from .._workers import generators
+from .._workers.context import MUST_EXIT, NO_ROW, Status, WorkerContext, expect_many_rows, prepare_worker
+from .._workers.errors import Failure
+from .._workers.process import flush_output
+from .._workers.reach import names_in
+from .._workers.results import advise_column, call_with_rows, drained, inputs_of, rows_of, rows_of_batch, without_input
+from .._workers.shared_memory import OwnMemory
+from . import passing
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
-from .process import flush_output
-from .reach import names_in
-from .results import advise_column, call_with_rows, drained, inputs_of, rows_of, rows_of_batch, without_input
-from .seeds import seed_loader_worker, seed_uses, seeder
-from .shared_memory import OwnMemory
 from .stateful import StateWatch
 from .stream_trials import StreamTrials
 from .tokens import Tokens
@@ -88,7 +89,7 @@ class TransformSpec:
         return transformer
 
     def _prepare_trial(self, number: int, workers: int) -> Transformer:
-        """Prepare a spawned Trial like the worker that has started it."""
+        """Prepare a spawned TrialProcess like the worker that has started it."""
         return replace(self, tensors=False)._prepare(WorkerContext.without_pool(None, number, workers))
 
 
@@ -135,12 +136,12 @@ class DrawWatch:
 class Transformer:
     """Runs the transforms of Streams in this process. status is that of a WorkerContext.
 
-    A spawned Trial gets no copy of it, but makes its own. anew does that, if the process needs more than the transforms.
+    A spawned TrialProcess gets no copy of it, but makes its own. anew does that, if the process needs more than the transforms.
     """
 
     def __init__(self, transforms: Sequence[StreamTransform], status: Status, in_loop: bool, anew: Callable[[], Transformer] | None = None) -> None:
         self._anew = anew or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
-        self._has_done_trials = False  # itself, in place of a Trial
+        self._has_done_trials = False  # itself, in place of a TrialProcess
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
         self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
         self._kept = _KEPT_FAILURES if in_loop else 0

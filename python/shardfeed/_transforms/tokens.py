@@ -13,8 +13,8 @@ from typing import Any, NoReturn
 import numpy
 from numpy import ndarray
 
+from .._base.hints import Array, Sample
 from .._feed.jobs import Column
-from .._hints import Array, Sample
 from .kept import Kept, is_array, is_empty
 
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default

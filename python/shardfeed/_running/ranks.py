@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._base.system import is_linux
+from .._base.warning import warn
 from .._options.checks import integer
-from .._options.warning import warn
-from .._system import is_linux
 from . import meshes
 
 # The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.

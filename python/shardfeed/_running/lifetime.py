@@ -13,9 +13,14 @@ from collections.abc import Callable, Generator
 from threading import get_ident
 from typing import Any, NamedTuple, TypeVar
 
-from .._forks import after_fork
+from .._base.forks import after_fork
 
 _T = TypeVar("_T")
+
+OLD_ITERATOR = (
+    "this iterator began before load_state_dict, and can't go to the loaded position: "
+    "leave the loop, and start it again, or call iter(loader) for a new iterator"
+)
 
 _PATIENCE = 2  # seconds that close waits for a thread. It may be in the user's code, which nothing can wake.
 

@@ -26,10 +26,10 @@ from itertools import compress
 from operator import not_
 from typing import Any, NamedTuple
 
+from .._base.hints import Sample
 from .._batches.stored import Code, ConvertedCode
 from .._feed import originals
-from .._hints import Sample
-from .copying import copy_row
+from .._workers.copying import copy_row
 from .passing import is_integer_scalar
 from .snapshots import Snapshots, can_change
 

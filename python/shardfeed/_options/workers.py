@@ -1,0 +1,8 @@
+"""Check the option num_workers, which Loader and DataLoader share."""
+
+
+def is_auto(num_workers: object) -> bool:
+    """Report whether num_workers is "auto", and refuse other texts."""
+    if isinstance(num_workers, str) and num_workers != "auto":
+        raise TypeError(f'num_workers is {num_workers!r}: use an integer, or "auto"')
+    return isinstance(num_workers, str)
