@@ -65,7 +65,9 @@ def measure(test: str, cases: str, neon: bool) -> dict[str, float]:
     benchmark = [test, "-test.run=^$", f"-test.bench=^BenchmarkKernel$/({cases})", "-test.benchtime=1x", "-test.cpu=1"]
     debug = "asyncpreemptoff=1" if neon else "asyncpreemptoff=1,cpu.asimd=off"
     environment = {**os.environ, "GODEBUG": debug, "GOGC": "off"}
-    with subprocess.Popen(qemu + benchmark, env=environment, pass_fds=[write], stdout=subprocess.PIPE, text=True) as run:
+    with subprocess.Popen(
+        qemu + benchmark, env=environment, pass_fds=[write], stdout=subprocess.PIPE, text=True
+    ) as run:
         os.close(write)
         with open(read) as log:
             counts = counts_in(log)

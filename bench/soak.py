@@ -71,7 +71,9 @@ class Validation:
 
 def main() -> None:
     job = json.loads(sys.argv[1])
-    options = dict(batch_size=job["Batch"], seed=job["Seed"], rank=job["Rank"], world_size=job["World"], num_workers=2, as_="numpy")
+    options = dict(
+        batch_size=job["Batch"], seed=job["Seed"], rank=job["Rank"], world_size=job["World"], num_workers=2, as_="numpy"
+    )
     mixture = shardfeed.mix(job["Sources"], job["Weights"])
     loader = shardfeed.Loader(mixture, order=job["Order"], transform={"data": to_array}, **options)
     validation = Validation(job, options)

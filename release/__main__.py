@@ -23,7 +23,9 @@ def make(commit: Commit, work: Path) -> list[Path]:
     for version in commit.pythons:
         from_conda_forge(work / version, f"python={version}", *checks.PACKAGES)
         pythons[version] = work / version / "bin" / "python"
-    tools = new_venv(pythons[commit.pythons[-1]], work / "tools", "--no-deps", "-r", commit.clone / "release" / "requirements.txt")
+    tools = new_venv(
+        pythons[commit.pythons[-1]], work / "tools", "--no-deps", "-r", commit.clone / "release" / "requirements.txt"
+    )
 
     say("building the sdist")
     sdist = build.sdist(commit, tools, work, work / "dist")

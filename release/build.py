@@ -20,7 +20,18 @@ def sdist(commit: Commit, tools: Path, work: Path, out: Path) -> Path:
     source.mkdir()
     run("git", "archive", "--output", work / "commit.tar", commit.id, cwd=commit.clone)
     run("tar", "xf", work / "commit.tar", cwd=source)
-    run(tools, "-m", "hatchling", "build", "-t", "sdist", "-d", out, cwd=source / "python", env={"SOURCE_DATE_EPOCH": str(commit.time)})
+    run(
+        tools,
+        "-m",
+        "hatchling",
+        "build",
+        "-t",
+        "sdist",
+        "-d",
+        out,
+        cwd=source / "python",
+        env={"SOURCE_DATE_EPOCH": str(commit.time)},
+    )
     return out / f"shardfeed-{commit.version}.tar.gz"
 
 
@@ -36,7 +47,18 @@ def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) 
         "SHARDFEED_WHEEL_LIBRARIES": str(folder / "libraries"),
         "SOURCE_DATE_EPOCH": str(commit.time),
     }
-    run(tools, "-m", "hatchling", "build", "-t", "wheel", "-d", sdist.parent, cwd=folder / f"shardfeed-{commit.version}", env=env)
+    run(
+        tools,
+        "-m",
+        "hatchling",
+        "build",
+        "-t",
+        "wheel",
+        "-d",
+        sdist.parent,
+        cwd=folder / f"shardfeed-{commit.version}",
+        env=env,
+    )
     file = sdist.parent / f"shardfeed-{commit.version}-py3-none-{target.tag()}.whl"
     if not file.exists():
         raise Failure(f"the wheel isn't named {file.name}: a library in release/libraries.py may need a newer glibc")
@@ -52,7 +74,10 @@ def archive(commit: Commit, wheel: Path, target: Target) -> Path:
             if member.startswith("shardfeed/bin/") or member.endswith("/licenses/LICENSE"):
                 contents[Path(member).name] = source.read(member)
     file = wheel.parent / f"{name}.tar.gz"
-    with gzip.GzipFile(file, "wb", compresslevel=6, mtime=commit.time) as packed, tarfile.open(fileobj=packed, mode="w") as tar:
+    with (
+        gzip.GzipFile(file, "wb", compresslevel=6, mtime=commit.time) as packed,
+        tarfile.open(fileobj=packed, mode="w") as tar,
+    ):
         for member, content in sorted(contents.items()):
             header = tarfile.TarInfo(f"{name}/{member}")
             header.size = len(content)

@@ -41,7 +41,11 @@ def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
     shutil.unpack_archive(wheel, folder, "zip")
     binaries = {file.name: file for file in (folder / "shardfeed" / "bin").iterdir() if file.name != "LICENSES"}
     for name, file in binaries.items():
-        problem = _linux_problem(tools, file, target, binaries) if target.system == "linux" else _macos_problem(file, target, binaries)
+        problem = (
+            _linux_problem(tools, file, target, binaries)
+            if target.system == "linux"
+            else _macos_problem(file, target, binaries)
+        )
         if problem:
             raise Failure(f"{name} in {wheel.name} {problem}")
 
@@ -91,7 +95,9 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     hiding = Path(tempfile.mkdtemp(dir=work))
     for probe, library in _PROBES.items():
         (hiding / library).write_text("not a library")
-        found = json.loads(run(*emulator, folder / "shardfeed", "doctor", "--probe", probe, env={"LD_LIBRARY_PATH": str(hiding)}))
+        found = json.loads(
+            run(*emulator, folder / "shardfeed", "doctor", "--probe", probe, env={"LD_LIBRARY_PATH": str(hiding)})
+        )
         if found.get("version") != str(folder / library):
             raise Failure(f"the command in {archive.name} doesn't load its {library}: {found}")
     say(printed.strip())

@@ -34,12 +34,18 @@ def releasable(clone: Path) -> Commit:
     tag = f"v{version}"
     sections = re.findall(r"^## (\S+)", (clone / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
     if sections[:1] != [tag]:
-        raise Failure(f"python/shardfeed/_version.py has {version}, so the first section of CHANGELOG.md must be {tag}: change one of them")
+        raise Failure(
+            f"python/shardfeed/_version.py has {version}, so the first section of CHANGELOG.md must be {tag}: change one of them"
+        )
     tags = git("tag", "--points-at", "HEAD", "--list", "v[0-9]*").split()
     if tags and tag not in tags:
-        raise Failure(f"this commit has the tag {tags[0]}, but python/shardfeed/_version.py has {version}: change one of them")
+        raise Failure(
+            f"this commit has the tag {tags[0]}, but python/shardfeed/_version.py has {version}: change one of them"
+        )
     if not tags and git("tag", "--list", tag):
-        raise Failure(f"the tag {tag} belongs to another commit: check it out, or raise the version in python/shardfeed/_version.py")
+        raise Failure(
+            f"the tag {tag} belongs to another commit: check it out, or raise the version in python/shardfeed/_version.py"
+        )
 
     pythons = re.findall(r"Python :: (3\.\d+)", (clone / "python" / "pyproject.toml").read_text(encoding="utf-8"))
     time = int(git("log", "-1", "--no-show-signature", "--format=%ct"))

@@ -41,32 +41,48 @@ MACOS_ARM64 = Target("darwin", "arm64", "arm64", "osx-arm64", 0x100000C)
 # For each package of conda-forge, the checksums of the files that we take from it.
 PACKAGES = {
     LINUX_AMD64: {
-        "libjpeg-turbo=3.2.0=hb03c661_1": {"libturbojpeg.so.0": "d9729bf4a7b5350a0100bcd024844389504ae446e1e220951cf75d1c0d3d7be8"},
-        "libdeflate=1.25=hd45a770_1": {"libdeflate.so.0": "6f6e9a96b4735c5dff9987d8f292f91ef615616d71ccfae76822cfb6da0ea3de"},
+        "libjpeg-turbo=3.2.0=hb03c661_1": {
+            "libturbojpeg.so.0": "d9729bf4a7b5350a0100bcd024844389504ae446e1e220951cf75d1c0d3d7be8"
+        },
+        "libdeflate=1.25=hd45a770_1": {
+            "libdeflate.so.0": "6f6e9a96b4735c5dff9987d8f292f91ef615616d71ccfae76822cfb6da0ea3de"
+        },
         "libwebp-base=1.6.0=hd42ef1d_1": {
             "libwebp.so.7": "54491b4b810128b52895134aeff75e6de308365e93b59fd7c3b0278b54ca6a31",
             "libsharpyuv.so.0": "5506179ef4b8fb9d513d2f76366ccc2eb63cd06c7e17d7f26d1853d986f7febb",
         },
     },
     LINUX_ARM64: {
-        "libjpeg-turbo=3.2.0=he30d5cf_1": {"libturbojpeg.so.0": "d1d156df44bb964e6f79e9148ebe3d623b9fce237a42cbebbed7f665205fa563"},
-        "libdeflate=1.25=hfa851ae_1": {"libdeflate.so.0": "0a0b90bc7dee62ba4a49ce83b67c2ca6a6c87c9379c494817b6f4b5687ba6079"},
+        "libjpeg-turbo=3.2.0=he30d5cf_1": {
+            "libturbojpeg.so.0": "d1d156df44bb964e6f79e9148ebe3d623b9fce237a42cbebbed7f665205fa563"
+        },
+        "libdeflate=1.25=hfa851ae_1": {
+            "libdeflate.so.0": "0a0b90bc7dee62ba4a49ce83b67c2ca6a6c87c9379c494817b6f4b5687ba6079"
+        },
         "libwebp-base=1.6.0=ha2e29f5_1": {
             "libwebp.so.7": "912d14ad7faa22cd565b36970f05ef02172e24f3b2043c5cf6d2ee93efa52359",
             "libsharpyuv.so.0": "d847164efab0799e3b59f580df8c99b5e1a730fbdd501284e5c63b0d495ea753",
         },
     },
     MACOS_AMD64: {
-        "libjpeg-turbo=3.0.0=h0dc2134_1": {"libturbojpeg.dylib": "8dce46f64719c4b2f9e719d9bd7a80a0879f0bf02efe88741a66f588940f6d13"},
-        "libdeflate=1.20=h49d49c5_0": {"libdeflate.dylib": "e8167c95983b2d300fa8da9ba7e393c6f7cb6edea46e178a3d8151dd17f35085"},
+        "libjpeg-turbo=3.0.0=h0dc2134_1": {
+            "libturbojpeg.dylib": "8dce46f64719c4b2f9e719d9bd7a80a0879f0bf02efe88741a66f588940f6d13"
+        },
+        "libdeflate=1.20=h49d49c5_0": {
+            "libdeflate.dylib": "e8167c95983b2d300fa8da9ba7e393c6f7cb6edea46e178a3d8151dd17f35085"
+        },
         "libwebp-base=1.4.0=h10d778d_0": {
             "libwebp.dylib": "64a869bc9d9dc26d115ad9ad544131bdf986143c069df8bb9862119345a077c3",
             "libsharpyuv.0.dylib": "290f61392e654eedf47ffe03f533365965a7b4910254a8fbff1424e863c7ba7a",
         },
     },
     MACOS_ARM64: {
-        "libjpeg-turbo=3.0.0=hb547adb_1": {"libturbojpeg.dylib": "bb0d90c9d183ab34a91fb7999be0b81e1d4c6e6ddb500f0dfbc3b80a22420a56"},
-        "libdeflate=1.20=h93a5062_0": {"libdeflate.dylib": "574f2df26fe216de84b4bc47277cbd02e8662579ae3c9715ee3395e1b82ae042"},
+        "libjpeg-turbo=3.0.0=hb547adb_1": {
+            "libturbojpeg.dylib": "bb0d90c9d183ab34a91fb7999be0b81e1d4c6e6ddb500f0dfbc3b80a22420a56"
+        },
+        "libdeflate=1.20=h93a5062_0": {
+            "libdeflate.dylib": "574f2df26fe216de84b4bc47277cbd02e8662579ae3c9715ee3395e1b82ae042"
+        },
         "libwebp-base=1.4.0=h93a5062_0": {
             "libwebp.dylib": "547d995bf275d222fbf26d15837ce9411745377c947f64e461bd3b81cf247615",
             "libsharpyuv.0.dylib": "0450494cb2424009c7d6d415d87a799f5b8fc6ff71302b165746d4d000da33be",
@@ -88,7 +104,9 @@ def fetch(target: Target, folder: Path) -> None:
             shutil.copyfile(prefix / "lib" / file, folder / file)
             found = sha256(folder / file)
             if found != checksum:
-                raise Failure(f"{file} of {package} has the checksum {found}, and release/libraries.py expects {checksum}")
+                raise Failure(
+                    f"{file} of {package} has the checksum {found}, and release/libraries.py expects {checksum}"
+                )
         name, version, build = package.split("=")
         record = json.loads((prefix / "conda-meta" / f"{name}-{version}-{build}.json").read_bytes())
         licenses += f"\n=== {name.removesuffix('-base')} {version}{_CREDITS.get(name, '')}\n\n"

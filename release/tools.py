@@ -32,9 +32,13 @@ def say(text: str) -> None:
 def run(*command: str | Path, cwd: Path | None = None, env: dict[str, str] | None = None) -> str:
     """Run a command with more environment variables, and return its output."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(_IGNORED)}
-    done = subprocess.run(command, cwd=cwd, env={**inherited, **_FIXED, **(env or {})}, capture_output=True, errors="replace")
+    done = subprocess.run(
+        command, cwd=cwd, env={**inherited, **_FIXED, **(env or {})}, capture_output=True, errors="replace"
+    )
     if done.returncode != 0:
-        raise Failure(f"`{' '.join(map(str, command))}` ended with status {done.returncode}:\n{done.stdout}{done.stderr}")
+        raise Failure(
+            f"`{' '.join(map(str, command))}` ended with status {done.returncode}:\n{done.stdout}{done.stderr}"
+        )
     return done.stdout
 
 
@@ -45,7 +49,18 @@ def sha256(file: Path) -> str:
 
 def from_conda_forge(prefix: Path, *arguments: str) -> None:
     """Install packages into a new folder."""
-    run("micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix", prefix, *arguments)
+    run(
+        "micromamba",
+        "create",
+        "--yes",
+        "--quiet",
+        "--override-channels",
+        "--channel",
+        "conda-forge",
+        "--prefix",
+        prefix,
+        *arguments,
+    )
 
 
 def new_venv(python: Path, folder: Path, *arguments: str | Path, inherits: bool = False) -> Path:

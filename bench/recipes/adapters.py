@@ -11,12 +11,20 @@ from typing import Any
 from .recipe import CORES
 
 
-def torch_batches(order: Iterable[Any], read: Callable[[Any], Any], workers: int, batched: bool, collate: Any = None, **options: Any) -> Iterator[Any]:
+def torch_batches(
+    order: Iterable[Any], read: Callable[[Any], Any], workers: int, batched: bool, collate: Any = None, **options: Any
+) -> Iterator[Any]:
     """Yield the batches of a DataLoader. read takes a row number, or with batched all those of a batch."""
     from torch.utils.data import DataLoader, Dataset
 
     data = type("Rows", (Dataset,), {"__getitems__" if batched else "__getitem__": staticmethod(read)})()
-    yield from DataLoader(data, batch_sampler=order, collate_fn=(lambda batch: batch) if batched else collate, num_workers=workers, **options)
+    yield from DataLoader(
+        data,
+        batch_sampler=order,
+        collate_fn=(lambda batch: batch) if batched else collate,
+        num_workers=workers,
+        **options,
+    )
 
 
 def grain_elements(keys: Any, read: Callable[[Any], Any], threads: int) -> Any:
@@ -27,7 +35,9 @@ def grain_elements(keys: Any, read: Callable[[Any], Any], threads: int) -> Any:
     return grain.MapDataset.source(source).repeat().to_iter_dataset(grain.ReadOptions(threads, 2 * threads))
 
 
-def spdl_batches(order: Iterable[Any], read: Callable[[Any], Any], threads: int, executor: Any = None, **options: str) -> Iterator[Any]:
+def spdl_batches(
+    order: Iterable[Any], read: Callable[[Any], Any], threads: int, executor: Any = None, **options: str
+) -> Iterator[Any]:
     from spdl.pipeline import PipelineBuilder
 
     builder = PipelineBuilder().add_source(order).pipe(read, concurrency=threads, executor=executor, **options)
@@ -59,6 +69,8 @@ def dali_batches(size: int, outputs: Callable[[Any], Iterable[Any]], conditional
     def graph() -> Any:
         return tuple(outputs(fn))
 
-    pipeline = pipeline_def(graph, batch_size=size, num_threads=CORES, device_id=None, seed=1, enable_conditionals=conditionals)()
+    pipeline = pipeline_def(
+        graph, batch_size=size, num_threads=CORES, device_id=None, seed=1, enable_conditionals=conditionals
+    )()
     while True:
         yield pipeline.run()

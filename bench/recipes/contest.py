@@ -25,7 +25,10 @@ def describe(setting: Setting) -> str:
 
 def cost(turn: Turn) -> float:
     """Return what the best setting minimizes: the time for each sample, or else the first figure."""
-    return sum(1 / figure.value for figure in turn.values() if figure.unit.endswith("/s")) or next(iter(turn.values())).value
+    return (
+        sum(1 / figure.value for figure in turn.values() if figure.unit.endswith("/s"))
+        or next(iter(turn.values())).value
+    )
 
 
 def take_turn(recipe: Recipe, runner: Runner) -> Turn:
@@ -55,7 +58,9 @@ def lacking(needs: tuple[str, ...]) -> dict[str, str]:
     return reasons
 
 
-def enter(recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack) -> tuple[Runner, dict[str, Any]]:
+def enter(
+    recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack
+) -> tuple[Runner, dict[str, Any]]:
     """Return a runner with the system's best setting, and a record of the search. An earlier record that still applies is reused."""
     try:
         version = "" if system.package == "shardfeed" else importlib.metadata.version(system.package)

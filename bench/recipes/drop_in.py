@@ -73,7 +73,9 @@ def speed(module: str, work: str, job: Job, workers: int) -> Iterator[Turn]:
     else:
         arguments = {"dataset": dataset(job, work), "shuffle": True}
     loader_class = importlib.import_module(module).DataLoader
-    loader = loader_class(**arguments, batch_size=BATCH, num_workers=workers, persistent_workers=workers > 0, pin_memory=pins())
+    loader = loader_class(
+        **arguments, batch_size=BATCH, num_workers=workers, persistent_workers=workers > 0, pin_memory=pins()
+    )
     check_batches = check_tokens if work == "text" else partial(check, "small" if work == "stream" else work)
     return steady(job, epochs(loader), BATCH, "samples", check_batches)
 

@@ -77,7 +77,9 @@ def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
     from torchvision.datasets import ImageFolder
 
     data = ImageFolder(folder, transform(work))
-    return importlib.import_module(module).DataLoader(data, BATCH, work != "evaluation", num_workers=workers, persistent_workers=True, pin_memory=pins())
+    return importlib.import_module(module).DataLoader(
+        data, BATCH, work != "evaluation", num_workers=workers, persistent_workers=True, pin_memory=pins()
+    )
 
 
 def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
@@ -89,13 +91,17 @@ def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Itera
 
 
 def of_torchvision(work: str, job: Job, workers: int, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
-    return steady(job, epochs(folder_loader("torch.utils.data", data(job), work, workers)), BATCH, "images", CHECKS[work])
+    return steady(
+        job, epochs(folder_loader("torch.utils.data", data(job), work, workers)), BATCH, "images", CHECKS[work]
+    )
 
 
 def augmented_loader(job: Job, native: bool) -> Iterator[Turn]:
     import shardfeed
 
-    loader = shardfeed.Loader(photos(job), BATCH, transform={"image": transform("augmented")}, native=native, pin_memory=pins())
+    loader = shardfeed.Loader(
+        photos(job), BATCH, transform={"image": transform("augmented")}, native=native, pin_memory=pins()
+    )
     check = partial(natively, loader, check_augmented) if native else check_augmented
     return steady(job, pairs(epochs(loader)), BATCH, "images", check)
 
@@ -105,7 +111,13 @@ def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
     from torchvision.datasets import ImageFolder
 
     data = ImageFolder(photos(job), training_transform(decoder), loader=lambda name: Path(name).read_bytes())
-    return steady(job, epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=pins())), BATCH, "images", check_training)
+    return steady(
+        job,
+        epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=pins())),
+        BATCH,
+        "images",
+        check_training,
+    )
 
 
 def dali_pairs(folder: Path, steps: Callable[[Any, Any], Any], conditionals: bool = False) -> Iterator[Any]:
@@ -148,7 +160,9 @@ def turboloader_pairs(job: Job, **options: Any) -> Iterator[Any]:
 
     labels = np.array([label for _, label in listing(job)])
     normalize = turboloader.ImageNetNormalize()
-    loader = turboloader.DataLoader(str(archive(job) / "photos.tar"), BATCH, shuffle=True, transform=normalize, output_format="pytorch", **options)
+    loader = turboloader.DataLoader(
+        str(archive(job) / "photos.tar"), BATCH, shuffle=True, transform=normalize, output_format="pytorch", **options
+    )
     for epoch in itertools.count():
         loader.set_epoch(epoch)
         for images, metadata in loader:
@@ -156,13 +170,25 @@ def turboloader_pairs(job: Job, **options: Any) -> Iterator[Any]:
 
 
 def train_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
-    return steady(job, turboloader_pairs(job, image_size=SIZE, train_aug=True, antialias=antialias), BATCH, "images", check_training)
+    return steady(
+        job,
+        turboloader_pairs(job, image_size=SIZE, train_aug=True, antialias=antialias),
+        BATCH,
+        "images",
+        check_training,
+    )
 
 
 def resize_shardfeed(job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    return steady(job, pairs(epochs(shardfeed.Loader(photos(job), BATCH, image_size=SIZE, pin_memory=pins()))), BATCH, "images", check_center)
+    return steady(
+        job,
+        pairs(epochs(shardfeed.Loader(photos(job), BATCH, image_size=SIZE, pin_memory=pins()))),
+        BATCH,
+        "images",
+        check_center,
+    )
 
 
 def resize_dali(job: Job, decodes: str) -> Iterator[Turn]:
@@ -209,7 +235,10 @@ def icons(job: Job, folder: Path) -> None:
 def first_icons(meter: Meter, batches: Iterator[Any]) -> Turn:
     images, labels = map(np.asarray, next(batches))
     seconds = meter.seconds()
-    require(images.size == BATCH * 3 * 32 * 32 and np.allclose(images.mean((1, 2, 3)), labels + 20, atol=2), "the images are wrong")
+    require(
+        images.size == BATCH * 3 * 32 * 32 and np.allclose(images.mean((1, 2, 3)), labels + 20, atol=2),
+        "the images are wrong",
+    )
     require(len(set(labels)) > BATCH // 2, "the images are not shuffled")
     return {"first batch": Figure(seconds, "s")}
 
@@ -230,7 +259,10 @@ def icons_torch(job: Job, workers: int) -> Iterator[Turn]:
     from torchvision import datasets, transforms
 
     meter = Meter()
-    yield first_icons(meter, iter(DataLoader(datasets.ImageFolder(icons(job), transforms.PILToTensor()), BATCH, True, num_workers=workers)))
+    yield first_icons(
+        meter,
+        iter(DataLoader(datasets.ImageFolder(icons(job), transforms.PILToTensor()), BATCH, True, num_workers=workers)),
+    )
 
 
 def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
@@ -245,7 +277,10 @@ def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
 
 DALI = [{"decodes": "crop"}, {"decodes": "all"}]
 TURBOLOADER = [{"antialias": False}, {"antialias": True}]
-TORCH = [{"decoder": name, "workers": n} for name, n in (("torchvision", CORES), ("torchvision", 2 * CORES), ("Pillow", CORES))]
+TORCH = [
+    {"decoder": name, "workers": n}
+    for name, n in (("torchvision", CORES), ("torchvision", 2 * CORES), ("Pillow", CORES))
+]
 RECIPES = [
     Recipe(
         "native",
@@ -283,7 +318,10 @@ RECIPES = [
     Recipe(
         "files",
         "a folder of 200,000 small images",
-        [ours(icons_shardfeed), System("ImageFolder", "torchvision", icons_torch, [{"workers": 0}, {"workers": CORES}])],
+        [
+            ours(icons_shardfeed),
+            System("ImageFolder", "torchvision", icons_torch, [{"workers": 0}, {"workers": CORES}]),
+        ],
         icons,
         cold=True,
     ),

@@ -97,7 +97,9 @@ def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Itera
         yield {"": meter.rate(size * count, noun)}
 
 
-def steady(job: Job, batches: Iterator[Any], size: int, noun: str, check: Callable[[Iterable[Any]], None]) -> Iterator[Turn]:
+def steady(
+    job: Job, batches: Iterator[Any], size: int, noun: str, check: Callable[[Iterable[Any]], None]
+) -> Iterator[Turn]:
     """Check the first batches, and measure the rest."""
     check(itertools.islice(batches, 4))
     return stretches(job, batches, size, noun)

@@ -16,13 +16,17 @@ from .recipe import Job
 from .runner import Failure
 
 FLAGS = os.environ.get("SHARDFEED_BENCH_MOUNT", "-latency 5ms")
-PATH = os.pathsep.join([*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")])  # bench/peers/setup puts versitygw there
+PATH = os.pathsep.join(
+    [*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")]
+)  # bench/peers/setup puts versitygw there
 CLONE_NEWNS, MS_REC, MS_PRIVATE = 0x20000, 0x4000, 0x40000
 
 
 def build(job: Job) -> None:
     try:
-        subprocess.run(["go", "build", "-o", job.scratch / "slowfs"], cwd=Path(__file__).parents[1] / "slowfs", check=True)
+        subprocess.run(
+            ["go", "build", "-o", job.scratch / "slowfs"], cwd=Path(__file__).parents[1] / "slowfs", check=True
+        )
     except (OSError, subprocess.CalledProcessError) as error:
         raise Failure(f"can't build bench/slowfs ({error})") from error
 
@@ -35,10 +39,14 @@ def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, 
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS) or libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None):
-        raise Failure(f"can't mount: no mount namespace ({os.strerror(ctypes.get_errno())}); run as root, or under unshare -r")
+        raise Failure(
+            f"can't mount: no mount namespace ({os.strerror(ctypes.get_errno())}); run as root, or under unshare -r"
+        )
     view = tempfile.mkdtemp(dir=job.scratch)
     command = ["env", f"PATH={PATH}", str(job.scratch / "slowfs"), *flags.split(), str(folder), view]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as server:
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as server:
         answers = server.stdout
         assert answers
 

@@ -30,7 +30,9 @@ EPOCH = 24  # the steps of a short epoch
 FIXED_COUNTS = sorted({max(1, CORES // 2), CORES, 2 * CORES})
 
 
-def shuffled(kind: str, dataset: Any, size: int = data.NUMBER_BATCH, workers: int | str = WORKERS, **options: Any) -> Any:
+def shuffled(
+    kind: str, dataset: Any, size: int = data.NUMBER_BATCH, workers: int | str = WORKERS, **options: Any
+) -> Any:
     return pkgutil.resolve_name(kind)(dataset, size, shuffle=True, drop_last=True, num_workers=workers, **options)
 
 
@@ -43,7 +45,13 @@ def warmed(job: Job, loader: Any, seconds: int, step: Callable[[Any], object]) -
 
 
 def loop(
-    dataset: Open, kind: str, steps: int, warm: int = 1, pause: float = 0.05, check: Callable[[Any], None] = data.check_numbers, **options: Any
+    dataset: Open,
+    kind: str,
+    steps: int,
+    warm: int = 1,
+    pause: float = 0.05,
+    check: Callable[[Any], None] = data.check_numbers,
+    **options: Any,
 ) -> Work:
     """Return a training loop whose first warm seconds don't count."""
 
@@ -104,13 +112,20 @@ def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
 def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
     """Measure the most memory of workers that read a list of dicts, with a budget of 200 MiB for "auto"."""
     os.environ["SHARDFEED_WORKER_BYTES"] = str(200 << 20)
-    notes: list[dict[str, Any]] = [{"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))]
+    notes: list[dict[str, Any]] = [
+        {"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))
+    ]
 
     def read(number: int) -> None:
         require(len(notes[number]["file"]) + notes[number]["box"][0] > 0, "an annotation is wrong")
         time.sleep(0.002)
 
-    batches = warmed(job, shuffled(kind, data.Numbers(read, len(notes) // data.NUMBER_BATCH), workers=workers), 10, lambda batch: time.sleep(0.015))
+    batches = warmed(
+        job,
+        shuffled(kind, data.Numbers(read, len(notes) // data.NUMBER_BATCH), workers=workers),
+        10,
+        lambda batch: time.sleep(0.015),
+    )
     waits, sizes = [], []
     for _stretch in range(job.size(10, 1)):
         waits.append(wait_share(next(batches), batches, data.check_numbers, job.size(60, 2), 0.015).value)
@@ -130,7 +145,9 @@ def pinned_speed(kind: str, job: Job) -> Figure:
 
     one_thread()
     rows = torch.from_numpy(data.token_rows(job.size(19_200, 512), 784, "int32"))
-    loader = shuffled(kind, torch.utils.data.TensorDataset(rows.float(), torch.arange(len(rows))), data.ROW_BATCH, 0, pin_memory=True)
+    loader = shuffled(
+        kind, torch.utils.data.TensorDataset(rows.float(), torch.arange(len(rows))), data.ROW_BATCH, 0, pin_memory=True
+    )
     for values, labels in loader:
         require(values.is_pinned() and labels.is_pinned(), "the batches are not pinned")
         require(torch.equal(values.int(), rows[labels]), "the rows have other labels")
@@ -184,7 +201,10 @@ COMPUTING: dict[str, Work] = {
     "shardfeed with the best fixed count": partial(best_speed, OURS, FIXED_COUNTS, 1),
     "DataLoader": partial(best_speed, TORCH, FIXED_COUNTS, 1),
 }
-ANNOTATIONS: dict[str, Work] = {"shardfeed": partial(annotated, OURS, "auto"), "DataLoader": partial(annotated, TORCH, 6)}
+ANNOTATIONS: dict[str, Work] = {
+    "shardfeed": partial(annotated, OURS, "auto"),
+    "DataLoader": partial(annotated, TORCH, 6),
+}
 RECIPES = [
     local("go-1", "slow samples in Go, 1 rank", build_go, go_loops(1)),
     local("go-8", "slow samples in Go, 8 ranks", build_go, go_loops(8)),

@@ -88,7 +88,11 @@ def of_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
     import shardfeed
 
     stream = shardfeed.Stream(chats(job), process)
-    loader = shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, pin_memory=pins()) if packs else shardfeed.Loader(stream, CHATS, collate_rows=padded, pin_memory=pins())
+    loader = (
+        shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, pin_memory=pins())
+        if packs
+        else shardfeed.Loader(stream, CHATS, collate_rows=padded, pin_memory=pins())
+    )
     return speed(job, epochs(loader))
 
 
@@ -98,7 +102,9 @@ def of_torch(job: Job, workers: int) -> Iterator[Turn]:
     one_thread()
     rows: Any = [json.loads(line) for file in sorted(chats(job).iterdir()) for line in file.read_text().splitlines()]
     options: dict[str, Any] = {"shuffle": True, "num_workers": workers, "persistent_workers": workers > 0}
-    loader = torch.utils.data.DataLoader(rows, CHATS, collate_fn=lambda some: padded(list(map(process, some))), pin_memory=pins(), **options)
+    loader = torch.utils.data.DataLoader(
+        rows, CHATS, collate_fn=lambda some: padded(list(map(process, some))), pin_memory=pins(), **options
+    )
     return speed(job, epochs(loader))
 
 
@@ -114,4 +120,12 @@ SYSTEMS = [
     System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
     System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
 ]
-RECIPES = [Recipe("pack-images", "packing chats with their images, beside padded batches", SYSTEMS, prepare, needs=("transformers",))]
+RECIPES = [
+    Recipe(
+        "pack-images",
+        "packing chats with their images, beside padded batches",
+        SYSTEMS,
+        prepare,
+        needs=("transformers",),
+    )
+]

@@ -66,7 +66,10 @@ def with_pyarrow(folder: Path, out: Path) -> None:
             writer.write_table(table)
 
 
-SYSTEMS = [ours(partial(decoding, with_shardfeed)), System("pyarrow", "pyarrow", partial(decoding, with_pyarrow), module="pyarrow.dataset")]
+SYSTEMS = [
+    ours(partial(decoding, with_shardfeed)),
+    System("pyarrow", "pyarrow", partial(decoding, with_pyarrow), module="pyarrow.dataset"),
+]
 RECIPES = [
     Recipe("parquet-tokens", "decoding token lists in Parquet", SYSTEMS, partial(write, tokens), cold=True),
     Recipe("parquet-chats", "decoding chats in Parquet", SYSTEMS, partial(write, chat), cold=True),

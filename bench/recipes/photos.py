@@ -23,7 +23,9 @@ LOW, RISE = 64, 128
 
 
 def photo(rng: np.random.Generator, label: int) -> Image.Image:
-    coarse = Image.fromarray(rng.integers(0, 61, (HEIGHT // 5, WIDTH // 5), "uint8")).resize((WIDTH, HEIGHT), Image.Resampling.BICUBIC)
+    coarse = Image.fromarray(rng.integers(0, 61, (HEIGHT // 5, WIDTH // 5), "uint8")).resize(
+        (WIDTH, HEIGHT), Image.Resampling.BICUBIC
+    )
     texture = np.asarray(coarse) + rng.integers(-28, 29, (HEIGHT, WIDTH), "int16") + (LOW - 30)
     levels = np.arange(WIDTH) * RISE // WIDTH, np.arange(HEIGHT)[:, None] * RISE // HEIGHT, label * RISE // CLASSES
     return Image.fromarray(np.stack([(texture + level).clip(0, 255).astype("uint8") for level in levels], -1))
@@ -76,9 +78,18 @@ def pixels(images: Any, normalized: bool) -> Any:
     """Check the form of a batch, and return every fourth row and column as NHWC from 0 to 255."""
     images = np.asarray(images)
     form = ((BATCH, 3, SIZE, SIZE), "float32") if normalized else ((BATCH, SIZE, SIZE, 3), "uint8")
-    require((images.shape, images.dtype) == form and images.flags.c_contiguous, f"{images.shape} {images.dtype} is not a contiguous {form}")
-    values = (images.transpose(0, 2, 3, 1)[:, ::4, ::4] * STD + MEAN) * 255 if normalized else images[:, ::4, ::4].astype(float)
-    require(-1 < values.min() < LOW and values.max() < 256, f"pixels range from {values.min():.0f} to {values.max():.0f}")
+    require(
+        (images.shape, images.dtype) == form and images.flags.c_contiguous,
+        f"{images.shape} {images.dtype} is not a contiguous {form}",
+    )
+    values = (
+        (images.transpose(0, 2, 3, 1)[:, ::4, ::4] * STD + MEAN) * 255
+        if normalized
+        else images[:, ::4, ::4].astype(float)
+    )
+    require(
+        -1 < values.min() < LOW and values.max() < 256, f"pixels range from {values.min():.0f} to {values.max():.0f}"
+    )
     return values
 
 
@@ -100,7 +111,9 @@ def check_training(batches: Iterable[Any]) -> None:
     """Check about 256 images for torchvision's random resized crop, a random flip and normalization."""
     width, height, _ = crops(batches, True)
     area, flipped = abs(width) * height, (width < 0).mean()
-    require(0.35 < area.mean() < 0.55 and area.std() > 0.15, f"crops cover {area.mean():.2f} ± {area.std():.2f} of a photo")
+    require(
+        0.35 < area.mean() < 0.55 and area.std() > 0.15, f"crops cover {area.mean():.2f} ± {area.std():.2f} of a photo"
+    )
     require(0.3 < flipped < 0.7, f"{flipped:.0%} of the images are flipped")
 
 
@@ -122,11 +135,20 @@ def check_augmented(batches: Iterable[Any]) -> None:
 def check_evaluation(batches: Iterable[Any]) -> None:
     side = SIZE / RESIZE
     found = crops(batches, True, shuffled=False).T
-    require(np.allclose(found, [side * HEIGHT / WIDTH, side, 0.5], atol=0.04), "the crop is not the center of the resized photo")
+    require(
+        np.allclose(found, [side * HEIGHT / WIDTH, side, 0.5], atol=0.04),
+        "the crop is not the center of the resized photo",
+    )
 
 
 def check_center(batches: Iterable[Any]) -> None:
-    require(np.allclose(crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04), "the crop is not the central square")
+    require(
+        np.allclose(crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04), "the crop is not the central square"
+    )
 
 
-CHECKS = {"training": check_training, "augmented": check_augmented, "evaluation": check_evaluation}  # by the work of transform
+CHECKS = {
+    "training": check_training,
+    "augmented": check_augmented,
+    "evaluation": check_evaluation,
+}  # by the work of transform

@@ -36,12 +36,24 @@ def photo_parquet(job: Job, folder: Path) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    features = {"image": {"_type": "Image"}, "label": {"names": [f"class {k}" for k in range(CLASSES)], "_type": "ClassLabel"}}
+    features = {
+        "image": {"_type": "Image"},
+        "label": {"names": [f"class {k}" for k in range(CLASSES)], "_type": "ClassLabel"},
+    }
     files = sorted(photos(job).glob("*/*"), key=lambda file: file.name)
     for i in range(FILES):
         share = files[i * len(files) // FILES : (i + 1) * len(files) // FILES]
-        table = pa.table({"image": [{"bytes": file.read_bytes(), "path": file.name} for file in share], "label": [int(file.parent.name) for file in share]})
-        pq.write_table(table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": features}})}), folder / f"{i}.parquet", 100)
+        table = pa.table(
+            {
+                "image": [{"bytes": file.read_bytes(), "path": file.name} for file in share],
+                "label": [int(file.parent.name) for file in share],
+            }
+        )
+        pq.write_table(
+            table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": features}})}),
+            folder / f"{i}.parquet",
+            100,
+        )
 
 
 @kept
@@ -52,7 +64,12 @@ def web_text(job: Job, folder: Path) -> None:
         with open(folder / f"{i}.jsonl", "w") as file:
             for number in range(i * each, (i + 1) * each):
                 row = document(rng, words, number)
-                row["metadata"] = {"url": f"https://example.org/{number}", "language": "en", "score": row.pop("score"), "tags": ["web", words[number % 999]]}
+                row["metadata"] = {
+                    "url": f"https://example.org/{number}",
+                    "language": "en",
+                    "score": row.pop("score"),
+                    "tags": ["web", words[number % 999]],
+                }
                 print(json.dumps(row), file=file)
 
 
@@ -123,7 +140,11 @@ def text_shardfeed(job: Job, folder: Path, workers: int, batched: bool = True) -
 
 def text_datasets(job: Job, folder: Path, workers: int) -> int:
     """The result stays in the files that map has written."""
-    return len(loaded("json", job.scratch / "source", folder, workers).map(pieces_of_columns, batched=True, num_proc=workers or None))
+    return len(
+        loaded("json", job.scratch / "source", folder, workers).map(
+            pieces_of_columns, batched=True, num_proc=workers or None
+        )
+    )
 
 
 def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
@@ -131,7 +152,9 @@ def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
 
     datasets.disable_progress_bars()
     files = sorted(map(str, source.iterdir()))
-    return datasets.load_dataset(kind, data_files=files, split="train", cache_dir=str(folder / "cache"), num_proc=workers or None)
+    return datasets.load_dataset(
+        kind, data_files=files, split="train", cache_dir=str(folder / "cache"), num_proc=workers or None
+    )
 
 
 def size_of(files: Iterator[Path]) -> int:
@@ -155,7 +178,9 @@ def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Tu
         meter = Meter()
         rows = write(job, Path(folder), workers)
         speed = meter.rate(COPIES * FILES * job.size(12_000, 200), "documents")
-    require(rows == COPIES * int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and split")
+    require(
+        rows == COPIES * int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and split"
+    )
     yield {"": speed}
 
 
@@ -190,10 +215,16 @@ def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job:
 
 def memory_turns(job: Job) -> Iterator[Turn]:
     works = {"photos": (photo_parquet(job), by_label), "text": (web_text(job), pieces)}
-    yield {f"{name} ×{copies}": peak_memory(source, copies, transform, job) for name, (source, transform) in works.items() for copies in (1, GROWTH)}
+    yield {
+        f"{name} ×{copies}": peak_memory(source, copies, transform, job)
+        for name, (source, transform) in works.items()
+        for copies in (1, GROWTH)
+    }
 
 
-def system(name: str, turns: Callable[..., Iterator[Turn]], write: Callable[..., int], workers: Sequence[int] = (0, CORES)) -> System:
+def system(
+    name: str, turns: Callable[..., Iterator[Turn]], write: Callable[..., int], workers: Sequence[int] = (0, CORES)
+) -> System:
     package = name.split()[0]
     return System(name, package, partial(turns, write), [{"workers": count} for count in workers], package)
 
@@ -206,7 +237,20 @@ TEXT = [
     system("datasets in one process", text_turns, text_datasets, [0]),
 ]
 RECIPES = [
-    Recipe("write-photos", "filter Parquet with photos by label", PHOTOS, lambda job: link_source(job, photo_parquet(job)), cold=True),
+    Recipe(
+        "write-photos",
+        "filter Parquet with photos by label",
+        PHOTOS,
+        lambda job: link_source(job, photo_parquet(job)),
+        cold=True,
+    ),
     Recipe("write-text", "filter and split JSON lines with metadata", TEXT, prepare_text, cold=True),
-    Recipe("write-memory", "memory of write", [ours(memory_turns)], lambda job: (photo_parquet(job), web_text(job)), cold=True, spawn=True),
+    Recipe(
+        "write-memory",
+        "memory of write",
+        [ours(memory_turns)],
+        lambda job: (photo_parquet(job), web_text(job)),
+        cold=True,
+        spawn=True,
+    ),
 ]

@@ -82,7 +82,10 @@ def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
             turn.setdefault("first batch", Figure(meter.seconds(), "s"))
             labels += batch["cls"].tolist()
         turn[epoch] = meter.rate(len(labels), "images")
-        require(Counter(labels) == want, f"the {epoch} has other labels than the data: {len(labels)} for {sum(want.values())} photos")
+        require(
+            Counter(labels) == want,
+            f"the {epoch} has other labels than the data: {len(labels)} for {sum(want.values())} photos",
+        )
         meter = Meter()
     turn["fetched in both epochs"] = Figure((s3.sent.value - before) / 1e6, "MB")
     check_training((batch["jpg"], batch["cls"]) for batch in itertools.islice(loader, 4))
@@ -109,12 +112,18 @@ def of_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
     from torch.utils.data import DataLoader
 
     bucket(job, tars(job))
-    sign = boto3.client("s3", config=Config(signature_version="s3v4")).generate_presigned_url  # so that curl can fetch them
+    sign = boto3.client(
+        "s3", config=Config(signature_version="s3v4")
+    ).generate_presigned_url  # so that curl can fetch them
     urls = [sign("get_object", {"Bucket": "tars", "Key": f"train/{file.name}"}) for file in sorted(tars(job).iterdir())]
 
     def start() -> Any:
         folder = os.environ["SHARDFEED_CACHE"] if cache else None
-        data = webdataset.WebDataset(urls, shardshuffle=len(urls), cache_dir=folder, empty_check=False).shuffle(256).map(decoder())
+        data = (
+            webdataset.WebDataset(urls, shardshuffle=len(urls), cache_dir=folder, empty_check=False)
+            .shuffle(256)
+            .map(decoder())
+        )
         return DataLoader(data, BATCH, num_workers=workers, persistent_workers=True, pin_memory=pins())
 
     return two_epochs(job, start)
@@ -127,8 +136,12 @@ def of_litdata(job: Job, workers: int) -> Iterator[Turn]:
     options = {"endpoint_url": os.environ["AWS_ENDPOINT_URL"]}
 
     def start() -> Any:
-        data = litdata.StreamingDataset(url, os.environ["SHARDFEED_CACHE"], shuffle=True, storage_options=options, transform=decoder())
-        return litdata.StreamingDataLoader(data, batch_size=BATCH, num_workers=workers, persistent_workers=True, pin_memory=pins())
+        data = litdata.StreamingDataset(
+            url, os.environ["SHARDFEED_CACHE"], shuffle=True, storage_options=options, transform=decoder()
+        )
+        return litdata.StreamingDataLoader(
+            data, batch_size=BATCH, num_workers=workers, persistent_workers=True, pin_memory=pins()
+        )
 
     return two_epochs(job, start)
 
@@ -145,8 +158,12 @@ def of_streaming(job: Job, workers: int) -> Iterator[Turn]:
         return default_collate([decode(sample) for sample in samples])
 
     def start() -> Any:
-        data = StreamingDataset(remote=url, local=os.environ["SHARDFEED_CACHE"], shuffle=True, shuffle_block_size=512, batch_size=BATCH)
-        return DataLoader(data, BATCH, num_workers=workers, collate_fn=collate, persistent_workers=True, pin_memory=pins())
+        data = StreamingDataset(
+            remote=url, local=os.environ["SHARDFEED_CACHE"], shuffle=True, shuffle_block_size=512, batch_size=BATCH
+        )
+        return DataLoader(
+            data, BATCH, num_workers=workers, collate_fn=collate, persistent_workers=True, pin_memory=pins()
+        )
 
     return two_epochs(job, start)
 

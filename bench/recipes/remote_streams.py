@@ -57,7 +57,11 @@ def start(job: Job) -> Iterator[Turn]:
     seconds, fetched = meter.seconds(), (s3.sent.value - before) / 1e6
     lanes = len(loader.state_dict()["bookmarks"].split())
     check(Free(), [first, *itertools.islice(batches, 3)], distinct=False)
-    yield {"first batch": Figure(seconds, "s"), "fetched for each lane": Figure(fetched / lanes, "MB"), "lanes": Figure(lanes, "")}
+    yield {
+        "first batch": Figure(seconds, "s"),
+        "fetched for each lane": Figure(fetched / lanes, "MB"),
+        "lanes": Figure(lanes, ""),
+    }
 
 
 def cache_size() -> float:

@@ -39,7 +39,11 @@ def medians(results: list[dict[str, Any]], gains: dict[str, float]) -> str:
     for group, names in GROUPS.items():
         if values := [gains[name] for name in names if name in gains]:
             lines.append(f"- Median of `{group}`, {len(values)} of {len(names)}: {spread(values, '×')}.")
-    if skipped := [f"`{result['name']}`" for result in results if result["name"] in GROUPS["shapes"] and result["name"] not in gains]:
+    if skipped := [
+        f"`{result['name']}`"
+        for result in results
+        if result["name"] in GROUPS["shapes"] and result["name"] not in gains
+    ]:
         lines.append(f"- Skipped, and not counted: {', '.join(skipped)}.")
     return "\n".join(lines)
 
@@ -74,14 +78,24 @@ def markdown(results: list[dict[str, Any]]) -> str:
                 ratio = spread(entry["ratios"], "×") if "ratios" in entry else ""
                 if "cpu" in entry:
                     serial = f"{100 * entry['serial']:.1f} %"
-                    speeds.append([work, system, f"{number(entry['median'])} {unit}", ratio, duration(entry["cpu"]), serial])
+                    speeds.append(
+                        [work, system, f"{number(entry['median'])} {unit}", ratio, duration(entry["cpu"]), serial]
+                    )
                 else:
                     others.append([work, system, spread(entry["values"], unit), ratio])
                 work = ""
                 if result["name"] in MLPERF:
                     model, rate = MLPERF[result["name"]]
                     cores = rate * entry["cpu"]
-                    projections.append([f"{model}, {number(rate)} {unit}", recipe, name, number(cores), number(cores * entry["serial"])])
+                    projections.append(
+                        [
+                            f"{model}, {number(rate)} {unit}",
+                            recipe,
+                            name,
+                            number(cores),
+                            number(cores * entry["serial"]),
+                        ]
+                    )
         notes += [f"- {recipe} lacks {name}: {why}" for name, why in result["missing"].items()]
         for name, search in result["searches"].items():
             notes += [f"- {recipe} lacks {name} with {setting}: {why}" for setting, why in search["failed"].items()]
@@ -90,7 +104,10 @@ def markdown(results: list[dict[str, Any]]) -> str:
     parts = [
         table(["recipe", "system", "speed", "shardfeed's speed over it", "CPU time a sample", "serial share"], speeds),
         table(["recipe", "system", "lower is better", "over shardfeed's"], others),
-        table(["projection: one B200 in MLPerf Storage", "from", "system", "cores", "of these, in the loop's thread"], projections),
+        table(
+            ["projection: one B200 in MLPerf Storage", "from", "system", "cores", "of these, in the loop's thread"],
+            projections,
+        ),
         f"Versions: {', '.join(sorted(versions, key=str.lower))}." if versions else "",
         "\n".join(notes),
         *costs(results),

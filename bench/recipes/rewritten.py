@@ -10,7 +10,20 @@ import numpy as np
 
 from .images import dali_crops, dali_normalized, dali_pairs, turboloader_pairs
 from .meter import epochs, steady
-from .photos import BATCH, HEIGHT, HUE, JITTER, MEAN, RESIZE, SIZE, STD, WIDTH, check_augmented, check_evaluation, photos
+from .photos import (
+    BATCH,
+    HEIGHT,
+    HUE,
+    JITTER,
+    MEAN,
+    RESIZE,
+    SIZE,
+    STD,
+    WIDTH,
+    check_augmented,
+    check_evaluation,
+    photos,
+)
 from .pinning import pins
 from .recipe import Job, Turn
 
@@ -70,7 +83,11 @@ def augmented_albumentations(job: Job, workers: int) -> Iterator[Turn]:
         a.ToTensorV2(),
     ]
     augment = a.Compose(steps, seed=0)
-    data = ImageFolder(photos(job), lambda image: augment(image=image)["image"], loader=lambda name: cv2.imread(name, cv2.IMREAD_COLOR_RGB))
+    data = ImageFolder(
+        photos(job),
+        lambda image: augment(image=image)["image"],
+        loader=lambda name: cv2.imread(name, cv2.IMREAD_COLOR_RGB),
+    )
     loader = DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=pins())
     return steady(job, epochs(loader), BATCH, "images", check_augmented)
 
@@ -93,7 +110,9 @@ def augmented_dali(job: Job, decodes: str) -> Iterator[Turn]:
         area = uniform(*AREA) * fn.random.coin_flip()
         ratio = elementwise.exp(uniform(math.log(RATIO[0]), math.log(RATIO[1])))
         sides = elementwise.min(elementwise.sqrt(fn.stack(area * ratio, area / ratio)), 1.0)
-        return fn.erase(images, anchor=(1 - sides) * uniform(0, 1, shape=[2]), shape=sides, normalized=True, axis_names="HW")
+        return fn.erase(
+            images, anchor=(1 - sides) * uniform(0, 1, shape=[2]), shape=sides, normalized=True, axis_names="HW"
+        )
 
     return steady(job, dali_pairs(photos(job), steps, conditionals=True), BATCH, "images", check_augmented)
 
@@ -113,5 +132,7 @@ def evaluation_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
     width = WIDTH * RESIZE // HEIGHT
     top, left = (RESIZE - SIZE) // 2, (width - SIZE) // 2
     resized = turboloader_pairs(job, image_size=(RESIZE, width), antialias=antialias)
-    batches = ((np.ascontiguousarray(images[:, :, top : top + SIZE, left : left + SIZE]), labels) for images, labels in resized)
+    batches = (
+        (np.ascontiguousarray(images[:, :, top : top + SIZE, left : left + SIZE]), labels) for images, labels in resized
+    )
     return steady(job, batches, BATCH, "images", check_evaluation)

@@ -30,7 +30,11 @@ sent: Any = multiprocessing.get_context("fork").Value("q")  # bytes to all clien
 
 def forward(plain: socket.socket, tls: ssl.SSLContext, port: int) -> None:
     """Relay one connection, until either side hangs up."""
-    with suppress(OSError), tls.wrap_socket(plain, server_side=True) as client, socket.create_connection((HOST, port)) as server:
+    with (
+        suppress(OSError),
+        tls.wrap_socket(plain, server_side=True) as client,
+        socket.create_connection((HOST, port)) as server,
+    ):
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         buffer = memoryview(bytearray(1 << 18))
         while size := (source := select.select([client, server], [], [])[0][0]).recv_into(buffer):
@@ -115,7 +119,9 @@ def serve(root: Path) -> Iterator[None]:
         server = stack.enter_context(subprocess.Popen(command, env=keys, stdout=subprocess.DEVNULL))
         stack.callback(server.kill)
         wait_for(server, port)
-        front = multiprocessing.get_context("fork").Process(target=relay, args=(listener, certify(root / "relay.pem"), port))
+        front = multiprocessing.get_context("fork").Process(
+            target=relay, args=(listener, certify(root / "relay.pem"), port)
+        )
         front.start()
         stack.callback(front.join)
         stack.callback(front.kill)

@@ -144,7 +144,9 @@ def cifar(job: Job) -> Any:
     from torchvision import transforms as t
 
     dataset = object.__new__(datasets.CIFAR10)
-    datasets.VisionDataset.__init__(dataset, str(job.scratch), transform=normalized(t.RandomCrop(32, 4), t.RandomHorizontalFlip()))
+    datasets.VisionDataset.__init__(
+        dataset, str(job.scratch), transform=normalized(t.RandomCrop(32, 4), t.RandomHorizontalFlip())
+    )
     rng = np.random.default_rng(0)
     dataset.data = rng.integers(0, 256, (job.size(10_000, 512), 32, 32, 3), "uint8")
     dataset.targets = rng.integers(10, size=len(dataset.data)).tolist()

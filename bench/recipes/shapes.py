@@ -45,7 +45,11 @@ def first_batches(module: str, dataset: Any, batch: int) -> list[Any]:
     """Return the tensors of two batches, with fixed seeds."""
     import torch
 
-    options = {"sampler": Draws(len(dataset), 2 * batch), "generator": torch.Generator().manual_seed(0), "num_workers": 1}
+    options = {
+        "sampler": Draws(len(dataset), 2 * batch),
+        "generator": torch.Generator().manual_seed(0),
+        "num_workers": 1,
+    }
     return leaves(list(importlib.import_module(module).DataLoader(dataset, batch, **options)))
 
 
@@ -76,7 +80,9 @@ def passes(module: str, make: Callable[[Job], Any], batch: int, seeds: str, job:
         check(dataset, batch)
     step = CORES * batch
     sampler = Draws(len(dataset), step)
-    loader = importlib.import_module(module).DataLoader(dataset, batch, sampler=sampler, num_workers=CORES, persistent_workers=True, pin_memory=pins())
+    loader = importlib.import_module(module).DataLoader(
+        dataset, batch, sampler=sampler, num_workers=CORES, persistent_workers=True, pin_memory=pins()
+    )
 
     def one_pass() -> Figure:
         meter = Meter()
@@ -114,11 +120,17 @@ CLASSIC = [
     recipe("shape-opencv", "OpenCV and albumentations", datasets.opencv, 32, "cv2", "albumentations"),
 ]
 TENSORS = [
-    recipe("shape-processor", "an image processor of transformers, after paste", tensors.processor, 16, "transformers>=5"),
-    recipe("shape-slow-processor", "the same with a processor that uses Pillow", tensors.slow_processor, 16, "transformers"),
+    recipe(
+        "shape-processor", "an image processor of transformers, after paste", tensors.processor, 16, "transformers>=5"
+    ),
+    recipe(
+        "shape-slow-processor", "the same with a processor that uses Pillow", tensors.slow_processor, 16, "transformers"
+    ),
     recipe("shape-patches", "an image processor that cuts patches", tensors.patches, 4, "transformers>=5"),
     recipe("shape-decode", "a Dataset with decode_image and v2", tensors.decoded, 32, "torchvision>=0.20"),
-    recipe("shape-decode-folder", "ImageFolder with decode_image and v2", tensors.decoded_folder, 32, "torchvision>=0.20"),
+    recipe(
+        "shape-decode-folder", "ImageFolder with decode_image and v2", tensors.decoded_folder, 32, "torchvision>=0.20"
+    ),
     recipe("shape-to-image", "a Dataset with ToImage first", tensors.to_image_first, 32, "torchvision>=0.17"),
     recipe("shape-tensor-blur", "ten views, with torchvision's blur", tensors.blurred_views, 4),
     recipe("shape-small-views", "two views of a small image, blurred as tensors", tensors.small_views, 32),

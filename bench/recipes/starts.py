@@ -24,7 +24,9 @@ def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
     if module == "shardfeed":
         check(dataset, size)
     sampler = Draws(len(dataset), WORKERS * size)
-    loader = importlib.import_module(module).DataLoader(dataset, size, sampler=sampler, num_workers=WORKERS, pin_memory=pins())
+    loader = importlib.import_module(module).DataLoader(
+        dataset, size, sampler=sampler, num_workers=WORKERS, pin_memory=pins()
+    )
 
     def one_epoch() -> int:
         require(sum(len(leaves(batch)[0]) for batch in loader) == len(sampler), "samples are missing")
@@ -43,7 +45,10 @@ def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
 
 
 def recipe(name: str, size: int) -> Recipe:
-    systems = [ours(partial(starts, "shardfeed", size)), System("DataLoader", "torch", partial(starts, "torch.utils.data", size))]
+    systems = [
+        ours(partial(starts, "shardfeed", size)),
+        System("DataLoader", "torch", partial(starts, "torch.utils.data", size)),
+    ]
     return Recipe(name, f"the first batches of {WORKERS} new workers, with {size} photos each", systems, photos)
 
 

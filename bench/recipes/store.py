@@ -23,7 +23,9 @@ def kept(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
         if not final.exists():
             draft = Path(tempfile.mkdtemp(dir=job.scratch))
             write(job, draft)
-            final.with_suffix(".written").write_text("\n".join(str(path.relative_to(draft)) for path in draft.rglob("*")))
+            final.with_suffix(".written").write_text(
+                "\n".join(str(path.relative_to(draft)) for path in draft.rglob("*"))
+            )
             draft.rename(final)
         return final
 

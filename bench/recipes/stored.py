@@ -28,7 +28,9 @@ def saved(job: Job, folder: Path) -> None:
     disable_progress_bars()
     rng, rows = np.random.default_rng(0), job.size(20_000, 640)
     images = {"image": rng.integers(0, 255, (3 * rows, 28, 28), np.uint8), "label": rng.integers(0, 10, 3 * rows)}
-    Dataset.from_dict(images, Features(image=Array2D((28, 28), "uint8"), label=Value("int64"))).save_to_disk(folder / "images")
+    Dataset.from_dict(images, Features(image=Array2D((28, 28), "uint8"), label=Value("int64"))).save_to_disk(
+        folder / "images"
+    )
     tokens = {"input_ids": rng.integers(0, 50_000, (rows, 1024), np.int32)}
     Dataset.from_dict(tokens, Features(input_ids=List(Value("int32"), length=1024))).save_to_disk(folder / "tokens")
 
@@ -36,7 +38,9 @@ def saved(job: Job, folder: Path) -> None:
 def saved_shardfeed(name: str, job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    return stretches(job, epochs(shardfeed.Loader(saved(job) / name, BATCH, drop_last=True, pin_memory=pins())), BATCH, "samples")
+    return stretches(
+        job, epochs(shardfeed.Loader(saved(job) / name, BATCH, drop_last=True, pin_memory=pins())), BATCH, "samples"
+    )
 
 
 def saved_datasets(name: str, job: Job, workers: int) -> Iterator[Turn]:
@@ -44,7 +48,9 @@ def saved_datasets(name: str, job: Job, workers: int) -> Iterator[Turn]:
     from torch.utils.data import DataLoader
 
     data = load_from_disk(saved(job) / name).with_format("torch")
-    loader = DataLoader(data, BATCH, True, num_workers=workers, drop_last=True, persistent_workers=workers > 0, pin_memory=pins())
+    loader = DataLoader(
+        data, BATCH, True, num_workers=workers, drop_last=True, persistent_workers=workers > 0, pin_memory=pins()
+    )
     return stretches(job, epochs(loader), BATCH, "samples")
 
 
@@ -57,8 +63,13 @@ def parquet(job: Job, folder: Path) -> None:
 
     rng, rows = np.random.default_rng(0), job.size(2_000_000, 8192)
     ids = rng.zipf(1.2, job.size(60_000, 640) * 1024).clip(max=50_000).astype(np.int32)
-    numbers = {f"c{i}": rng.random(rows, np.float32) if i < 14 else rng.integers(0, 2000, rows, np.int32) for i in range(40)}
-    for name, table in ("tokens", pa.table({"input_ids": pa.FixedSizeListArray.from_arrays(ids, 1024)})), ("columns", pa.table(numbers)):
+    numbers = {
+        f"c{i}": rng.random(rows, np.float32) if i < 14 else rng.integers(0, 2000, rows, np.int32) for i in range(40)
+    }
+    for name, table in (
+        ("tokens", pa.table({"input_ids": pa.FixedSizeListArray.from_arrays(ids, 1024)})),
+        ("columns", pa.table(numbers)),
+    ):
         pq.write_table(table, folder / f"{name}.parquet", row_group_size=len(table) // 16)
         shardfeed.write(folder / name, table)
 
@@ -75,7 +86,10 @@ def read_epochs(name: str, extension: str, job: Job) -> Iterator[Turn]:
     data, meter = parquet(job) / (name + extension), Meter()
     loader = shardfeed.Loader(data, BATCH if name == "tokens" else 2048)
     first = whole(meter, loader)
-    yield {"first epoch": first, "later epochs": min((whole(Meter(), loader) for _ in range(3)), key=lambda figure: figure.value)}
+    yield {
+        "first epoch": first,
+        "later epochs": min((whole(Meter(), loader) for _ in range(3)), key=lambda figure: figure.value),
+    }
 
 
 def scan(name: str, job: Job) -> Iterator[Turn]:
@@ -87,7 +101,9 @@ def scan(name: str, job: Job) -> Iterator[Turn]:
 
 def on_saved(name: str) -> Recipe:
     theirs = System("datasets", "datasets", partial(saved_datasets, name), [{"workers": 0}, {"workers": 2}], "datasets")
-    return Recipe(f"hf-{name}", f"{SAVED[name]} from save_to_disk", [ours(partial(saved_shardfeed, name)), theirs], saved)
+    return Recipe(
+        f"hf-{name}", f"{SAVED[name]} from save_to_disk", [ours(partial(saved_shardfeed, name)), theirs], saved
+    )
 
 
 def on_parquet(name: str) -> Recipe:
@@ -108,12 +124,20 @@ def print_rounds(job: Job, rounds: int) -> None:
         for _ in range(rounds):
             os.environ["SHARDFEED_CACHE"] = tempfile.mkdtemp(dir=job.scratch)
             own, pyarrow, arrow = (next(system.run(job)) for system in on_parquet(name).systems)
-            first, later = own["first epoch"].value / pyarrow["first epoch"].value, own["later epochs"].value / arrow["later epochs"].value
+            first, later = (
+                own["first epoch"].value / pyarrow["first epoch"].value,
+                own["later epochs"].value / arrow["later epochs"].value,
+            )
             print(
                 f"{PARQUET[name]} in Parquet: the first epoch takes {first:.2f} times as long as pyarrow's scan,",
                 f"later ones {later:.2f} times as long as from Arrow",
             )
     for name in SAVED:
         for _ in range(rounds):
-            fast, slow = (max(next(one.run(job, **setting))[""].value for setting in one.settings) for one in on_saved(name).systems)
-            print(f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: {fast / slow:.0f} times as fast")
+            fast, slow = (
+                max(next(one.run(job, **setting))[""].value for setting in one.settings)
+                for one in on_saved(name).systems
+            )
+            print(
+                f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: {fast / slow:.0f} times as fast"
+            )

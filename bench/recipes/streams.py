@@ -65,7 +65,9 @@ def tokenize_with_inputs(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
     return [{"input_ids": ids, "__input__": i} for i, ids in zip(good, tokenize([rows[i]["text"] for i in good]))]
 
 
-def packed_stream(path: str | Path, tokenize: Tokenize, transform: Callable[..., list[Any]] = tokenize_rows, **options: Any) -> Any:
+def packed_stream(
+    path: str | Path, tokenize: Tokenize, transform: Callable[..., list[Any]] = tokenize_rows, **options: Any
+) -> Any:
     import shardfeed
 
     stream = shardfeed.Stream(path, partial(transform, tokenize), batched=True, columns=["score", "text"])
@@ -88,7 +90,10 @@ def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokeni
 def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
     """Tokenize Zephon's records. Its filter leaves tombstones, which must pass."""
     documents = iter(tokenize([record.payload["text"] for record in records if not record.meta.tombstone]))
-    return [record if record.meta.tombstone else replace(record, payload={"input_ids": next(documents)}) for record in records]
+    return [
+        record if record.meta.tombstone else replace(record, payload={"input_ids": next(documents)})
+        for record in records
+    ]
 
 
 def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
@@ -102,7 +107,9 @@ def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iter
 
     allow_threads(not workers)
     # tuple keeps the arrays from becoming tensors, which take longer to send.
-    for ids, positions in torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple) if workers else share(0, 1):
+    for ids, positions in (
+        torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple) if workers else share(0, 1)
+    ):
         for i in range(0, len(ids), BATCH):
             yield finish(ids[i : i + BATCH], positions[i : i + BATCH])
 
@@ -131,7 +138,9 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
             accumulator=lambda: CountingAccumulator(max_batch=CHUNK),
             preserves_cursor_order=True,
         )
-        rows = rows.pack_flat(LENGTH, algorithm="wrap", tokens_field="input_ids")  # first_fit and best_fit drop long documents
+        rows = rows.pack_flat(
+            LENGTH, algorithm="wrap", tokens_field="input_ids"
+        )  # first_fit and best_fit drop long documents
         # The runners "threads" and "process" are slower. The validation would call the tokenizer with texts of its own.
         for batch in rows.batch(BATCH).options(runner="inline", auto_validation="off"):
             arrays = batch.to_training(dtype=np.int32)
@@ -159,13 +168,19 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
 
     flags.FLAGS.mark_as_parsed()
     allow_threads(not workers)
-    tables = grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)  # Grain has no reader for JSON lines
+    tables = (
+        grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)
+    )  # Grain has no reader for JSON lines
     texts = tables.random_map(good_texts).to_iter_dataset(grain.ReadOptions(0, 0))
-    documents = flat_map(flat_map(texts, lambda texts: [texts[i : i + CHUNK] for i in range(0, len(texts), CHUNK)]), split)
+    documents = flat_map(
+        flat_map(texts, lambda texts: [texts[i : i + CHUNK] for i in range(0, len(texts), CHUNK)]), split
+    )
     if packer == "ConcatThenSplit":
         rows = grain.experimental.ConcatThenSplitIterDataset(documents, length_struct={"input_ids": LENGTH})
     else:
-        rows = grain.experimental.FirstFitPackIterDataset(documents, length_struct={"input_ids": LENGTH}, num_packing_bins=64)
+        rows = grain.experimental.FirstFitPackIterDataset(
+            documents, length_struct={"input_ids": LENGTH}, num_packing_bins=64
+        )
     batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
     yield from batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))
 
@@ -184,8 +199,12 @@ def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
 
 def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
     """Use the shuffle buffer, filter and batched map of datasets."""
-    good = data.shuffle(0).filter(lambda scores: [score >= MIN_SCORE for score in scores], input_columns="score", batched=True)
-    rows = good.map(partial(concatenate, tokenize), input_columns="text", batched=True, remove_columns=data.column_names)
+    good = data.shuffle(0).filter(
+        lambda scores: [score >= MIN_SCORE for score in scores], input_columns="score", batched=True
+    )
+    rows = good.map(
+        partial(concatenate, tokenize), input_columns="text", batched=True, remove_columns=data.column_names
+    )
     for batch in rows.iter(4 * BATCH, drop_last_batch=True):
         yield np.stack(batch["input_ids"]), np.stack(batch["position_ids"])
 
@@ -196,19 +215,25 @@ def by_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
 
     def pack(table: Any) -> Any:
         columns = concatenate(tokenize, good_texts(table, np.random.default_rng(0)))
-        return pa.table({name: pa.FixedSizeListArray.from_arrays(column.ravel(), LENGTH) for name, column in columns.items()})
+        return pa.table(
+            {name: pa.FixedSizeListArray.from_arrays(column.ravel(), LENGTH) for name, column in columns.items()}
+        )
 
     rows = data.with_format("arrow").map(pack, batched=True, batch_size=4096, remove_columns=data.column_names)
     for table in rows.iter(4 * BATCH, drop_last_batch=True):
         yield [column.combine_chunks().flatten().to_numpy().reshape(-1, LENGTH) for column in table.columns]
 
 
-def of_datasets(way: Callable[[Any, Tokenize], Iterator[Any]], job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
+def of_datasets(
+    way: Callable[[Any, Tokenize], Iterator[Any]], job: Job, tokenize: Tokenize, workers: int
+) -> Iterator[Any]:
     import datasets
 
     def share(index: int, count: int) -> Iterator[Any]:
         names = np.random.default_rng(0).permutation(files(job))[index::count].tolist()
-        data = datasets.load_dataset("json", data_files=names, split="train", streaming=True, cache_dir=os.environ["SHARDFEED_CACHE"])
+        data = datasets.load_dataset(
+            "json", data_files=names, split="train", streaming=True, cache_dir=os.environ["SHARDFEED_CACHE"]
+        )
         while True:
             yield from way(data, tokenize)
 
@@ -245,7 +270,13 @@ def recipe(name: str, title: str, tokenizer: Free | GPT2, *others: System) -> Re
         ours(partial(speed, of_shardfeed, tokenizer)),
         System("Zephon", "zephon", partial(speed, of_zephon, tokenizer), WORKERS),
         System("Grain", "grain", partial(speed, of_grain, tokenizer), GRAIN),
-        System("datasets on tables", "datasets", partial(speed, partial(of_datasets, by_tables), tokenizer), WORKERS, "datasets"),
+        System(
+            "datasets on tables",
+            "datasets",
+            partial(speed, partial(of_datasets, by_tables), tokenizer),
+            WORKERS,
+            "datasets",
+        ),
         *others,
     ]
     return Recipe(name, title, systems, lambda job: (tokenizer.prepare(), raw_text(job)))
@@ -256,13 +287,30 @@ GRAIN: list[Setting] = [{"packer": packer, "workers": CORES} for packer in ("Fir
 ALONE: list[Setting] = [{"processes": 1, "chunk": 4 * CHUNK}, {"processes": CORES, "chunk": CHUNK}]
 gpt2 = GPT2()
 RECIPES = [
-    recipe("text", "raw text with GPT-2's tokenizer", gpt2, System("the tokenizer alone", "tokenizers", partial(alone, gpt2), ALONE)),
+    recipe(
+        "text",
+        "raw text with GPT-2's tokenizer",
+        gpt2,
+        System("the tokenizer alone", "tokenizers", partial(alone, gpt2), ALONE),
+    ),
     recipe(
         "text-free",
         "raw text with a free tokenizer",
         Free(),
-        System("datasets on rows", "datasets", partial(speed, partial(of_datasets, by_rows), Free()), WORKERS, "datasets"),
-        System("shardfeed with origins", "shardfeed", partial(speed, partial(with_origins, tokenize_with_inputs), Free()), module="shardfeed"),
-        System("shardfeed with candidates", "shardfeed", partial(speed, partial(with_origins, tokenize_rows), Free()), module="shardfeed"),
+        System(
+            "datasets on rows", "datasets", partial(speed, partial(of_datasets, by_rows), Free()), WORKERS, "datasets"
+        ),
+        System(
+            "shardfeed with origins",
+            "shardfeed",
+            partial(speed, partial(with_origins, tokenize_with_inputs), Free()),
+            module="shardfeed",
+        ),
+        System(
+            "shardfeed with candidates",
+            "shardfeed",
+            partial(speed, partial(with_origins, tokenize_rows), Free()),
+            module="shardfeed",
+        ),
     ),
 ]

@@ -86,7 +86,9 @@ def columns_shardfeed(groups: Groups, job: Job) -> Iterator[Turn]:
 
 def columns_grain(groups: Groups, job: Job, threads: int) -> Iterator[Turn]:
     columns, order = in_memory(groups, job)
-    batches = grain_elements(order, lambda rows: {name: column.take(rows, 0) for name, column in columns.items()}, threads)
+    batches = grain_elements(
+        order, lambda rows: {name: column.take(rows, 0) for name, column in columns.items()}, threads
+    )
     return gathered(groups, job, iter(batches))
 
 
@@ -118,7 +120,9 @@ def shuffled_rows(job: Job) -> Iterator[Any]:
 def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
     arrays, _ = in_memory({"x": NAMES}, job)
     matrix = arrays["x"]
-    options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}  # "raise" would copy twice
+    options: dict[str, Any] = (
+        {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}
+    )  # "raise" would copy twice
     return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
 
 
@@ -155,7 +159,9 @@ def from_arrow(groups: Groups) -> list[System]:
 
 RECIPES = [
     Recipe("columns", "40 Arrow columns as 40 arrays", from_arrow({}), table),
-    Recipe("grouped", "40 Arrow columns as 3 arrays", from_arrow({"floats": NAMES[1:14], "integers": NAMES[14:]}), table),
+    Recipe(
+        "grouped", "40 Arrow columns as 3 arrays", from_arrow({"floats": NAMES[1:14], "integers": NAMES[14:]}), table
+    ),
     Recipe(
         "matrix",
         "40 columns as one matrix",
@@ -165,7 +171,10 @@ RECIPES = [
     Recipe(
         "csv",
         "decoding CSV",
-        [ours(csv_shardfeed), System("pyarrow", "pyarrow", csv_pyarrow, [{"block_mib": 1}, {"block_mib": 8}], "pyarrow.csv")],
+        [
+            ours(csv_shardfeed),
+            System("pyarrow", "pyarrow", csv_pyarrow, [{"block_mib": 1}, {"block_mib": 8}], "pyarrow.csv"),
+        ],
         table,
         cold=True,
     ),

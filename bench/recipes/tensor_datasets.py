@@ -119,7 +119,9 @@ def small_views(job: Job) -> Any:
         return t.functional.to_pil_image(torch.conv2d(batch, kernel, padding="same", groups=3)[0])
 
     jitter = t.RandomApply([t.ColorJitter(0.8, 0.8, 0.8, 0.2)], 0.8)
-    view = t.Compose([t.RandomResizedCrop(SMALL_SIDE), t.RandomHorizontalFlip(), jitter, t.RandomGrayscale(0.2), blur, t.ToTensor()])
+    view = t.Compose(
+        [t.RandomResizedCrop(SMALL_SIDE), t.RandomHorizontalFlip(), jitter, t.RandomGrayscale(0.2), blur, t.ToTensor()]
+    )
 
     def read(array: Any) -> dict[str, Any]:
         image = Image.fromarray(array)

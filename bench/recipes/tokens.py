@@ -81,14 +81,21 @@ def finish(ids: Any, positions: Any) -> dict[str, Any]:
     labels = np.where(padding | starts, -100, ids)
     starts[:, 1:] &= ~padding[:, :-1]
     bounds = np.append(np.flatnonzero(starts), ids.size).astype("int32")
-    lengths = {f"{key}_{side}": v for key, v in (("cu_seq_lens", bounds), ("max_length", int(np.diff(bounds).max()))) for side in "qk"}
+    lengths = {
+        f"{key}_{side}": v
+        for key, v in (("cu_seq_lens", bounds), ("max_length", int(np.diff(bounds).max())))
+        for side in "qk"
+    }
     return {"input_ids": ids, "position_ids": positions, "labels": labels, **lengths}
 
 
 def check_layout(batch: Any) -> Any:
     """Check that the arrays of a packed batch agree with each other. Return its tokens."""
     ids, positions, labels = arrays = [np.asarray(batch[key]) for key in ("input_ids", "position_ids", "labels")]
-    require(all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays), f"the batch is not int64 of {BATCH}×{LENGTH}")
+    require(
+        all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays),
+        f"the batch is not int64 of {BATCH}×{LENGTH}",
+    )
     inside = (ids != 0) & (positions != 0)
     require(inside.mean() > 0.1 and (np.diff(positions)[inside[:, 1:]] == 1).all(), "documents are damaged")
     require(np.array_equal(labels, np.where(inside, ids, -100)), "the labels are wrong")
@@ -103,7 +110,11 @@ def check(batches: Iterable[Any], share: float) -> float:
         ids = check_layout(batch)
         inside = (ids != 0) & (np.asarray(batch["position_ids"]) != 0)
         require((np.diff(ids)[inside[:, 1:]] == 1).all(), "documents are damaged")
-        slots, tokens, first = slots + ids.size, tokens + int((ids != 0).sum()), first + int(((ids != 0) & (ids < RANGE)).sum())
+        slots, tokens, first = (
+            slots + ids.size,
+            tokens + int((ids != 0).sum()),
+            first + int(((ids != 0) & (ids < RANGE)).sum()),
+        )
     require(abs(first / tokens - share) < 0.05, f"the first source has {first / tokens:.0%} of the tokens")
     return 1 - tokens / slots
 
@@ -117,7 +128,9 @@ def packed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
 def pack_shardfeed(job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    mixture = shardfeed.mix([shardfeed.Dataset(corpus(job) / name).pack(LENGTH) for name in WEIGHTS], list(WEIGHTS.values()))
+    mixture = shardfeed.mix(
+        [shardfeed.Dataset(corpus(job) / name).pack(LENGTH) for name in WEIGHTS], list(WEIGHTS.values())
+    )
     return packed(job, epochs(shardfeed.Loader(mixture, BATCH, drop_last=True, pin_memory=pins())))
 
 
@@ -128,7 +141,9 @@ def pack_grain(job: Job, packer: str, workers: int) -> Iterator[Turn]:
     flags.FLAGS.mark_as_parsed()
     sources = [grain.MapDataset.source(Source(corpus(job) / name)).shuffle(0).repeat() for name in WEIGHTS]
     mixture = grain.MapDataset.mix(sources, list(WEIGHTS.values())).to_iter_dataset(grain.ReadOptions(0, 0))
-    rows = getattr(grain.experimental, f"{packer}PackIterDataset")(mixture, length_struct={"input_ids": LENGTH}, num_packing_bins=64)
+    rows = getattr(grain.experimental, f"{packer}PackIterDataset")(
+        mixture, length_struct={"input_ids": LENGTH}, num_packing_bins=64
+    )
     batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
     return packed(job, iter(batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))))
 
@@ -163,7 +178,19 @@ def pack_datasets(job: Job, reads: str, workers: int) -> Iterator[Turn]:
     data = datasets.load_from_disk(str(prepacked(job))).with_format("torch" if reads == "rows" else "numpy")
     order = BatchSampler(RandomSampler(data), BATCH, drop_last=True)
     options: dict[str, Any] = {"batch_sampler": order} if reads == "rows" else {"sampler": order, "batch_size": None}
-    return packed(job, epochs(DataLoader(data, collate_fn=collate, num_workers=workers, persistent_workers=workers > 0, pin_memory=pins(), **options)))
+    return packed(
+        job,
+        epochs(
+            DataLoader(
+                data,
+                collate_fn=collate,
+                num_workers=workers,
+                persistent_workers=workers > 0,
+                pin_memory=pins(),
+                **options,
+            )
+        ),
+    )
 
 
 def pack_zephon(job: Job, runner: str) -> Iterator[Turn]:
@@ -173,8 +200,12 @@ def pack_zephon(job: Job, runner: str) -> Iterator[Turn]:
     for name in WEIGHTS:
         source = Source(corpus(job) / name)
         sets.append(zephon.Dataset.from_dict(name, {0: zephon.InMemoryShard([source[i] for i in range(len(source))])}))
-    work = zephon.StaticMixtureWorkSource(sets, WEIGHTS, chunk_size=1024, shuffle_within_shard=True, exhausted_policy="repeat")
-    rows = zephon.Pipeline(work).pack_flat(LENGTH, num_bins=16, algorithm="best_fit", tokens_field="input_ids", pad_token_id=0)
+    work = zephon.StaticMixtureWorkSource(
+        sets, WEIGHTS, chunk_size=1024, shuffle_within_shard=True, exhausted_policy="repeat"
+    )
+    rows = zephon.Pipeline(work).pack_flat(
+        LENGTH, num_bins=16, algorithm="best_fit", tokens_field="input_ids", pad_token_id=0
+    )
     batches = (batch.to_training(dtype=np.int64) for batch in rows.batch(BATCH).options(runner=runner))
     return packed(job, (finish(batch["input_ids"], batch["positions"]) for batch in batches))
 
@@ -185,7 +216,9 @@ def short_documents(job: Job, folder: Path) -> None:
     rng = np.random.default_rng(0)
     for millions in 5, 50:
         for i in range(2 * millions):
-            write_arrow(folder / str(millions) / f"{i:03}.arrow", documents(rng, job.size(500_000, 2000), 6, 0, "uint16"))
+            write_arrow(
+                folder / str(millions) / f"{i:03}.arrow", documents(rng, job.size(500_000, 2000), 6, 0, "uint16")
+            )
 
 
 def start_packed(millions: int, job: Job) -> Iterator[Turn]:
@@ -223,7 +256,14 @@ RECIPES = [
         corpus,
     ),
     *(
-        Recipe(f"pack{n}m", f"{n} million documents", [ours(partial(start_packed, n))], partial(plan, n), cold=True, spawn=True)
+        Recipe(
+            f"pack{n}m",
+            f"{n} million documents",
+            [ours(partial(start_packed, n))],
+            partial(plan, n),
+            cold=True,
+            spawn=True,
+        )
         for n in (5, 50)
     ),
 ]

@@ -41,7 +41,10 @@ def check_table(batches: Iterable[Any]) -> None:
     for inputs, labels in batches:
         inputs, labels = np.asarray(inputs), np.asarray(labels)
         require((np.diff(labels) < 0).any(), "the samples are not shuffled")
-        require(inputs.shape == (BATCH, 784) and inputs.dtype == np.float32 and (inputs.T == labels).all(), "the samples are wrong")
+        require(
+            inputs.shape == (BATCH, 784) and inputs.dtype == np.float32 and (inputs.T == labels).all(),
+            "the samples are wrong",
+        )
 
 
 def tensors_speed(module: str, job: Job) -> Iterator[Turn]:
@@ -76,7 +79,12 @@ RECIPES = [
         "augment",
         "unchanged, with RandAugment",
         "augmented",
-        System("albumentations", "albumentations", rewritten.augmented_albumentations, [{"workers": CORES}, {"workers": 2 * CORES}]),
+        System(
+            "albumentations",
+            "albumentations",
+            rewritten.augmented_albumentations,
+            [{"workers": CORES}, {"workers": 2 * CORES}],
+        ),
         System("DALI", "nvidia-dali-cuda130", rewritten.augmented_dali, DALI),
     ),
     on_folder(

@@ -56,7 +56,11 @@ def of_shardfeed(job: Job, work: str, workers: int = CORES) -> Iterator[Any]:
 def of_torch(job: Job, work: str, workers: int) -> Iterator[Any]:
     from torch.utils.data import DataLoader
 
-    return epochs(DataLoader(dataset(job, work), BATCH, True, num_workers=workers, persistent_workers=workers > 0, pin_memory=pins()))
+    return epochs(
+        DataLoader(
+            dataset(job, work), BATCH, True, num_workers=workers, persistent_workers=workers > 0, pin_memory=pins()
+        )
+    )
 
 
 def as_numpy(sample: Any) -> Any:
@@ -75,7 +79,13 @@ def of_grain(job: Job, work: str, workers: int) -> Iterator[Any]:
     from absl import flags
 
     flags.FLAGS.mark_as_parsed()
-    samples = grain.MapDataset.source(dataset(job, work)).shuffle(0).repeat().map(as_numpy).to_iter_dataset(grain.ReadOptions(0, 0))
+    samples = (
+        grain.MapDataset.source(dataset(job, work))
+        .shuffle(0)
+        .repeat()
+        .map(as_numpy)
+        .to_iter_dataset(grain.ReadOptions(0, 0))
+    )
     yield from samples.batch(BATCH).mp_prefetch(grain.MultiprocessingOptions(workers, 2), worker_init_fn=one_thread)
 
 
@@ -130,7 +140,10 @@ RECIPES = [
     Recipe(
         "memory",
         "memory for 3×224×224 floats",
-        [ours(partial(footprint, of_shardfeed)), System("DataLoader", "torch", partial(footprint, of_torch), [{"workers": CORES}])],
+        [
+            ours(partial(footprint, of_shardfeed)),
+            System("DataLoader", "torch", partial(footprint, of_torch), [{"workers": CORES}]),
+        ],
         spawn=True,
     ),
 ]

@@ -70,7 +70,9 @@ def token_rows(count: int, length: int, dtype: str) -> Any:
 
 def check_rows(batch: Any) -> None:
     rows = np.asarray(next(iter(batch.values())))
-    require(len(rows) == ROW_BATCH and np.array_equal(rows[:, -1], rows[:, :-1].sum(1) % VOCABULARY), "the rows are wrong")
+    require(
+        len(rows) == ROW_BATCH and np.array_equal(rows[:, -1], rows[:, :-1].sum(1) % VOCABULARY), "the rows are wrong"
+    )
     require(np.ptp(rows[:, 0]) > ROW_BATCH, "the rows are not shuffled")
 
 
@@ -258,5 +260,7 @@ def cached_parquet(folder: Path, num_proc: int = 0) -> Rows:
     """Let datasets decode Parquet files into this turn's empty cache."""
     from datasets import Dataset
 
-    data = Dataset.from_parquet(str(folder / "*.parquet"), cache_dir=os.environ["SHARDFEED_CACHE"], num_proc=num_proc or None)
+    data = Dataset.from_parquet(
+        str(folder / "*.parquet"), cache_dir=os.environ["SHARDFEED_CACHE"], num_proc=num_proc or None
+    )
     return Rows(data.data["input_ids"].chunks)

@@ -28,8 +28,14 @@ WORKERS = 4
 STEPS, PAUSE = 64, 0.05
 BEST, THREAD_POOL = "DataLoader at its best", "DataLoader with a thread pool"
 # The settings that the peers choose from. With Parquet, what counts is how many processes decode it to the local disk.
-FOR_MOUNT = {BEST: [{"workers": count} for count in (8, 16, 32)], "Grain": [{"threads": count} for count in (8, 16, 32, 64)]}
-FOR_PARQUET = {name: [{key: 2, "num_proc": count} for count in (0, 2, 4, 8)] for name, key in ((BEST, "workers"), ("Grain", "threads"))}
+FOR_MOUNT = {
+    BEST: [{"workers": count} for count in (8, 16, 32)],
+    "Grain": [{"threads": count} for count in (8, 16, 32, 64)],
+}
+FOR_PARQUET = {
+    name: [{key: 2, "num_proc": count} for count in (0, 2, 4, 8)]
+    for name, key in ((BEST, "workers"), ("Grain", "threads"))
+}
 PROGRAMS = {"sshfs": ("sshfs",), "rclone": ("rclone", "versitygw")}  # that a client needs
 PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}  # by the first word of a system's name
 
@@ -38,7 +44,14 @@ Work = Callable[..., Turn]  # gets the Job, a folder, a function that counts the
 
 
 def train(
-    make: Open, check: Callable[[Any], None], steps: int, pause: float, job: Job, folder: Path, bytes_read: Callable[[], int], **setting: int
+    make: Open,
+    check: Callable[[Any], None],
+    steps: int,
+    pause: float,
+    job: Job,
+    folder: Path,
+    bytes_read: Callable[[], int],
+    **setting: int,
 ) -> Turn:
     """Time the first batch, and the waits of the following steps. The time lost in all comes first, so the best setting minimizes it."""
     parent = psutil.Process().parent()  # it shares the pages of the imports
@@ -84,15 +97,26 @@ def loader(size: int, folder: Path, pattern: str = "", **options: Any) -> Any:
     return shardfeed.Loader(folder / pattern, size, **options)
 
 
-def dataloader(module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS, **options: int) -> Any:
-    return importlib.import_module(module).DataLoader(dataset(folder, **options), size, shuffle=True, num_workers=workers)
+def dataloader(
+    module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS, **options: int
+) -> Any:
+    return importlib.import_module(module).DataLoader(
+        dataset(folder, **options), size, shuffle=True, num_workers=workers
+    )
 
 
 def of_grain(dataset: Open, size: int, folder: Path, threads: int, **options: int) -> Any:
     import grain
 
-    batches = grain.MapDataset.source(dataset(folder, **options)).shuffle(0).to_iter_dataset(grain.ReadOptions(threads)).batch(size)
-    return grain.experimental.ThreadPrefetchIterDataset(batches, prefetch_buffer_size=4)  # or else the loop stacks the rows
+    batches = (
+        grain.MapDataset.source(dataset(folder, **options))
+        .shuffle(0)
+        .to_iter_dataset(grain.ReadOptions(threads))
+        .batch(size)
+    )
+    return grain.experimental.ThreadPrefetchIterDataset(
+        batches, prefetch_buffer_size=4
+    )  # or else the loop stacks the rows
 
 
 def peers(dataset: Open, size: int) -> dict[str, Open]:
@@ -100,10 +124,14 @@ def peers(dataset: Open, size: int) -> dict[str, Open]:
     return {"DataLoader": pytorch, BEST: pytorch, "Grain": partial(of_grain, dataset, size)}
 
 
-def loops(dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any) -> dict[str, Work]:
+def loops(
+    dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any
+) -> dict[str, Work]:
     """Return each system's loop over a Dataset. With options, shardfeed reads the files with a Loader instead. setting is for its DataLoader."""
     loaders: dict[str, Open] = {
-        "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting) if options is None else partial(loader, size, **options),
+        "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting)
+        if options is None
+        else partial(loader, size, **options),
         **peers(dataset, size),
     }
     return {name: partial(train, make, check, STEPS, PAUSE) for name, make in loaders.items()}
@@ -141,7 +169,9 @@ def scenario(
     def prepare(job: Job) -> None:
         for program in PROGRAMS.get(client, ()):
             if not shutil.which(program, path=mount.PATH):
-                raise ImportError(f"install the program {program}", name=program)  # so the recipe is left out, as for a package
+                raise ImportError(
+                    f"install the program {program}", name=program
+                )  # so the recipe is left out, as for a package
         if mounted:
             mount.build(job)
         (job.scratch / "data").mkdir()
@@ -191,11 +221,27 @@ rows = partial(loops, size=data.ROW_BATCH, check=data.check_rows, options={"pad"
 FLAT = {"pattern": "*.bin", "token_type": "uint16"}
 PHOTOS = partial(data.write_photos, 4096, padding=110_000)
 PARQUET = rows(data.cached_parquet)
-INTERLEAVED = {"shardfeed interleaved": rows(data.cached_parquet, options={"pad": {"input_ids": 0}, "order": "interleaved"})["shardfeed"]}
+INTERLEAVED = {
+    "shardfeed interleaved": rows(data.cached_parquet, options={"pad": {"input_ids": 0}, "order": "interleaved"})[
+        "shardfeed"
+    ]
+}
 ON_ALL_MOUNTS = [
     partial(scenario, "imagefolder", "ImageFolder", PHOTOS, photos()),
-    partial(scenario, "own", "a Dataset that opens photos", PHOTOS, loops(data.OwnPhotos, data.PHOTO_BATCH, data.check_photos, workers="auto")),
-    partial(scenario, "arrow", "0.5 GB of Arrow", partial(data.write_tables, "arrow"), rows(partial(data.mapped_arrow, "open_stream"))),
+    partial(
+        scenario,
+        "own",
+        "a Dataset that opens photos",
+        PHOTOS,
+        loops(data.OwnPhotos, data.PHOTO_BATCH, data.check_photos, workers="auto"),
+    ),
+    partial(
+        scenario,
+        "arrow",
+        "0.5 GB of Arrow",
+        partial(data.write_tables, "arrow"),
+        rows(partial(data.mapped_arrow, "open_stream")),
+    ),
     partial(scenario, "tokens", "1 GiB of tokens", data.write_tokens, rows(data.mapped_tokens, options=FLAT)),
     partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, FOR_PARQUET),
 ]
@@ -223,7 +269,12 @@ RECIPES = [
     *READ_AHEAD,
     scenario("shards", "0.5 GB of shards", data.write_shards, rows(partial(data.mapped_arrow, "open_file"))),
     local("parquet-local", "local Parquet", partial(data.write_tables, "parquet"), PARQUET),
-    local("parquet-large", "3 GB of local Parquet", partial(data.write_tables, "parquet", files=192), {**PARQUET, **INTERLEAVED}),
+    local(
+        "parquet-large",
+        "3 GB of local Parquet",
+        partial(data.write_tables, "parquet", files=192),
+        {**PARQUET, **INTERLEAVED},
+    ),
     scenario("listing", "13,000 photos", partial(data.write_photos, 13_000), photos({"image_size": data.SIDE})),
     scenario("index", "indexing 13,000 photos", partial(data.write_photos, 13_000), {"shardfeed": index}),
 ]

@@ -29,7 +29,12 @@ def tokenize(tokenizer: Any, row: dict[str, Any]) -> dict[str, list[int]]:
 def chats(path: str) -> Loader:
     tokenizer = AutoTokenizer.from_pretrained(MODEL)
     tokenizer.chat_template, tokenizer.pad_token = TEMPLATE, tokenizer.eos_token
-    return Loader(path, 8, transform=partial(tokenize, tokenizer), collate_rows=DataCollatorForSeq2Seq(tokenizer, pad_to_multiple_of=8))
+    return Loader(
+        path,
+        8,
+        transform=partial(tokenize, tokenizer),
+        collate_rows=DataCollatorForSeq2Seq(tokenizer, pad_to_multiple_of=8),
+    )
 
 
 def train(model: torch.nn.Module, loader: Loader) -> Iterator[float]:

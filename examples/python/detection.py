@@ -39,7 +39,9 @@ class Grouped:
 def with_target(row: dict[str, Any]) -> dict[str, Any]:
     corners = torch.tensor([item["box"] for item in row["objects"]], dtype=torch.float32).reshape(-1, 4)
     labels = torch.tensor([item["label"] for item in row["objects"]], dtype=torch.int64)
-    image, boxes = augment(row["image"], tv_tensors.BoundingBoxes(corners, format="XYXY", canvas_size=(row["height"], row["width"])))
+    image, boxes = augment(
+        row["image"], tv_tensors.BoundingBoxes(corners, format="XYXY", canvas_size=(row["height"], row["width"]))
+    )
     return {"image": image, "target": {"boxes": boxes, "labels": labels}}
 
 

@@ -48,7 +48,12 @@ def train(folder: str, size: int, accumulation: int, steps: int, checkpoint: str
     """Run one rank, with a tiny Llama."""
     torch.manual_seed(0)
     config = transformers.LlamaConfig(
-        vocab_size=256, hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=1, use_cache=False
+        vocab_size=256,
+        hidden_size=16,
+        intermediate_size=16,
+        num_hidden_layers=1,
+        num_attention_heads=1,
+        use_cache=False,
     )
     arguments = transformers.TrainingArguments(
         folder,

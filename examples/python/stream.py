@@ -81,11 +81,15 @@ def log(file: Path, batch: Any) -> None:
 def torchrun(web: str, code: str, folder: Path, ranks: int, kill: bool) -> dict[int, list[list[int]]]:
     """Start the ranks, and return the rows of each step that all of them have logged."""
     command = [sys.executable, "-m", "torch.distributed.run", "--standalone", f"--nproc-per-node={ranks}", __file__]
-    done = subprocess.run([*command, web, code, str(folder), str(int(kill))], stderr=subprocess.PIPE if kill else None, text=True)
+    done = subprocess.run(
+        [*command, web, code, str(folder), str(int(kill))], stderr=subprocess.PIPE if kill else None, text=True
+    )
     assert (folder / "killed").exists() if kill else done.returncode == 0, done.stderr
     steps: dict[int, list[list[int]]] = defaultdict(list)
     for rank in range(ranks):
-        for line in (folder / f"{ranks}-ranks-{rank}.jsonl").read_text().split("\n")[:-1]:  # the kill may cut the last line
+        for line in (
+            (folder / f"{ranks}-ranks-{rank}.jsonl").read_text().split("\n")[:-1]
+        ):  # the kill may cut the last line
             index, rows = json.loads(line)
             steps[index] += rows
     return {index: rows for index, rows in steps.items() if len(rows) == GLOBAL_BATCH}

@@ -52,7 +52,12 @@ def packed_chats() -> Any:
 def make_model() -> Any:
     """Return a LLaVA with random weights. A real run calls from_pretrained."""
     torch.manual_seed(0)
-    sizes: dict[str, Any] = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
+    sizes: dict[str, Any] = {
+        "hidden_size": 16,
+        "intermediate_size": 16,
+        "num_hidden_layers": 1,
+        "num_attention_heads": 2,
+    }
     vision = CLIPVisionConfig(image_size=16, patch_size=8, **sizes)
     text = LlamaConfig(vocab_size=256, **sizes)
     config = LlavaConfig(vision_config=vision, text_config=text, image_token_index=IMAGE, vision_feature_layer=-1)
@@ -131,7 +136,14 @@ def write_chats() -> None:
     generator = random.Random(0)
     for file in range(12):
         shown = [generator.sample(COLORS, generator.choice([0, 0, 0, 1, 2])) for _ in range(40)]
-        chats = [{"images": [f"{color}.png" for color in colors], "question": "Colors? ", "answer": " ".join(colors) or "none"} for colors in shown]
+        chats = [
+            {
+                "images": [f"{color}.png" for color in colors],
+                "question": "Colors? ",
+                "answer": " ".join(colors) or "none",
+            }
+            for colors in shown
+        ]
         Path("chats", f"{file:02}.jsonl").write_text("".join(json.dumps(chat) + "\n" for chat in chats))
 
 

@@ -19,8 +19,12 @@ from shardfeed import Loader
 GLOBAL_BATCH = 12
 
 
-def train(photos: str, checkpoint: Path, architecture: str = "resnet18", size: int = 224, workers: int | None = None) -> None:
-    augment = create_transform(size, is_training=True, auto_augment="rand-m9-mstd0.5", interpolation="random", re_prob=0.25)
+def train(
+    photos: str, checkpoint: Path, architecture: str = "resnet18", size: int = 224, workers: int | None = None
+) -> None:
+    augment = create_transform(
+        size, is_training=True, auto_augment="rand-m9-mstd0.5", interpolation="random", re_prob=0.25
+    )
     loader = Loader(photos, GLOBAL_BATCH // dist.get_world_size(), transform={"image": augment}, num_workers=workers)
     model = DistributedDataParallel(timm.create_model(architecture, num_classes=len(loader.dataset.classes)))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.01)

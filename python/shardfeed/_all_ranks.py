@@ -38,10 +38,14 @@ class AllRanks:
     __module__ = "shardfeed"
 
     def __init__(self, loader: Loader | DataLoader[Any], group: ProcessGroup | None = None) -> None:
-        if not isinstance(loader, Loader) and not (dataloader_class(_unwrapped(loader)) and hasattr(loader, "state_dict")):
+        if not isinstance(loader, Loader) and not (
+            dataloader_class(_unwrapped(loader)) and hasattr(loader, "state_dict")
+        ):
             raise TypeError(f"loader is a {type(loader).__name__}: use a shardfeed.Loader or a shardfeed.DataLoader")
         if hasattr(group, "mesh_dim_names"):
-            raise TypeError("group is a DeviceMesh: leave it out, or give the process group of all ranks that have this loader")
+            raise TypeError(
+                "group is a DeviceMesh: leave it out, or give the process group of all ranks that have this loader"
+            )
         self.loader = loader
         self._group = group
 
@@ -57,7 +61,9 @@ class AllRanks:
             return loader._of_all_ranks(gather(state, self._group, loader._reader.timeout))
         from ._dataloader import record  # imports torch
 
-        return record.of_all_ranks(gather((state, record.batches_to_compare(state)), self._group, _unwrapped(loader).timeout))
+        return record.of_all_ranks(
+            gather((state, record.batches_to_compare(state)), self._group, _unwrapped(loader).timeout)
+        )
 
     def load_state_dict(self, state_dict: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> None:
         """Load a result of state_dict, a state of the loader itself, or a list with that of each rank. It waits for no other rank."""
@@ -68,8 +74,12 @@ class AllRanks:
 
         if is_sequence(state_dict):
             if not state_dict:
-                raise ValueError("load_state_dict got an empty list: give it a state, or a list with the state of each rank")
-            state_dict = record.of_all_ranks({rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)})
+                raise ValueError(
+                    "load_state_dict got an empty list: give it a state, or a list with the state of each rank"
+                )
+            state_dict = record.of_all_ranks(
+                {rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)}
+            )
         self.loader.load_state_dict(state_dict)  # type: ignore[arg-type]  # which refuses other sequences
 
 

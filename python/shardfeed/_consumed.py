@@ -42,9 +42,13 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
 def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
     """Return a state as a sampler.Cursor."""
     if "position" in state:
-        raise ValueError("the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop")
+        raise ValueError(
+            "the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop"
+        )
     if parse_note(state.get("order")) is not None:
-        raise ValueError("the state is from a Loader with a sampler of your own, which alone knows its rows: count them in the loop")
+        raise ValueError(
+            "the state is from a Loader with a sampler of your own, which alone knows its rows: count them in the loop"
+        )
     for name in *_NUMBERS.values(), "order", "tail":
         if name not in state:
             raise ValueError(f"the state has no {name!r}: give consumed the whole results of Loader.state_dict")
@@ -59,7 +63,9 @@ def _ask(cursor: Mapping[str, object]) -> Any:
     with process:
         answer, _ = process.communicate(json.dumps(cursor).encode())
     if process.returncode:
-        raise RuntimeError(f"the shardfeed process that reads the states ended with status {process.returncode}: see its message above")
+        raise RuntimeError(
+            f"the shardfeed process that reads the states ended with status {process.returncode}: see its message above"
+        )
     return json.loads(answer)
 
 

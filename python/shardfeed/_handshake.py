@@ -60,7 +60,9 @@ def _run_version(program: str) -> subprocess.CompletedProcess[bytes]:
     # With the variable, the script that pip installs would start to check itself.
     env = {name: value for name, value in os.environ.items() if name != "SHARDFEED_COMMAND"}
     with starting_child:
-        process = subprocess.Popen([program, "--version"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=env)
+        process = subprocess.Popen(
+            [program, "--version"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=env
+        )
     with process:
         try:
             stdout, stderr = process.communicate(timeout=_PATIENCE)

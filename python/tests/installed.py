@@ -49,7 +49,10 @@ def import_modules():
             importlib.import_module(module.name)
         except ImportError as error:
             missing = error.name or getattr(error.__cause__, "name", None)
-            if (module.name, missing) == ("shardfeed._writing.stream_rows", "datasets"):  # only an object of datasets leads to it
+            if (module.name, missing) == (
+                "shardfeed._writing.stream_rows",
+                "datasets",
+            ):  # only an object of datasets leads to it
                 continue
             if HAS_TORCH or missing not in ("torch", "pyarrow"):
                 raise

@@ -36,7 +36,10 @@ def write(name: str, data: pa.Table, sizes: tuple[int, ...] = (2, 9), **options:
 integers = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
 write("integers", table(**{name: ([11 * i for i in ROWS], pa.type_for_alias(name)) for name in integers}))
 write("floats", table(**{f"f{n}": ([i / 4 - 1 for i in ROWS], pa.type_for_alias(f"float{n}")) for n in (16, 32, 64)}))
-write("text", table(**{name: (WORDS, pa.type_for_alias(name)) for name in ("utf8", "binary", "large_utf8", "large_binary")}))
+write(
+    "text",
+    table(**{name: (WORDS, pa.type_for_alias(name)) for name in ("utf8", "binary", "large_utf8", "large_binary")}),
+)
 write("fixed_binary", table(key=([b"%03d" % i for i in ROWS], pa.binary(3))))
 write("null", table(nothing=([None] * len(ROWS), pa.null())))
 

@@ -44,20 +44,27 @@ for i in range(4):
         clip.writeframes(bytes(range(i, i + 20)))
     path(f"video/{i}.mp4").write_bytes(b"\0\0\0\x10ftypisom\0\0\0" + bytes([i]))
 
-table = pa.table({"id": range(9), "point": [{"x": i / 2, "y": -i} for i in range(9)], "words": [["a"] * (i % 3) for i in range(9)]})
+table = pa.table(
+    {"id": range(9), "point": [{"x": i / 2, "y": -i} for i in range(9)], "words": [["a"] * (i % 3) for i in range(9)]}
+)
 with pa.ipc.new_file(path("table.arrow"), table.schema) as writer:
     writer.write_table(table, 4)
 
 for i, unit in enumerate(["s", "ms"]):
     times = {"at": pa.array([10**9 + i, 10**9 + 7], pa.timestamp(unit)), "took": pa.array([i, 5], pa.duration(unit))}
     pq.write_table(pa.table(times), path(f"times/{i}.parquet"))
-pandas.DataFrame({"at": pandas.to_datetime([0], unit="us"), "took": pandas.to_timedelta([3], unit="us")}).to_parquet(path("times/2.parquet"))
+pandas.DataFrame({"at": pandas.to_datetime([0], unit="us"), "took": pandas.to_timedelta([3], unit="us")}).to_parquet(
+    path("times/2.parquet")
+)
 
 for year, shop in (2020, "7"), (2021, "north"):
     frame = pandas.DataFrame({"sold": [year, 1, 2]}, index=[5, 3, 8])
     frame.to_parquet(path(f"hive/year={year}/shop={shop}/0.parquet"))
 
-lines("card/README.md", ["---", "configs:", "- config_name: small", "  data_files:", "  - split: test", "    path: b.jsonl", "---"])
+lines(
+    "card/README.md",
+    ["---", "configs:", "- config_name: small", "  data_files:", "  - split: test", "    path: b.jsonl", "---"],
+)
 lines("card/a.jsonl", [{"n": 1}])
 lines("card/b.jsonl", [{"n": 2}, {"n": 3}])
 
@@ -77,7 +84,10 @@ lines("bad.jsonl", [{"n": 1}, "{broken", {"n": 2}])
 lines("irregular/0.jsonl", [{"id": 1, "value": 5, "meta": {"tags": ["a"], "score": 0.5}}])
 lines("irregular/1.jsonl", [{"id": 2**63 + 1, "value": {"a": 1}, "meta": {"tags": [], "score": None}}])
 for part in range(2):  # each is longer than the tail that has a checksum of its own
-    lines(f"documents/{part}.jsonl", [{"input_ids": list(range(i, i + 1 + i * i % 9))} for i in range(150 * part, 150 * part + 150)])
+    lines(
+        f"documents/{part}.jsonl",
+        [{"input_ids": list(range(i, i + 1 + i * i % 9))} for i in range(150 * part, 150 * part + 150)],
+    )
 lines("lines.txt", ["The first line.", "", "The third line, with a comma."])
 
 numpy.save(path("flat.npy"), numpy.arange(30, dtype="uint16"))

@@ -40,4 +40,6 @@ class cached_property(Generic[_T]):
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(before=starting_child.acquire, after_in_parent=starting_child.release, after_in_child=starting_child.release)
+    os.register_at_fork(
+        before=starting_child.acquire, after_in_parent=starting_child.release, after_in_child=starting_child.release
+    )

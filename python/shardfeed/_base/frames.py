@@ -116,7 +116,9 @@ class Receiver:
         for _, _, numbers in control:
             self.descriptors.extend(array.array("i", numbers))
         if result & _LOST_CONTROL:  # later descriptors would be taken for the lost one
-            raise OSError(errno.EMFILE, "Too many open files to map more shared memory: raise ulimit -n, or keep fewer batches")
+            raise OSError(
+                errno.EMFILE, "Too many open files to map more shared memory: raise ulimit -n, or keep fewer batches"
+            )
         if self._begun:
             self._begun += data
             if len(self._begun) < 8 or len(self._begun) < 8 + _LENGTH.unpack_from(self._begun)[0]:

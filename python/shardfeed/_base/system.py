@@ -31,7 +31,9 @@ def is_linux() -> bool:
 def require_unix() -> None:
     """Raise NotImplementedError on Windows."""
     if not is_unix():
-        raise NotImplementedError(f"Loader, Dataset, Stream, and write with files or a transform need Linux or macOS: {USE_WSL}, or use DataLoader")
+        raise NotImplementedError(
+            f"Loader, Dataset, Stream, and write with files or a transform need Linux or macOS: {USE_WSL}, or use DataLoader"
+        )
 
 
 def default_start_method() -> str:

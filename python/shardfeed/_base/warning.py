@@ -22,4 +22,8 @@ def warn(message: str) -> None:
 
 def _is_ours(frame: FrameType) -> bool:
     """Report whether a frame is of this package, or of a decorator or base class that it uses."""
-    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in ("functools", "contextlib", "torch.utils.data.dataloader")
+    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in (
+        "functools",
+        "contextlib",
+        "torch.utils.data.dataloader",
+    )

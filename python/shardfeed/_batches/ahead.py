@@ -20,7 +20,10 @@ _Result = TypeVar("_Result")
 
 
 def ahead(
-    function: Callable[[_Batch], _Result], batches: Iterator[tuple[Step, _Batch]], thread: Executor, next_is_ready: Callable[[], bool]
+    function: Callable[[_Batch], _Result],
+    batches: Iterator[tuple[Step, _Batch]],
+    thread: Executor,
+    next_is_ready: Callable[[], bool],
 ) -> Iterator[tuple[Step, _Result]]:
     """Apply a function to each batch on a thread. The next batch starts early only if it needn't be waited for."""
     started = map(lambda item: (item[0], thread.submit(function, item[1])), batches)

@@ -35,20 +35,26 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
 
     def arrays(values: Sequence[NDArray[Any]], collate_fn_map: Any) -> object:
         first = values[0]
-        if first.dtype.kind in "biufc" and all(type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values):
+        if first.dtype.kind in "biufc" and all(
+            type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values
+        ):
             return torch.from_numpy(stack(values))
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
     def integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
         if set(map(type, values)) == {int}:
             with suppress(OverflowError):
-                return torch.from_numpy(numpy.array(values, numpy.int64))  # which is several times faster than torch.tensor
+                return torch.from_numpy(
+                    numpy.array(values, numpy.int64)
+                )  # which is several times faster than torch.tensor
         return torch.tensor(values)
 
     functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
 
     def join(samples: Sequence[Any]) -> Any:
-        if type(samples[0]) is tuple and tuple not in functions and len(set(map(len, samples))) == 1:  # which torch tests last
+        if (
+            type(samples[0]) is tuple and tuple not in functions and len(set(map(len, samples))) == 1
+        ):  # which torch tests last
             return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
         return collate(samples, collate_fn_map=functions)
 
@@ -71,7 +77,9 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
         return numpy.asarray(stack(samples))
     array = _numbers(samples)
     if array is None:
-        raise TypeError(f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn")
+        raise TypeError(
+            f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn"
+        )
     return array
 
 
@@ -88,9 +96,13 @@ class Columns:
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         for row in rows:
             if not isinstance(row, Mapping):
-                raise TypeError(f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows")
+                raise TypeError(
+                    f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows"
+                )
             if row.keys() != rows[0].keys():
-                raise ValueError(f"one row has the columns {list(rows[0])}, and another {list(row)}: return the same for all")
+                raise ValueError(
+                    f"one row has the columns {list(rows[0])}, and another {list(row)}: return the same for all"
+                )
         for name in self.pad:
             if name not in rows[0]:
                 raise ValueError(f"pad names column {name!r}, and the rows have {list(rows[0])}")
@@ -142,7 +154,11 @@ class Columns:
     def _convert(self, array: Any) -> object:
         if not self.tensors:
             return numpy.asarray(array)
-        return sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"])) if isinstance(array, numpy.ndarray) else array
+        return (
+            sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"]))
+            if isinstance(array, numpy.ndarray)
+            else array
+        )
 
 
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
@@ -150,8 +166,14 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     if not all(isinstance(row, Mapping) and column in row for row in rows):
         return join(rows, stack)
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
-    lists = [name for name, value in rows[0].items() if numpy.ndim(_numbers(value)) and (isinstance(value, list) or len(value) == len(rows[0][column]))]
-    return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(rows, stack)
+    lists = [
+        name
+        for name, value in rows[0].items()
+        if numpy.ndim(_numbers(value)) and (isinstance(value, list) or len(value) == len(rows[0][column]))
+    ]
+    return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(
+        rows, stack
+    )
 
 
 def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = (), flatten: bool = False) -> Batch:
@@ -168,7 +190,9 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
     positions: Any = batch.get("position_ids") if has_own_positions else None
-    axes = numpy.asarray(positions).swapaxes(0, 1).copy() if _is_array(positions) and numpy.ndim(positions) == 3 else None
+    axes = (
+        numpy.asarray(positions).swapaxes(0, 1).copy() if _is_array(positions) and numpy.ndim(positions) == 3 else None
+    )
     if flatten:
         _flatten(join, batch, starts)
     if axes is not None:  # transformers takes them first
@@ -194,7 +218,9 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
     if not _is_array(marks):
         return None
     if numpy.ndim(marks) != 2:
-        raise ValueError("the transform has changed the axes of position_ids, so the documents can't be found: let pack keep such positions")
+        raise ValueError(
+            "the transform has changed the axes of position_ids, so the documents can't be found: let pack keep such positions"
+        )
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != (0 if has_own_positions else 1)
     starts[:, 0] = True
     return starts

@@ -27,9 +27,15 @@ _SMALL = 1 << 14  # bytes
 def is_dense(value: object) -> bool:
     """Report whether a value is an ordinary tensor in CPU memory, so that its bytes, type and shape describe it fully."""
     torch = sys.modules.get("torch")
-    if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
+    if (
+        torch is None
+        or not isinstance(value, torch.Tensor)
+        or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__
+    ):
         return False
-    return bool(value.is_cpu and value.layout == torch.strided) and not (value.requires_grad or value.is_quantized or value.is_nested)
+    return bool(value.is_cpu and value.layout == torch.strided) and not (
+        value.requires_grad or value.is_quantized or value.is_nested
+    )
 
 
 def is_plain(value: object) -> bool:
@@ -83,7 +89,9 @@ class Allocation:
         self.regions = regions
         typed = {dtype: region.view(dtype) for dtype, region in zip(self._sizes, regions)}
         self.tensors = [
-            typed[dtype].new_empty(0).set_(typed[dtype].untyped_storage(), typed[dtype].storage_offset() + start, shape, strides)
+            typed[dtype]
+            .new_empty(0)
+            .set_(typed[dtype].untyped_storage(), typed[dtype].storage_offset() + start, shape, strides)
             for dtype, start, shape, strides in self._layouts
         ]
 

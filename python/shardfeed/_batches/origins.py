@@ -46,7 +46,11 @@ class Origins:
     def rows(self) -> list[list[Origin]]:
         """Return the origins of the documents in each row."""
         if self._rows is None:
-            self._rows = [[Origin(0, None, index)] for index in self._indices] if self._encoded is None else _decode(self._encoded)
+            self._rows = (
+                [[Origin(0, None, index)] for index in self._indices]
+                if self._encoded is None
+                else _decode(self._encoded)
+            )
         return self._rows
 
 

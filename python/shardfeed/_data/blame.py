@@ -76,7 +76,10 @@ def is_from_signal(error: BaseException) -> bool:
         values = [variables.get(name) for name in names]
         if rest is not None and type(variables.get(rest)) is tuple:
             values.extend(variables[rest])
-        if any(type(first) is int and first != _ALARM and type(second) is FrameType for first, second in zip(values, values[1:])):
+        if any(
+            type(first) is int and first != _ALARM and type(second) is FrameType
+            for first, second in zip(values, values[1:])
+        ):
             return True
     return False
 
@@ -91,7 +94,9 @@ def _is_of_surroundings(error: BaseException) -> bool:
 
 def _has_class_of_machine(error: BaseException) -> bool:
     """Report whether the name of an exception's class blames the machine. A ValueError or LookupError never does, whatever its name."""
-    return not isinstance(error, (ValueError, LookupError)) and any(_CLASSES.search(kind.__name__) for kind in type(error).__mro__)
+    return not isinstance(error, (ValueError, LookupError)) and any(
+        _CLASSES.search(kind.__name__) for kind in type(error).__mro__
+    )
 
 
 def _has_status_of_server(error: BaseException) -> bool:
@@ -100,7 +105,9 @@ def _has_status_of_server(error: BaseException) -> bool:
     response = attributes.get("response")
     if isinstance(response, dict):
         return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in _OF_SERVERS
-    status = getattr(response, "status_code", None) or attributes.get("code" if isinstance(error, OSError) else "status")
+    status = getattr(response, "status_code", None) or attributes.get(
+        "code" if isinstance(error, OSError) else "status"
+    )
     return isinstance(status, int) and status in _OF_SERVERS
 
 
@@ -122,7 +129,9 @@ def _with_causes(error: BaseException) -> Iterator[BaseException]:
             causes.extend(getattr(each, "exceptions", ()))
         if _has_led_to(each.__context__, each):
             causes.append(each.__context__)
-        found.extend(cause for cause in causes if isinstance(cause, BaseException) and not any(cause is known for known in found))
+        found.extend(
+            cause for cause in causes if isinstance(cause, BaseException) and not any(cause is known for known in found)
+        )
 
 
 def _has_led_to(context: BaseException | None, error: BaseException) -> bool:
@@ -130,7 +139,9 @@ def _has_led_to(context: BaseException | None, error: BaseException) -> bool:
     if context is None or context.__traceback__ is None:
         return context is not None
     handler = context.__traceback__.tb_frame
-    if any(frame is handler for frame, _ in traceback.walk_stack(sys._getframe())):  # the whole loop runs in that handler
+    if any(
+        frame is handler for frame, _ in traceback.walk_stack(sys._getframe())
+    ):  # the whole loop runs in that handler
         return False
     if isinstance(context, ImportError):  # the handler may have fallen back on another library, which has met a bad row
         return [frame for frame, _ in traceback.walk_tb(error.__traceback__)][-1:] == [handler]

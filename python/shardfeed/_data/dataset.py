@@ -86,14 +86,20 @@ class Dataset(_Base):
         if TYPE_CHECKING:
             Options(**options)  # for jedi
         if isinstance(path, Stream):
-            raise TypeError("Dataset got a Stream, whose rows have no numbers: give it the path, or give the Stream to shardfeed.Loader")
+            raise TypeError(
+                "Dataset got a Stream, whose rows have no numbers: give it the path, or give the Stream to shardfeed.Loader"
+            )
         if is_sequence(path) or isinstance(path, (set, Iterator)):
             raise TypeError(
                 f'Dataset got a {type(path).__name__}: for several files, give it a pattern such as "data/*.parquet", or use '
                 "shardfeed.concat(paths). If the items are rows, store them with shardfeed.write first"
             )
         timeout = seconds(options.pop("timeout", 0))
-        files = path._files.changed(**options) if isinstance(path, Dataset) and is_plain(path) else operations.describe(path, options)
+        files = (
+            path._files.changed(**options)
+            if isinstance(path, Dataset) and is_plain(path)
+            else operations.describe(path, options)
+        )
         files.timeout = timeout or files.timeout
         self._describe(files, None)
         self._open()
@@ -123,7 +129,12 @@ class Dataset(_Base):
         """The names of the classes in the column "label", or else in the first column that has some. None if "label" has integers without names."""
         classes = self.categories
         for column in self._table["stored"]:
-            if column["name"] == "label" and column["kind"] == "number" and "int" in column["type"] and not column.get("shape"):
+            if (
+                column["name"] == "label"
+                and column["kind"] == "number"
+                and "int" in column["type"]
+                and not column.get("shape")
+            ):
                 return classes.get("label") or None
         first = next((column["name"] for column in self._table["stored"] if column["name"] in classes), "")
         return classes.get("label") or classes.get(first)
@@ -151,7 +162,9 @@ class Dataset(_Base):
     def column(self, name: str) -> Any:
         """Return all values of a column: numbers of one shape without nulls as a numpy array, others as a list."""
         self._check_open()
-        if name == "file_name" and name not in self.columns and not self._files.groups:  # media folders have it on request
+        if (
+            name == "file_name" and name not in self.columns and not self._files.groups
+        ):  # media folders have it on request
             names = Dataset._of(_only(self._files, name, []), self._table)
             try:
                 names._open()
@@ -160,7 +173,10 @@ class Dataset(_Base):
             return names.column(name)
         if name not in self.columns:
             media = not {"image", "audio", "video"}.isdisjoint(self.columns)
-            raise KeyError(f"there is no column {name!r}: there are {self.columns}" + (", and 'file_name' in a media folder" if media else ""))
+            raise KeyError(
+                f"there is no column {name!r}: there are {self.columns}"
+                + (", and 'file_name' in a media folder" if media else "")
+            )
         if self._files.groups:
             raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]
@@ -181,7 +197,12 @@ class Dataset(_Base):
         return _apply("select", [self], Integers=operations.selection(indices, len(self), self._files.shown_path()))
 
     def split(
-        self, fraction: float, seed: int = 0, stratify: str | Iterable[object] | Array | None = None, *, by: Literal["row", "shard"] = "row"
+        self,
+        fraction: float,
+        seed: int = 0,
+        stratify: str | Iterable[object] | Array | None = None,
+        *,
+        by: Literal["row", "shard"] = "row",
     ) -> tuple[Dataset, Dataset]:
         """Return a random fraction of the rows, and the rest.
 
@@ -197,7 +218,10 @@ class Dataset(_Base):
                 f"fraction is {fraction!r}: give one number, the share of the first part. For 80, 10 and 10 percent, split twice: "
                 "train, rest = dataset.split(0.8); val, test = rest.split(0.5)"
             )
-        arguments: dict[str, Any] = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
+        arguments: dict[str, Any] = {
+            "Floats": operations.floats("fraction", [fraction]),
+            "Seed": integer("seed", seed, 0, 2**64 - 1),
+        }
         if not isinstance(by, str) or by not in ("row", "shard"):
             raise ValueError(f'by is {by!r}: use "row" or "shard"')
         if by == "shard" and stratify is not None:
@@ -205,7 +229,9 @@ class Dataset(_Base):
         if by == "shard":
             arguments["Integers"] = _shard_sizes(self._files)
         elif stratify is not None:
-            arguments["Integers"] = operations.class_numbers(self.column(stratify) if isinstance(stratify, str) else stratify)
+            arguments["Integers"] = operations.class_numbers(
+                self.column(stratify) if isinstance(stratify, str) else stratify
+            )
         name = "split_shards" if by == "shard" else "split"
         return _apply(name, [self], **arguments), _apply(name, [self], Rest=True, **arguments)
 
@@ -251,7 +277,9 @@ class Dataset(_Base):
 
         The first use reads the lengths of all documents, and caches a plan of about 8 bytes for each.
         """
-        return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long))
+        return _apply(
+            "pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
+        )
 
     def bucket(self, tokens: float, column: str | Numbers | None = None) -> Buckets:
         """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups.
@@ -301,7 +329,9 @@ class Dataset(_Base):
 
     def _check_open(self) -> None:
         if self._is_closed:
-            raise RuntimeError(f"{self._files.text()} is closed: read it before close() or within its with statement, or make it again")
+            raise RuntimeError(
+                f"{self._files.text()} is closed: read it before close() or within its with statement, or make it again"
+            )
 
     def _close_feed(self) -> None:
         feed, self._feed = self._feed, None
@@ -317,7 +347,9 @@ class Dataset(_Base):
             weakref.finalize(self, feed.close)
             if self._table and feed.table["rows"] != self._table["rows"]:
                 feed.close()
-                raise OSError(f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again")
+                raise OSError(
+                    f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again"
+                )
             self._feed, self._table = feed, feed.table
             if self._is_closed:  # by another thread, meanwhile
                 self._close_feed()
@@ -379,7 +411,9 @@ class Dataset(_Base):
                     raise
                 if number not in self._skipped:
                     self._skipped.add(number)
-                    warn(f"skipping row {number}: {error}: row {other} replaces it. If that is held out, hold out rows with select or split")
+                    warn(
+                        f"skipping row {number}: {error}: row {other} replaces it. If that is held out, hold out rows with select or split"
+                    )
             number = other
             rows, k = self._fetch([number]), 0
 
@@ -418,7 +452,9 @@ def mix(
     timeout: float = 0,
 ) -> Stream: ...
 @overload
-def mix(sets: Iterable[object], weights: Numbers | Mapping[str, float], length: int | None = None, *, timeout: float = 0) -> Any: ...
+def mix(
+    sets: Iterable[object], weights: Numbers | Mapping[str, float], length: int | None = None, *, timeout: float = 0
+) -> Any: ...
 def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Any:
     """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
 
@@ -439,9 +475,13 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     if isinstance(sets, Mapping):
         names = operations.source_names(sets)
         weights = operations.weights_of(names, weights)
-        files = _operation("mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length))
+        files = _operation(
+            "mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length)
+        )
     else:
-        files = _operation("mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+        files = _operation(
+            "mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length)
+        )
     return Stream._of(files) if files.streams() else _opened(files)
 
 
@@ -463,7 +503,9 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
     """Return the result of an operation on counted rows."""
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
-        raise TypeError(f"{name} needs the end of each source, and a Stream has none: use shardfeed.mix, or one Stream with a pattern for all files")
+        raise TypeError(
+            f"{name} needs the end of each source, and a Stream has none: use shardfeed.mix, or one Stream with a pattern for all files"
+        )
     return _opened(files)
 
 
@@ -474,7 +516,9 @@ def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: obje
     parts = []
     for i, data in enumerate(sets):
         described = is_plain(data) or isinstance(data, Stream)
-        if not (described or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")):
+        if not (
+            described or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")
+        ):
             raise TypeError(
                 f"{name} reads files, and source {i} is a {type(data).__name__} with code of its own: use shardfeed.Dataset, and give "
                 "that code to the Loader as transform, or store its rows with shardfeed.write"
@@ -492,7 +536,12 @@ def _opened(files: Operation) -> Dataset:
 
 
 def _row_feed(files: Files) -> Table:
-    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"}, files.folder, files.warned, files.timeout)
+    feed = Table(
+        {**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"},
+        files.folder,
+        files.warned,
+        files.timeout,
+    )
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 
@@ -550,8 +599,12 @@ def _only(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
 
 def _array(files: Files, name: str) -> NDArray[numpy.generic]:
     """Read a column of numbers of one shape."""
-    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
-        if not any(column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]):
+    with closing(
+        Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)
+    ) as feed:
+        if not any(
+            column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]
+        ):
             raise ValueError(f"column {name!r} has no numbers of one shape")
         layout, queue = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
         values = numpy.concatenate([layout.batch(*feed.take(queue))[name] for _ in range(feed.table["batches"])])

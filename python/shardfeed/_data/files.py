@@ -23,7 +23,9 @@ class Files:
     groups = ""  # "pack" or "bucket" after these operations
     is_streamed = False  # whether these are the files of one Stream
     flatten = False  # the option of pack
-    was_copied = False  # whether an earlier release read a copy of this selection, so that its states don't name the selection
+    was_copied = (
+        False  # whether an earlier release read a copy of this selection, so that its states don't name the selection
+    )
     timeout = 0.0  # in seconds, or 0 for none
     _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
 

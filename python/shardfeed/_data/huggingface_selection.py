@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 
-def selected(dataset: datasets.Dataset, options: Mapping[str, Any]) -> tuple[list[datasets.Dataset], NDArray[numpy.int32 | numpy.int64]] | None:
+def selected(
+    dataset: datasets.Dataset, options: Mapping[str, Any]
+) -> tuple[list[datasets.Dataset], NDArray[numpy.int32 | numpy.int64]] | None:
     """Return Datasets that are whole files, and the numbers of the selected rows in them.
 
     Return None if nothing is selected, or if the rows have to be copied. They have to if the
@@ -41,13 +43,22 @@ def selected(dataset: datasets.Dataset, options: Mapping[str, Any]) -> tuple[lis
     names = [name for name in dataset.column_names if options.get("matrices") or _is_read(name, options.get("columns"))]
     if not all(_is_plain(chunk) for table in tables for name in names for chunk in table.column(name).chunks):
         return None
-    if any(any(_outside(chunk)) for table in tables for column in table.columns if "path: string" in str(column.type) for chunk in column.chunks):
+    if any(
+        any(_outside(chunk))
+        for table in tables
+        for column in table.columns
+        if "path: string" in str(column.type)
+        for chunk in column.chunks
+    ):
         return None
     rows = numpy.concatenate([numpy.arange(*ends, dtype="int32" if first < 2**31 else "int64") for ends in ranges])
     if dataset._indices is not None:
         rows = rows[dataset._indices.column(0).to_numpy()]
     for parts in [concat_tables(tables)], tables:  # one pattern may not name just these files
-        whole = [Dataset(table, dataset.info, fingerprint=f"{dataset._fingerprint[:48]}-{i}") for i, table in enumerate(parts)]
+        whole = [
+            Dataset(table, dataset.info, fingerprint=f"{dataset._fingerprint[:48]}-{i}")
+            for i, table in enumerate(parts)
+        ]
         nested = options.get("matrices") or any(isinstance(feature, dict) for feature in dataset.features.values())
         if all(path and (complete or not nested) for path, complete in map(_own_files, whole)):
             return whole, rows
@@ -67,7 +78,9 @@ def _is_plain(array: pyarrow.Array, in_list: bool = False) -> bool:
     if array.null_count:
         return False
     if types.is_struct(kind):
-        return {field.name for field in kind} == {"bytes", "path"} or all(_is_plain(part, in_list) for part in array.flatten())
+        return {field.name for field in kind} == {"bytes", "path"} or all(
+            _is_plain(part, in_list) for part in array.flatten()
+        )
     if types.is_list(kind) or types.is_large_list(kind):
         return not in_list and _is_plain(array.values, True)
     return not types.is_fixed_size_list(kind) or _is_plain(array.values, True)

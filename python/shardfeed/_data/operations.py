@@ -92,7 +92,9 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
     common: dict[str, Any] = {}
     for name in dict.fromkeys(name for part in parts for name in part.options):
         values = [part.options.get(name) for part in parts]
-        other = next((i for i, value in enumerate(values) if config_of({name: value}) != config_of({name: values[0]})), None)
+        other = next(
+            (i for i, value in enumerate(values) if config_of({name: value}) != config_of({name: values[0]})), None
+        )
         if other is None:
             common[name] = values[0]
         elif name == "skip_bad":
@@ -100,7 +102,9 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
         elif name == "pad":  # Go refuses two values for a column
             common[name] = {column: x for value in values for column, x in (value or {}).items()}
         elif name.startswith("image") or name == "pad_multiple":
-            raise ValueError(f"source {other} has {name}={values[other]!r}, and source 0 has {values[0]!r}: give that option to the Loader")
+            raise ValueError(
+                f"source {other} has {name}={values[other]!r}, and source 0 has {values[0]!r}: give that option to the Loader"
+            )
     return common
 
 
@@ -112,7 +116,9 @@ def vector(name: str, values: object) -> NDArray[Any]:
         values = sorted(values)
     array = numpy.asarray(list(values) if isinstance(values, Iterator) else values)
     if array.ndim != 1 or isinstance(values, Mapping):
-        raise TypeError(f"{name} is of type {type(values).__name__} with the shape {array.shape}: use a list or an array of one dimension")
+        raise TypeError(
+            f"{name} is of type {type(values).__name__} with the shape {array.shape}: use a list or an array of one dimension"
+        )
     return array
 
 
@@ -134,19 +140,39 @@ def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
 
 
 def packing(
-    length: int, column: str | None, strategy: str, pad: int, loss_mask: str | None, flatten: bool, keep: object, too_long: object
+    length: int,
+    column: str | None,
+    strategy: str,
+    pad: int,
+    loss_mask: str | None,
+    flatten: bool,
+    keep: object,
+    too_long: object,
 ) -> dict[str, Any]:
     """Return the arguments of the operation pack."""
     if loss_mask is not None and not isinstance(loss_mask, str):
         raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
-    names = list(keep) if isinstance(keep, Iterable) and not isinstance(keep, (str, bytes)) else [] if keep is None else [None]
+    names = (
+        list(keep)
+        if isinstance(keep, Iterable) and not isinstance(keep, (str, bytes))
+        else []
+        if keep is None
+        else [None]
+    )
     if not all(isinstance(name, str) for name in names):
         raise TypeError(f'keep is {keep!r}: use a list with the names of columns, such as ["pixel_values"]')
     if too_long is not None and too_long != "drop":
         raise ValueError(f'too_long is {too_long!r}: use "drop", or leave it out')
     length = integer("length", length, 1)
     pad = integer("pad", pad, -(2**53), 2**53)
-    arguments = {"Length": length, "Column": column, "Strategy": strategy, "Pad": pad, "LossMask": loss_mask, "Flatten": bool(flatten)}
+    arguments = {
+        "Length": length,
+        "Column": column,
+        "Strategy": strategy,
+        "Pad": pad,
+        "LossMask": loss_mask,
+        "Flatten": bool(flatten),
+    }
     return {**arguments, "Keep": names, "TooLong": too_long}
 
 
@@ -163,7 +189,9 @@ def source_names(sets: Iterable[object]) -> list[str]:
     """Return the names of a mixture's sources."""
     for name in sets:
         if not isinstance(name, str) or not name or name != name.encode(errors="replace").decode():
-            raise TypeError(f"mix got a source with the name {name!r}: use text that isn't empty, or give it a list of Datasets")
+            raise TypeError(
+                f"mix got a source with the name {name!r}: use text that isn't empty, or give it a list of Datasets"
+            )
     return [str(name) for name in sets]
 
 
@@ -181,10 +209,14 @@ def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 
     array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
     if array.dtype == bool:
         if len(array) != length:
-            raise ValueError(f"{source}: the mask has {len(array)} values, and there are {length} rows: give one for each")
+            raise ValueError(
+                f"{source}: the mask has {len(array)} values, and there are {length} rows: give one for each"
+            )
         array = numpy.flatnonzero(array)
     if array.size and (array.dtype.kind not in "iu" or array.max() >= 2**63):
-        raise TypeError(f"{source}: the selection has values such as {array[:3].tolist()}: use row numbers, or a mask of booleans")
+        raise TypeError(
+            f"{source}: the selection has values such as {array[:3].tolist()}: use row numbers, or a mask of booleans"
+        )
     return array.astype("int32" if array.size and array.min() >= 0 and array.max() < 2**31 else "int64")
 
 

@@ -33,11 +33,25 @@ class Source:
     has_images = False  # whether a column of the files has images
 
     def __init__(
-        self, data: Any, given: dict[str, object], transform: Any, collate_rows: Collator | None, collate_fn: Collator | None, batched: bool, tensors: bool, order: str
+        self,
+        data: Any,
+        given: dict[str, object],
+        transform: Any,
+        collate_rows: Collator | None,
+        collate_fn: Collator | None,
+        batched: bool,
+        tensors: bool,
+        order: str,
     ) -> None:
-        for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
+        for function in [
+            *(transform.values() if isinstance(transform, Mapping) else [transform]),
+            collate_rows,
+            collate_fn,
+        ]:
             if function is not None and not callable(function):
-                raise TypeError(f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one")
+                raise TypeError(
+                    f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one"
+                )
         options = without_defaults(given)
         config_of({**dict.fromkeys(given), **options})
         self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
@@ -56,29 +70,43 @@ class Source:
         elif self.dataset is not None and _is_map_style(data):
             self._of_dataset(data, options, collate_fn)
         elif not batched:
-            raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
+            raise ValueError(
+                "batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1"
+            )
         else:
             # Saved positions of the order "interleaved" depend on the shards of the copy.
-            self.files = data._files.changed(**given) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
+            self.files = (
+                data._files.changed(**given)
+                if is_plain(data)
+                else describe(data, options, order in ("interleaved", "lanes"))
+            )
             if type(data).__module__ == "datasets.arrow_dataset" and collate_rows is not None and transform is None:
                 from .huggingface import warn_of_other_rows  # imports pyarrow
 
                 warn_of_other_rows(data, options.get("columns"))
         if self.collator is not None and options.get("pad"):
-            raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
+            raise ValueError(
+                "pad has no effect, since the collator makes the batch: pad there, or leave out the collator"
+            )
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
         self.has_code = self.files is None or transform is not None or self.collator is not None or self.makes_rows
         multiple = options.get("pad_multiple")
         if self.files and self.files.groups:
-            self.join = collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors, multiple)
+            self.join = collate.Columns(
+                options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors, multiple
+            )
         elif multiple and self.collator is not None:
-            raise ValueError("pad_multiple has no effect, since the collator makes the batch: pad there, or leave out the collator")
+            raise ValueError(
+                "pad_multiple has no effect, since the collator makes the batch: pad there, or leave out the collator"
+            )
         elif multiple and all(value is None for value in options.get("pad", {}).values()):
             raise ValueError("pad_multiple has no effect, since no column is padded: give one a value in pad")
         elif self.has_code and self.collator is None and (self.files or "pad" in options):
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors, multiple)
-            self.files = self.files and self.files.changed(pad=None, pad_multiple=None, max_length=None)  # they apply after the transform
+            self.files = self.files and self.files.changed(
+                pad=None, pad_multiple=None, max_length=None
+            )  # they apply after the transform
 
     @property
     def asks_feed(self) -> bool:
@@ -101,14 +129,18 @@ class Source:
         return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
     def _of_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
-        for name in options.keys() - {"skip_bad", "pad_multiple"} - ({"pad", "max_length"} if "pad" in options else set()):
+        for name in (
+            options.keys() - {"skip_bad", "pad_multiple"} - ({"pad", "max_length"} if "pad" in options else set())
+        ):
             if _is_list_of_paths(data):
                 raise ValueError(
                     f"The option {name} is for files, but Loader treats a {type(data).__name__} of paths as a list of "
                     'samples. To read several files, pass a pattern such as "data/*.parquet", '
                     "or shardfeed.concat(paths)."
                 )
-            raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
+            raise ValueError(
+                f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform"
+            )
         self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
@@ -150,20 +182,28 @@ class Source:
             return
         if self.dataset is None:
             self.dataset = Dataset._of(self.files, table)
-        self.has_images = any(column["kind"] == "image" for column in table["stored"] or ()) or isinstance(self.files.options.get("images"), Mapping)
+        self.has_images = any(column["kind"] == "image" for column in table["stored"] or ()) or isinstance(
+            self.files.options.get("images"), Mapping
+        )
         first = self.transforms[0].function if self.makes_rows else self.transform
         image_options.check_code(self.files.options, table["stored"] or (), first, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping) and not self.transforms:
             for name in self.transform.keys() - set(table["names"]):
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
             if self.collator is None:
-                self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
+                self.join.types = {
+                    c["name"]: c["type"]
+                    for c in table["stored"]
+                    if c["kind"] == "number" and c["name"] not in self.transform
+                }
         if table["buckets"] == buckets.GIVEN_LENGTHS:
             self.join = partial(buckets.padded, self.join)
         elif table["buckets"]:
             self.join = partial(collate.bucket, self.join, table["buckets"])
         elif self.files.groups:
-            self.join = partial(collate.flattened if self.files.flatten else collate.packed, self.join, kept=self.files.kept())
+            self.join = partial(
+                collate.flattened if self.files.flatten else collate.packed, self.join, kept=self.files.kept()
+            )
 
     def use_native(self, table: dict[str, Any]) -> None:
         """Find the columns for native=True, in the order of the transforms. Refuse the option if it can't have an effect."""
@@ -178,7 +218,9 @@ class Source:
                 "The option images crops, flips and normalizes in Go for a Stream too"
             )
         if not isinstance(self.transform, Mapping):
-            raise ValueError('native=True needs transforms by column, since it can\'t look into a function: write transform={"image": Compose(...)}')
+            raise ValueError(
+                'native=True needs transforms by column, since it can\'t look into a function: write transform={"image": Compose(...)}'
+            )
         options = self.files.options
         named = options["images"] if isinstance(options.get("images"), Mapping) else ()
         images = [column["name"] for column in table["stored"] if column["kind"] == "image" or column["name"] in named]
@@ -188,7 +230,9 @@ class Source:
                 f"native=True is for the transforms of images, and transform names {list(self.transform)}, while the columns with images "
                 f"are {images}: leave it out, or name a column of image files in images"
             )
-        self.native_columns = [name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))]
+        self.native_columns = [
+            name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))
+        ]
         if not self.native_columns:
             raise ValueError(
                 f"native=True is for transforms that get RGB images, and images gives column {transformed[0]!r} another mode, layout or dtype: "
@@ -215,13 +259,19 @@ def _is_map_style(data: Any) -> bool:
     kind = type(data)
     if kind.__module__ == "datasets.arrow_dataset":
         return bool(data._format_kwargs)  # which hold a transform
-    streams = tuple(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets"))
+    streams = tuple(
+        getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")
+    )
     indexed = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
     if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
         raise TypeError(
             f"data is a {kind.__name__}, and an IterableDataset or other stream can't be shuffled and resumed exactly: give the Loader "
             "its files as shardfeed.Stream(path, transform), or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
         )
-    if (kind is dict and 0 not in data) or (kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")):
-        raise TypeError(f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first")
+    if (kind is dict and 0 not in data) or (
+        kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")
+    ):
+        raise TypeError(
+            f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first"
+        )
     return indexed and not is_plain(data)

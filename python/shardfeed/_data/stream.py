@@ -76,7 +76,9 @@ class Stream:
         if TYPE_CHECKING:
             Options(**options)  # for jedi
         if not isinstance(path, (str, bytes, os.PathLike)):
-            raise TypeError(f"Stream got a {type(path).__name__}: give it one file, directory, pattern or URL. To join several, use shardfeed.mix")
+            raise TypeError(
+                f"Stream got a {type(path).__name__}: give it one file, directory, pattern or URL. To join several, use shardfeed.mix"
+            )
         timeout = seconds(options.pop("timeout", 0))
         check_names(options, ("path", "transform", "length", "batched", "lanes", "window", "timeout"))
         files = Streamed(path, options, transform, batched, length, lanes, window)
@@ -92,7 +94,9 @@ class Stream:
 
     def _open(self, files: Files) -> None:
         """Let Go list the files and check the options. No transform runs."""
-        stored = files.changed(pad=None, pad_multiple=None, max_length=None) if transforms_of(files) else files  # they apply after the transform
+        stored = (
+            files.changed(pad=None, pad_multiple=None, max_length=None) if transforms_of(files) else files
+        )  # they apply after the transform
         request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
         with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
             files.remember(iter(feed.table["snapshots"]))
@@ -136,10 +140,14 @@ class Stream:
             )
 
         def __getitem__(self, index: object) -> NoReturn:
-            raise TypeError(f"the rows of a Stream have no numbers: read it with shardfeed.Loader, not with a DataLoader, or use {_COUNTED}")
+            raise TypeError(
+                f"the rows of a Stream have no numbers: read it with shardfeed.Loader, not with a DataLoader, or use {_COUNTED}"
+            )
 
         def __iter__(self) -> NoReturn:
-            raise TypeError("a Loader reads a Stream: loop over shardfeed.Loader(stream, batch_size). With collate_rows=list, it gives lists of rows")
+            raise TypeError(
+                "a Loader reads a Stream: loop over shardfeed.Loader(stream, batch_size). With collate_rows=list, it gives lists of rows"
+            )
 
         def column(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: a Stream has no last row."""
@@ -147,11 +155,15 @@ class Stream:
 
         def select(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
-            raise TypeError(f"select needs row numbers, and a Stream has none: let its transform return None for the rows to drop, or use {_COUNTED}")
+            raise TypeError(
+                f"select needs row numbers, and a Stream has none: let its transform return None for the rows to drop, or use {_COUNTED}"
+            )
 
         def split(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
-            raise TypeError(f"split needs row numbers, and a Stream has none: keep the other part in files of its own, or use {_COUNTED}")
+            raise TypeError(
+                f"split needs row numbers, and a Stream has none: keep the other part in files of its own, or use {_COUNTED}"
+            )
 
         def weighted(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
@@ -162,4 +174,6 @@ class Stream:
 
         def bucket(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the lengths of the rows are unknown."""
-            raise TypeError(f"bucket needs the lengths of all rows, and a Stream doesn't know them: use pack, the option pad, or {_COUNTED}")
+            raise TypeError(
+                f"bucket needs the lengths of all rows, and a Stream doesn't know them: use pack, the option pad, or {_COUNTED}"
+            )

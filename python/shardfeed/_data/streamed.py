@@ -29,14 +29,25 @@ class Streamed(Files):
     is_streamed = True
 
     def __init__(
-        self, path: object, options: Mapping[str, object], transform: Callable[[Any], object] | None, batched: bool, length: int | None, lanes: int | None, window: int | None
+        self,
+        path: object,
+        options: Mapping[str, object],
+        transform: Callable[[Any], object] | None,
+        batched: bool,
+        length: int | None,
+        lanes: int | None,
+        window: int | None,
     ) -> None:
         if transform is not None and not callable(transform):
-            raise TypeError(f"transform is {transform!r}: use a function that takes a row, and returns a row, None or a list of rows")
+            raise TypeError(
+                f"transform is {transform!r}: use a function that takes a row, and returns a row, None or a list of rows"
+            )
         if not isinstance(batched, bool):
             raise TypeError(f"batched is {batched!r}: use True or False")
         if batched and transform is None:
-            raise ValueError("batched=True says that the transform takes a list of rows, and there is no transform: give one, or leave out batched")
+            raise ValueError(
+                "batched=True says that the transform takes a list of rows, and there is no transform: give one, or leave out batched"
+            )
         super().__init__(path, options)
         self.function = transform
         self.batched = batched
@@ -55,7 +66,9 @@ class Streamed(Files):
         """Return the transform, if there is one."""
         if self.function is None:
             return None
-        return StreamTransform(self.function, self.batched, _name_of(self.function), int(self.options.get("skip_bad", 0)))
+        return StreamTransform(
+            self.function, self.batched, _name_of(self.function), int(self.options.get("skip_bad", 0))
+        )
 
     def changed(self, **options: object) -> Files:
         """Return the same stream with other options."""
@@ -67,7 +80,13 @@ class Streamed(Files):
 
     def request(self) -> dict[str, Any]:
         """Return the fields of Go's feed.Request that describe this Stream. An Operation renumbers the transform."""
-        stream = {"Transform": NO_TRANSFORM, "Name": "", "Length": self.length, "Lanes": self.lanes, "Window": self.window}
+        stream = {
+            "Transform": NO_TRANSFORM,
+            "Name": "",
+            "Length": self.length,
+            "Lanes": self.lanes,
+            "Window": self.window,
+        }
         transform = self.transform()
         if transform is not None:
             stream = {**stream, "Transform": 0, "Name": transform.name}
@@ -85,9 +104,13 @@ def check_max_length(files: Files) -> None:
     transformed = [stream for stream in files.streams() if stream.function is not None]
     if files.groups == "pack":
         if any("max_length" in stream.options for stream in transformed):
-            raise ValueError("max_length can't truncate what a Stream's transform gives to pack: truncate in the transform, and leave it out")
+            raise ValueError(
+                "max_length can't truncate what a Stream's transform gives to pack: truncate in the transform, and leave it out"
+            )
     elif transformed and len({leaf.options.get("max_length") for leaf in files.leaves()}) > 1:
-        raise ValueError("the sources differ in max_length, which applies to whole batches after a Stream's transform: give it to the Loader")
+        raise ValueError(
+            "the sources differ in max_length, which applies to whole batches after a Stream's transform: give it to the Loader"
+        )
 
 
 def _name_of(function: object) -> str:

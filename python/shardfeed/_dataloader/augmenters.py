@@ -16,7 +16,10 @@ import numpy
 from .._base.hints import RandomGenerator
 from .._random.threads import BySample
 
-_MAKERS: dict[str, Callable[[int], RandomGenerator]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
+_MAKERS: dict[str, Callable[[int], RandomGenerator]] = {
+    "random_generator": numpy.random.default_rng,
+    "py_random": random.Random,
+}
 
 
 @dataclass
@@ -81,5 +84,7 @@ class _Generator:
         vars(transform)[self._name] = generator
         # A Dataset may seed a transform itself, to treat two images alike.
         sample = _sample.get()
-        if sample is not None and (vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"):
+        if sample is not None and (
+            vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"
+        ):
             sample.seeded_by_user[id(transform)] = transform

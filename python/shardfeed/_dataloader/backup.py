@@ -91,7 +91,12 @@ class Backup:
 
     def _save_array(self, array: Any) -> None:
         if isinstance(array, torch.Tensor):
-            is_writable = not array.requires_grad and array.layout == torch.strided and array.is_contiguous() and not array.is_meta
+            is_writable = (
+                not array.requires_grad
+                and array.layout == torch.strided
+                and array.is_contiguous()
+                and not array.is_meta
+            )
         else:
             is_writable = array.flags.writeable and not isinstance(array, numpy.memmap)
         if is_writable and (id(array) in self._own_attributes or array.nbytes <= _LARGEST_FAR_ARRAY):
@@ -106,7 +111,10 @@ class Backup:
 def _has_plain_attributes(value: object) -> bool:
     """Report whether an object keeps its state in attributes. Other threads may use those of the standard library, such as queues."""
     kind = type(value)
-    if issubclass(kind, (type, ModuleType, FunctionType, MethodType)) or type(getattr(value, "__dict__", None)) is not dict:
+    if (
+        issubclass(kind, (type, ModuleType, FunctionType, MethodType))
+        or type(getattr(value, "__dict__", None)) is not dict
+    ):
         return False
     return kind is SimpleNamespace or origin_of(sys.modules.get(kind.__module__)) != "standard"
 

@@ -47,7 +47,9 @@ class DatasetState:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
         self._iterator: Any = None  # of the running iteration, if it has a state of its own
-        has_weights = isinstance(dataset, torch.nn.Module) and isinstance(dataset, torch.utils.data.Dataset)  # and no position
+        has_weights = isinstance(dataset, torch.nn.Module) and isinstance(
+            dataset, torch.utils.data.Dataset
+        )  # and no position
         self._has_own = has_state(dataset) and not has_weights
         self._refusal: Exception | None = None  # of the last load, if the Dataset may need its __iter__ first
         self.problem = ""  # why a state isn't used, for a warning at the first save
@@ -82,7 +84,9 @@ class DatasetState:
         own = [self._dataset.state_dict()] if self._has_own else []
         if own and self._iterator is None:
             return typed_json.dumps(own[0])
-        return typed_json.dumps(WithIterator(own, [] if self._iterator is None else [self._iterator.state_dict()]), [WithIterator])
+        return typed_json.dumps(
+            WithIterator(own, [] if self._iterator is None else [self._iterator.state_dict()]), [WithIterator]
+        )
 
     def begin(self, iterator: Any, state: str | None, again: bool) -> None:
         """Note the result of iter(dataset), and give it its part of the state that load got, if there is one.
@@ -97,7 +101,11 @@ class DatasetState:
             raise refusal
         parts = _parts(state)
         # If __iter__ counts epochs, the iterator's state would hide from the check that it has counted one twice.
-        has_counted = parts.iterator and parts.dataset and typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
+        has_counted = (
+            parts.iterator
+            and parts.dataset
+            and typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
+        )
         if again or has_counted or refusal is not None:
             self._dataset.load_state_dict(*parts.dataset)
         for part in parts.iterator:
@@ -165,4 +173,6 @@ def _is_huggingface(dataset: UserDataset) -> bool:
 
 def _has_shuffle_buffer(examples: object) -> bool:
     inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
-    return "BufferShuffled" in type(examples).__name__ or any(_has_shuffle_buffer(each) for each in inner if each is not None)
+    return "BufferShuffled" in type(examples).__name__ or any(
+        _has_shuffle_buffer(each) for each in inner if each is not None
+    )

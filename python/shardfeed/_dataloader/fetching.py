@@ -57,7 +57,9 @@ class InLoopFetcher:
 
     processes = ()
 
-    def __init__(self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer) -> None:
+    def __init__(
+        self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
+    ) -> None:
         self._read = spec.start_in_loop()
         self._pacer, self._stopwatch = pacer, Stopwatch()
         self.close = weakref.finalize(self, _leave_idle, self._read.runner.engine, self._read.read_ahead, lifetime)
@@ -118,7 +120,11 @@ class WorkerFetcher:
     """
 
     def __init__(self, loader: TorchLoader, spec: ReaderSpec, pins: bool, pacer: Pacer) -> None:
-        self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
+        self._count, self._in_order, self._timeout = (
+            loader.num_workers,
+            getattr(loader, "in_order", True),
+            loader.timeout,
+        )
         self._pacer, self._settings = pacer, pacer.settings
         self._drawn: deque[ReaderTask] = deque()  # with "auto", the tasks beyond the depth
         self._iteration: Iteration  # from begin
@@ -183,13 +189,17 @@ class WorkerFetcher:
             return result.batch
         if (error := result.batch.exception()) is not None:
             trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-            raise self.error(Failure(error, "the thread that pins memory", trace), self._worker)  # error itself would make a cycle
+            raise self.error(
+                Failure(error, "the thread that pins memory", trace), self._worker
+            )  # error itself would make a cycle
         return result.batch.result()
 
     def error(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
-        trace = failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"  # errors of this package come without one
+        trace = (
+            failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"
+        )  # errors of this package come without one
         wrapper.exc_msg = trace + failure.note()
         try:
             wrapper.reraise()  # type: ignore[no-untyped-call]

@@ -42,7 +42,9 @@ def fingerprint(value: object, depth: int = _MOST_DEPTH) -> int:
     if depth == 0:
         return 0
     if isinstance(value, Mapping):
-        return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MOST_NUMBERS)) & 0xFFFFFFFF  # in any order
+        return (
+            sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MOST_NUMBERS)) & 0xFFFFFFFF
+        )  # in any order
     if isinstance(value, (type, ModuleType)) or callable(value):
         return 0
     # An object may refer to much else, such as its Dataset.

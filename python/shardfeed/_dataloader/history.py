@@ -24,7 +24,9 @@ class History:
         self._openings: tuple[int, ...] = ()  # as in Record
         self._must_not_repeat: tuple[int, ...] = ()
         self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
-        self._finished: sampler_states.Attributes | None = None  # if load_state_dict has brought the samplers to the end of the saved iteration
+        self._finished: sampler_states.Attributes | None = (
+            None  # if load_state_dict has brought the samplers to the end of the saved iteration
+        )
         self._has_iterated = False
         self._since_load = 0  # iterations
 
@@ -69,7 +71,9 @@ class History:
         """Report whether the samplers lack their saved states at the load, and have no hidden epoch that the program may have set."""
         states = saved.sampler_states
         assert states is not None
-        return self._at_load != states.now and (self._at_load == states.origin or saved.epoch is not None or not self._may_be_set(samplers))
+        return self._at_load != states.now and (
+            self._at_load == states.origin or saved.epoch is not None or not self._may_be_set(samplers)
+        )
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration."""
@@ -92,7 +96,9 @@ class History:
 
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         states = saved.sampler_states
-        if not saved.over or states is None or not saved.has_sampler_states:  # no rule needs more, so don't ask the samplers
+        if (
+            not saved.over or states is None or not saved.has_sampler_states
+        ):  # no rule needs more, so don't ask the samplers
             return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
         present = sampler_states.checksum_in(samplers, saved)
         return Facts(
@@ -107,7 +113,9 @@ class History:
             had_saved_state_at_load=self._at_load == states.now,
             changed_since_load=present != self._at_load,
             finished_at_load=self._finished is not None,
-            untouched_since_load=present == self._at_load and self._finished is not None and self._finished.are_untouched(),
+            untouched_since_load=present == self._at_load
+            and self._finished is not None
+            and self._finished.are_untouched(),
             may_hide_new_epoch=self._may_be_set(samplers),
         )
 

@@ -64,7 +64,9 @@ class ImageArrayReader:
         """Try Go again, even if the last iteration had to do without."""
         self._obstacle = ""
 
-    def read(self, indices: Index, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Sample]) -> ArraySamples | None:
+    def read(
+        self, indices: Index, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Sample]
+    ) -> ArraySamples | None:
         """Return the samples, or None if they must be read as usual. Seed the generators first.
 
         stacks allows one tensor for all images. begin is called with a sample's offset in the batch before the program's code
@@ -96,9 +98,18 @@ class ImageArrayReader:
         if stacks and not values:
             stacked = torch.from_numpy(batch.series.rows.array)
             return ArraySamples(stacked.clone() if self._in_loop else stacked, batch.targets)
-        return ArraySamples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
+        return ArraySamples(
+            None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)]
+        )
 
-    def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Sample] | None) -> int:
+    def _finish(
+        self,
+        batch: _Batch,
+        start: int,
+        drawn: list[int],
+        begin: Callable[[int], None],
+        samples: dict[int, Sample] | None,
+    ) -> int:
         """Run the rest of the program's transforms on Go's samples from start. Return how many had the right random numbers."""
         for offset, words in enumerate(drawn, start):
             begin(offset)

@@ -105,7 +105,9 @@ class ImageFolderReader:
                 continue
             path = os.fspath(entry[0])
             if not plan.admits(path):
-                self._planner.refuse(path, "it may have metadata, which the transforms keep or drop by chance before your code sees it")
+                self._planner.refuse(
+                    path, "it may have metadata, which the transforms keep or drop by chance before your code sees it"
+                )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))
             labels[offset] = entry[1], folder.target_transform

@@ -31,7 +31,9 @@ _UNKNOWN_START = (
 class IterableIteration:
     """Makes tasks until all copies have ended, and keeps the mark of each. If indices is given, each task takes one of them."""
 
-    def __init__(self, loader: TorchLoader, samplers: SamplerStack, record: Record, indices: Iterator[object] | None) -> None:
+    def __init__(
+        self, loader: TorchLoader, samplers: SamplerStack, record: Record, indices: Iterator[object] | None
+    ) -> None:
         self.record = record
         self._indices = indices
         rank = samplers.rank()
@@ -58,7 +60,11 @@ class IterableIteration:
             if saved is not None:
                 previous = [mark if _is_enough(mark) else None for mark in saved.progress.marks]
         # As in PyTorch, an error of iter(dataset) in a worker comes in place of its first batch.
-        self._call(fetcher, [BeginTask(self._read, record.shared_seed, mark) for mark in previous], raises=any(previous) or not record.workers)
+        self._call(
+            fetcher,
+            [BeginTask(self._read, record.shared_seed, mark) for mark in previous],
+            raises=any(previous) or not record.workers,
+        )
         fetcher.begin(self)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
@@ -80,7 +86,11 @@ class IterableIteration:
         marks = zip(saved.previous, saved.progress.marks)
         tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
         problems = self._call(fetcher, tasks, raises=True)
-        wrong = [mark for mark, problem in zip(saved.progress.marks, problems) if mark is not None and problem is ResumeProblem.WRONG]
+        wrong = [
+            mark
+            for mark, problem in zip(saved.progress.marks, problems)
+            if mark is not None and problem is ResumeProblem.WRONG
+        ]
         if wrong:
             problems += self._read_from_start(fetcher, tasks, wrong)
         if problem := resume_checks.of_marks(saved, record):
@@ -92,7 +102,9 @@ class IterableIteration:
             warn(_UNKNOWN_START)
         fetcher.begin(self)
 
-    def _read_from_start(self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]) -> list[ResumeProblem | None]:
+    def _read_from_start(
+        self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]
+    ) -> list[ResumeProblem | None]:
         """Read the copies that have missed their marks again, from their first rows.
 
         This warns, except for a short replay of Datasets that draw: their states often lack only a shuffle, and that is harmless.
@@ -100,7 +112,9 @@ class IterableIteration:
         batches = sum(mark.reads for mark in wrong)
         if batches >= _LONG_REPLAY:
             _warn_of_replay(batches)
-        problems = self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
+        problems = self._call(
+            fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True
+        )
         if batches < _LONG_REPLAY and ResumeProblem.UNCHECKED not in problems and not all(mark.drew for mark in wrong):
             _warn_of_replay(batches)
         return problems

@@ -41,7 +41,9 @@ from .reader_spec import ReaderSpec, Result
 from .record import Bookmark, Mark
 from .sampler_stack import SamplerStack, Snapshot
 
-_STATE_BYTES = 1 << 16  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
+_STATE_BYTES = (
+    1 << 16
+)  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
 
 UNCHECKED = (
     "The IterableDataset resumes from its own state, but the batch that was read again as a check differs from the saved run's, "
@@ -106,7 +108,9 @@ class IterableReader:
         self._sent: Bookmark | None = None  # the last one that the loop has got
         self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
-        self._missed: tuple[int, int, str | None] | None = None  # the _outcome of loading that other state, if it missed the mark
+        self._missed: tuple[int, int, str | None] | None = (
+            None  # the _outcome of loading that other state, if it missed the mark
+        )
 
     def __call__(self, task: BeginTask | ReadTask) -> Result:
         if isinstance(task, BeginTask):
@@ -124,7 +128,9 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._answer(task)
 
     def _answer(self, task: ReadTask) -> Result:
-        if self._ended:  # don't read for tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
+        if (
+            self._ended
+        ):  # don't read for tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
             return Result(mark=self._mark())
         began = perf_counter()
         try:
@@ -136,13 +142,17 @@ class IterableReader:
         finally:
             read_ahead = self.read_ahead.end_batch()
         self._take_own_state(failure is not None)
-        return Result(batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report(), read_ahead=read_ahead)
+        return Result(
+            batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report(), read_ahead=read_ahead
+        )
 
     def _begin(self, task: BeginTask) -> Result:
         self._failure = self._sent = None
         self.runner.begin_iteration()
         first = None if self._context.workers else self._state.first()
-        if task.previous is not None or self._samplers.epoch_sampler is not None:  # the iteration may have begun in another state
+        if (
+            task.previous is not None or self._samplers.epoch_sampler is not None
+        ):  # the iteration may have begun in another state
             first = None
         try:
             if task.mark is None:
@@ -174,7 +184,9 @@ class IterableReader:
         spec = self._spec
         self._ended = False
         self._newest = None
-        self._fetcher = fetch._IterableDatasetFetcher(spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last)
+        self._fetcher = fetch._IterableDatasetFetcher(
+            spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last
+        )
         self._state.begin(self._fetcher.dataset_iter, state, again)
 
     def _read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
@@ -224,7 +236,11 @@ class IterableReader:
         last = self._bookmark
         assert last is not None
         # After its last row, a Dataset may have set its state back for the next iteration.
-        if not self._state.is_usable or self._fetcher.ended or len(_state_after_opening(last) or "") > _STATE_BYTES * (self._reads - last.reads):
+        if (
+            not self._state.is_usable
+            or self._fetcher.ended
+            or len(_state_after_opening(last) or "") > _STATE_BYTES * (self._reads - last.reads)
+        ):
             return
         state = self._state.take()
         if state is None:
@@ -234,7 +250,9 @@ class IterableReader:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
         self._newest = new
-        if _state_after_opening(last) is None:  # the next iteration may need a state, even if this one has only one batch
+        if (
+            _state_after_opening(last) is None
+        ):  # the next iteration may need a state, even if this one has only one batch
             self._bookmark = last._replace(end_state=state)
 
     def _resume(self, task: BeginTask, first: str | None) -> ResumeProblem | None:
@@ -337,7 +355,11 @@ class IterableReader:
         """Go to a mark's bookmark, and read on to the mark. A Dataset that is its own iterator may want its state after iter."""
         assert mark.bookmark is not None
         self._replay_once(mark, task, again=False)
-        if self._is_at(mark) or _state_after_opening(mark.bookmark) is None or self._fetcher.dataset_iter is not self._spec.dataset:
+        if (
+            self._is_at(mark)
+            or _state_after_opening(mark.bookmark) is None
+            or self._fetcher.dataset_iter is not self._spec.dataset
+        ):
             return
         self._replay_once(mark, task, again=True)
         if not self._is_at(mark):
@@ -401,7 +423,9 @@ class IterableReader:
         samplers, epoch = self._samplers, self._samplers.epoch()
         if self._context.workers:
             self._repeat_end(mark, task)
-        elif samplers.epoch_sampler is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
+        elif (
+            samplers.epoch_sampler is None or epoch is not None
+        ):  # else we couldn't repeat the program's set_epoch, which the state may undo
             with keeping_seeds():
                 samplers.set_epoch(mark.bookmark.opening.epoch)
                 self._repeat_end(mark, task)
@@ -440,15 +464,27 @@ def _state_after_opening(bookmark: Bookmark) -> str | None:
 def _has_first_state(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
     bookmark = mark.bookmark
-    return bookmark is not None and _state_after_opening(bookmark) is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
+    return (
+        bookmark is not None
+        and _state_after_opening(bookmark) is None
+        and bookmark.end_state is not None
+        and mark.reads == 1
+        and not mark.ended
+    )
 
 
 def _at_first_state(mark: Mark) -> Mark:
     """Return a mark for which _has_first_state holds, with its bookmark moved to that state."""
     assert mark.bookmark is not None
-    return mark._replace(bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state))
+    return mark._replace(
+        bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state)
+    )
 
 
 def holds_state(mark: Mark | None) -> bool:
     """Report whether a mark has a state of the Dataset's own."""
-    return mark is not None and mark.bookmark is not None and (_state_after_opening(mark.bookmark) is not None or _has_first_state(mark))
+    return (
+        mark is not None
+        and mark.bookmark is not None
+        and (_state_after_opening(mark.bookmark) is not None or _has_first_state(mark))
+    )

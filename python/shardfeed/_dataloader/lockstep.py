@@ -131,6 +131,8 @@ class Lockstep:
                 yield
         finally:
             present.restore()
-        if sampler_states.take(samplers) != states:  # the state lives where no backup reaches, such as in a class or in C
+        if (
+            sampler_states.take(samplers) != states
+        ):  # the state lives where no backup reaches, such as in a class or in C
             sampler_states.load(samplers, states)
             self._position.warn_once(_RELOADED)

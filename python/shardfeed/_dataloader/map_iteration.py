@@ -44,16 +44,30 @@ _ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from wh
 class MapIteration:
     """Makes a task of each batch that the sampler yields. The sampler draws from saved copies of unrestored_generators."""
 
-    def __init__(self, loader: TorchLoader, samplers: SamplerStack, position: Position, record: Record, unrestored_generators: list[str]) -> None:
+    def __init__(
+        self,
+        loader: TorchLoader,
+        samplers: SamplerStack,
+        position: Position,
+        record: Record,
+        unrestored_generators: list[str],
+    ) -> None:
         self.record = record
         self._samplers, self._position, self._unrestored_generators = samplers, position, unrestored_generators
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
-        self._is_large = any(rows_in(vars(member).get(name)) >= LARGE for member in samplers.members if isinstance(member, Sampler) for name in _ROWS)
+        self._is_large = any(
+            rows_in(vars(member).get(name)) >= LARGE
+            for member in samplers.members
+            if isinstance(member, Sampler)
+            for name in _ROWS
+        )
         self._attributes: sampler_states.Attributes  # from before the first replay
         self._lockstep: Lockstep  # of a resume
-        self._asks_after_end = False  # whether to call next on the sampler's iterator after it has ended, as PyTorch does
+        self._asks_after_end = (
+            False  # whether to call next on the sampler's iterator after it has ended, as PyTorch does
+        )
         self._given: deque[int] = deque()  # the batches in record.recent that the loop has got
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
@@ -147,7 +161,9 @@ class MapIteration:
             resized = None if self._position.is_in_framework else shares.in_new_steps(saved, record)
             lockstep.enter(Stage.REPLAY)
             drew = self._replay(resized or saved)
-            return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators, resized is not None)
+            return resume_checks.of_other_ranks(
+                saved, share, record, order, drew and not has_generators, resized is not None
+            )
         self._attributes = sampler_states.Attributes(samplers)
         may_load_states = saved.has_sampler_states and record.is_own(saved)
         # In the first replay, a sampler may get another rank's scores from before their load, and give the right first
@@ -166,7 +182,9 @@ class MapIteration:
                 problem = resume_checks.of_sampler(saved, record, False)
             # Other rows from the first batch on, with the saved state, mean another seed or sampler.
             is_next_epoch = saved.over and samplers.epoch_sampler is not None  # which the program may have set already
-            may_be_feedback = saved.share == record.share and (was_changed or is_next_epoch or saved.first_checksum == record.first_checksum)
+            may_be_feedback = saved.share == record.share and (
+                was_changed or is_next_epoch or saved.first_checksum == record.first_checksum
+            )
             if saved.latest_states and (may_be_feedback if problem else sampler_states.differ(samplers, saved)):
                 return self._go_on_from_latest(saved, problem, leaves)
         if (not problem or (saved.over and not record.is_own(saved))) and sampler_states.differ(samplers, saved):
@@ -180,13 +198,18 @@ class MapIteration:
         if saved.latest_states:  # a count that the states lack must not include replays
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.first_checksum not in (None, self.record.first_checksum):  # they may have had a position in the epoch before, which is now used up
+        if saved.first_checksum not in (
+            None,
+            self.record.first_checksum,
+        ):  # they may have had a position in the epoch before, which is now used up
             self._replay(saved)
 
     def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
         """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
         samplers, record = self._samplers, self.record
-        replayed = iter(()) if saved.first is None else self._indices  # starting it would be a call that other ranks don't make
+        replayed = (
+            iter(()) if saved.first is None else self._indices
+        )  # starting it would be a call that other ranks don't make
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
@@ -236,7 +259,9 @@ class MapIteration:
         first_checksum = record.checksum
         with borrowing_generators("sampler"):
             drew = self._replay_once(saved, states)
-            if record.checksum != first_checksum:  # the first attempt has drawn the sampler's numbers from the program's generators
+            if (
+                record.checksum != first_checksum
+            ):  # the first attempt has drawn the sampler's numbers from the program's generators
                 set_states(before)
         return drew
 
@@ -301,7 +326,9 @@ class MapIteration:
                 record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
             task = self._task(indices)
             if number >= record.progress.given and number not in record.progress.early:
-                self._pending.append(task._replace(indices=copy_row(indices)))  # the sampler may fill the same list again
+                self._pending.append(
+                    task._replace(indices=copy_row(indices))
+                )  # the sampler may fill the same list again
 
     def _draw(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
@@ -321,7 +348,10 @@ class MapIteration:
         """Note the generators and the samplers' states before the first batch is drawn. The program may have set an epoch since iter."""
         record = self.record
         record.first = self._samplers.snapshot()
-        if record.sampler_states is not None and (states := sampler_states.take(self._samplers)) != record.sampler_states.start:
+        if (
+            record.sampler_states is not None
+            and (states := sampler_states.take(self._samplers)) != record.sampler_states.start
+        ):
             record.sampler_states = record.sampler_states._replace(first=states)
         return record.first
 
@@ -351,7 +381,9 @@ class MapIteration:
             record.key = self._new_key(indices)
         root, epoch, repeat = record.key
         later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
-        task = BatchTask(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
+        task = BatchTask(
+            record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}"
+        )
         if task.number == 0:
             record.first_checksum = task.checksum
         if record.sampler_states is not None and task.number >= record.given:
@@ -381,7 +413,9 @@ def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Positio
     if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
         return
     rank, world_size = rank_and_world_size()
-    record = replace(saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={})
+    record = replace(
+        saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={}
+    )
     # Even saved.over may differ between ranks, if their epochs have different lengths. So all other ranks pad.
     can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
     if can_finish and position.history.may_finish(saved, samplers):

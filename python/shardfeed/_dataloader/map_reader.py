@@ -92,7 +92,9 @@ class MapReader:
         is_default = spec.batched and _is_default(spec.collate_fn)
         self.runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self.runner)
-        self._collate = self._recorder.collator(torch_collator(stacking(context) if context.workers else _stack) if is_default else spec.collate_fn)
+        self._collate = self._recorder.collator(
+            torch_collator(stacking(context) if context.workers else _stack) if is_default else spec.collate_fn
+        )
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
         by_row = spec.batched and _reads_by_row(spec.dataset)
         self._seeds_samples = by_row and has_image_folder(spec.dataset)
@@ -108,7 +110,9 @@ class MapReader:
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
         self._last_number: int | None = None  # of a task
         self._finder: FirstBatchFinder | None = None
-        self._needs_finder = spec.compares and self._may_draw  # until one is done, or the first task has gone by without one
+        self._needs_finder = (
+            spec.compares and self._may_draw
+        )  # until one is done, or the first task has gone by without one
         self._keeping: Callable[[], AbstractContextManager[None]] | None = None
         if self._may_draw and not context.workers:  # the generators are the loop's
             self._keeping = keeping_sample_seed if spec.torch_seeds else keeping_seeds
@@ -175,8 +179,14 @@ class MapReader:
                 if (batch := self._read_arrays(task, self._images.array_reader)) is not None:
                     return batch[0]
             elif not self._spec.batched:
-                folder_samples = self._read_folder([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
-                return self._collate(folder_samples.sample(0)) if folder_samples.native.has(0) else self._fetcher.fetch(task.indices)
+                folder_samples = self._read_folder(
+                    [task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK)
+                )
+                return (
+                    self._collate(folder_samples.sample(0))
+                    if folder_samples.native.has(0)
+                    else self._fetcher.fetch(task.indices)
+                )
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Collated] | None:
@@ -206,13 +216,19 @@ class MapReader:
         rows = list(task.indices)
         folder_samples = None
         if self._images is not None and self._seeds_samples:
-            folder_samples = self._read_folder(rows, lambda offset: torch_seed(_text_of_sample(task, offset, rows[offset]), _TORCH_MASK))
+            folder_samples = self._read_folder(
+                rows, lambda offset: torch_seed(_text_of_sample(task, offset, rows[offset]), _TORCH_MASK)
+            )
             if self._stacks and folder_samples.native.is_stacked:
                 return self._collate_stacked(task, rows, folder_samples)
         stacker, samples, stacks_early = self._context.stacker, [], self._stacks_early
         for offset, row in enumerate(rows):
             self._begin_sample(task, offset, row)
-            sample = folder_samples.sample(offset) if folder_samples is not None and folder_samples.native.has(offset) else self._item(row)
+            sample = (
+                folder_samples.sample(offset)
+                if folder_samples is not None and folder_samples.native.has(offset)
+                else self._item(row)
+            )
             if stacks_early:
                 sample = stacker.stack_early(sample, offset, len(rows))
                 stacks_early = bool(stacker.partial_stacks)
@@ -242,7 +258,9 @@ class MapReader:
                 misfits[offset] = sample
         self._end_samples(task)
         if misfits:  # the collator converts them, or raises its error
-            return self._collate([misfits.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))])
+            return self._collate(
+                [misfits.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))]
+            )
         return [native.stacked, self._collate(tuple(targets))]
 
     def _item(self, row: Index) -> Sample:
@@ -343,7 +361,9 @@ def _is_default(collate_fn: object) -> bool:
     if torch.empty(()).device.type != "cpu":
         return False
     functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))
-    return collate_fn is default_collate and all(getattr(each, "__module__", None) in (collate.__name__, stacking.__module__) for each in functions)
+    return collate_fn is default_collate and all(
+        getattr(each, "__module__", None) in (collate.__name__, stacking.__module__) for each in functions
+    )
 
 
 def _has_only_stock_collators() -> bool:

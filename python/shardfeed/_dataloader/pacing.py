@@ -63,9 +63,13 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     if obstacle := _obstacle(loader):
         position.warn_once(f"--workers=auto leaves a DataLoader at num_workers={workers}, since {obstacle}")
         return fixed
-    grows = workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2  # PyTorch has filled in its default
+    grows = (
+        workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2
+    )  # PyTorch has filled in its default
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
-    stateful = next((member for member in samplers.members if callable(getattr(type(member), "state_dict", None))), None)
+    stateful = next(
+        (member for member in samplers.members if callable(getattr(type(member), "state_dict", None))), None
+    )
     if isinstance(workers, AutoWorkers) or stateful is None:
         return settings
     # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
@@ -81,7 +85,9 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
 
 @functools.cache
 def _warn_of_no_workers() -> None:
-    warn("--workers=auto leaves a DataLoader with num_workers=0 alone: give it a worker, as with Trainer's dataloader_num_workers=1")
+    warn(
+        "--workers=auto leaves a DataLoader with num_workers=0 alone: give it a worker, as with Trainer's dataloader_num_workers=1"
+    )
 
 
 def setup_of(loader: TorchLoader, settings: Settings) -> Setup:

@@ -28,7 +28,9 @@ from .shuffling import Shuffling
 from .torchdata_states import TorchdataState, is_of_torchdata
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
-_SHUFFLE_ADVICE = " If that is too slow, shuffle the data before you store it, and remove the call of shuffle() on the stream."
+_SHUFFLE_ADVICE = (
+    " If that is too slow, shuffle the data before you store it, and remove the call of shuffle() on the stream."
+)
 
 # For each sampler, the epoch of its last iteration and that one's REPEAT. Several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
@@ -82,7 +84,9 @@ class Position:
         self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
         self._roots: dict[int, int] = {}  # maps this process's seed to the resumed run's seed
-        self._first_states: dict[int, int] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
+        self._first_states: dict[
+            int, int
+        ] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
 
     @property
     def loaded(self) -> Record | None:
@@ -166,13 +170,21 @@ class Position:
             record, progress = self._before[-back]
         _measure(record, samplers)
         if record is self.current and (problem := sampler_states.note_now(samplers, record)) and record.drawn:
-            self._tell_problem(f"A resume will lose what the training loop has changed in the sampler, because {problem}.")
+            self._tell_problem(
+                f"A resume will lose what the training loop has changed in the sampler, because {problem}."
+            )
         for mark in progress.marks:
             if mark is not None and mark.problem:
                 advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
-                self._tell_problem(f"A resume will read the epoch's earlier batches again, because {mark.problem}.{advice}")
+                self._tell_problem(
+                    f"A resume will read the epoch's earlier batches again, because {mark.problem}.{advice}"
+                )
         # A resume that needs indices which can't be stored raises the replay's error.
-        ahead = {number: indices for number, indices in record.recent.items() if number >= progress.given and typed_json.can_store(indices)}
+        ahead = {
+            number: indices
+            for number, indices in record.recent.items()
+            if number >= progress.given and typed_json.can_store(indices)
+        }
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, recent=ahead, origins=self.shuffling.origins))
 
@@ -188,7 +200,9 @@ class Position:
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
-        self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank_and_world_size()[0])
+        self.pending = (
+            TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank_and_world_size()[0])
+        )
         resumes.positioned.add(self.times)
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
@@ -215,7 +229,12 @@ class Position:
         rank, world_size = rank_and_world_size()
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
-        if saved.rank == rank and saved.key is not None and samplers.epoch_sampler is not None and samplers.generator is None:
+        if (
+            saved.rank == rank
+            and saved.key is not None
+            and samplers.epoch_sampler is not None
+            and samplers.generator is None
+        ):
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
     def has_loaded(self) -> bool:
@@ -248,7 +267,9 @@ class Position:
 
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the generators in a state apply to this rank: it is this rank's state, or the ranks share them."""
-        return saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
+        return (
+            saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
+        )
 
     def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:
         """Report whether the loop has advanced an IterableDataset with a state_dict, in a copy that the next iteration uses too."""

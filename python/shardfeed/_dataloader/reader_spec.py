@@ -86,7 +86,16 @@ class ReaderSpec:
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
         generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
         to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
-        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack, to_reseed=to_reseed)
+        prepare_worker(
+            context,
+            seed,
+            self.dataset,
+            self._initialize,
+            generators,
+            needs_torch=True,
+            stack=stack,
+            to_reseed=to_reseed,
+        )
         reader = self.reader(self, context, generators)
         return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
@@ -94,7 +103,11 @@ class ReaderSpec:
         """Return a reader for the loop's own process."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
-        return self.reader(self, WorkerContext.without_pool(), GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None)
+        return self.reader(
+            self,
+            WorkerContext.without_pool(),
+            GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None,
+        )
 
     def seed_datapipe(self, seed: int | None) -> None:
         """Give a DataPipe the seed that all ranks share."""
@@ -140,7 +153,9 @@ def stacking(context: WorkerContext) -> Callable[..., Collated]:
         first = values[0]
         if is_pending(first):
             return torch.stack(values).contiguous()
-        if isinstance(first, numpy.ndarray) or (is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)):
+        if isinstance(first, numpy.ndarray) or (
+            is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)
+        ):
             return context.stacker.stack(values)
         return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)
 

@@ -25,9 +25,13 @@ class Bookmark(NamedTuple):
     checksum: int  # of those batches
     opening: Snapshot  # the generators before iter(dataset), at the start of the iteration
     reading: Snapshot | None = None  # the generators before the next batch was read
-    state: str | None = None  # the Dataset's own state_dict. With reads 0, it is from before iter(dataset), and may be stale.
+    state: str | None = (
+        None  # the Dataset's own state_dict. With reads 0, it is from before iter(dataset), and may be stale.
+    )
     first_reading: Snapshot | None = None  # the generators before the first batch of the iteration was read
-    end_state: str | None = None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
+    end_state: str | None = (
+        None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
+    )
     ending: States | None = None  # the global generators after its last row
     at_end: bool = False  # nothing is left to read
 
@@ -95,13 +99,19 @@ class Record:
     now: Snapshot | None = None  # when the state was saved, or the next iteration began
     origins: dict[str, list[int]] | None = None  # Shuffling.origins
     left: bool = False  # whether the loop has left the iteration before its end
-    framework_epoch: int | None = None  # what Accelerate or Fabric has passed to set_epoch, if the sampler doesn't show it
+    framework_epoch: int | None = (
+        None  # what Accelerate or Fabric has passed to set_epoch, if the sampler doesn't show it
+    )
 
     # Of a map-style Dataset.
-    length: int | None = None  # of the epoch, in batches. It is computed only for a state, since len(sampler) may be slow.
+    length: int | None = (
+        None  # of the epoch, in batches. It is computed only for a state, since len(sampler) may be slow.
+    )
     data: int | None = None  # a checksum of the Dataset, also computed only for a state
     first: Snapshot | None = None  # before the first next on the sampler's iterator
-    epochs: dict[int, int] = field(default_factory=dict)  # the sampler's epochs that were set during the iteration, by the number of the next batch
+    epochs: dict[int, int] = field(
+        default_factory=dict
+    )  # the sampler's epochs that were set during the iteration, by the number of the next batch
     checksum: int = 0  # of the indices of all drawn batches
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler drew from a generator for its first batch
@@ -110,8 +120,12 @@ class Record:
     in_order: bool = True  # whether the loader gives its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
     first_checksum: int | None = None  # a checksum of the first batch
-    recent: dict[int, Any] = field(default_factory=dict)  # with sampler_states, the indices of the latest batches, by number
-    openings: tuple[int, ...] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
+    recent: dict[int, Any] = field(
+        default_factory=dict
+    )  # with sampler_states, the indices of the latest batches, by number
+    openings: tuple[
+        int, ...
+    ] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
     previous: tuple[Mark | None, ...] = ()
@@ -144,7 +158,11 @@ class Record:
 
     def is_own(self, saved: Record) -> bool:
         """Report whether a saved record is that of the same rank, among as many ranks."""
-        same_share = saved.share is None or self.share is None or (saved.share.rank, saved.share.ranks) == (self.share.rank, self.share.ranks)
+        same_share = (
+            saved.share is None
+            or self.share is None
+            or (saved.share.rank, saved.share.ranks) == (self.share.rank, self.share.ranks)
+        )
         return (saved.rank, saved.world_size) == (self.rank, self.world_size) and same_share
 
     @property
@@ -184,7 +202,9 @@ def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> 
     ranks = {batches: rank for rank, (_, batches) in reversed(list(states.items())) if batches is not None}
     if len(ranks) > 1:
         least, most = min(ranks), max(ranks)
-        raise ValueError(f"rank {ranks[most]} has got {most} batches, and rank {ranks[least]} has {least}: all ranks must save after the same step")
+        raise ValueError(
+            f"rank {ranks[most]} has got {most} batches, and rank {ranks[least]} has {least}: all ranks must save after the same step"
+        )
     positions = {rank: state["position"] for rank, (state, _) in states.items()}
     if len(set(positions.values())) == 1:
         return {"version": _VERSION, "position": next(iter(positions.values()))}
@@ -204,11 +224,15 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
     if not isinstance(state, Mapping):
         raise TypeError(f"the state is of type {type(state).__name__}: pass what state_dict returned")
     if "version" not in state or "position" not in state:
-        raise ValueError(f"the state has the keys {list(state)}: pass what state_dict of a shardfeed.DataLoader returned")
+        raise ValueError(
+            f"the state has the keys {list(state)}: pass what state_dict of a shardfeed.DataLoader returned"
+        )
     if state["version"] != _VERSION:
         raise ValueError(f"the state has version {state['version']!r}, and this shardfeed reads {_VERSION}: upgrade it")
     try:
-        record = typed_json.loads(zlib.decompress(base64.b64decode(_of_rank(state["position"], rank))).decode(), _CLASSES)
+        record = typed_json.loads(
+            zlib.decompress(base64.b64decode(_of_rank(state["position"], rank))).decode(), _CLASSES
+        )
         if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
             raise ValueError("it has no record of an iteration")
     except (ValueError, TypeError, KeyError, zlib.error) as error:

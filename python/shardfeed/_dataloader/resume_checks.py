@@ -25,7 +25,9 @@ def check_kind(saved: Record, iterable: bool) -> None:
     """Refuse the state of another kind of Dataset."""
     kinds = "a map-style Dataset", "an IterableDataset"
     if saved.iterable != iterable:
-        raise ValueError(f"the state is from a loader of {kinds[saved.iterable]}, and this one has {kinds[iterable]}: load its own state")
+        raise ValueError(
+            f"the state is from a loader of {kinds[saved.iterable]}, and this one has {kinds[iterable]}: load its own state"
+        )
 
 
 def _epochs(saved: Record) -> list[int]:
@@ -43,7 +45,9 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
     if epoch is None or not epochs:
         return False
     if epoch < min(epochs):
-        raise ValueError(f"the state is from epoch {saved.epoch}, and set_epoch({epoch}) was called since: start the loop at epoch {saved.epoch}")
+        raise ValueError(
+            f"the state is from epoch {saved.epoch}, and set_epoch({epoch}) was called since: start the loop at epoch {saved.epoch}"
+        )
     if epoch > max(epochs) and not saved.over:
         warn(
             f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was called since, so "
@@ -54,7 +58,13 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
 
 def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
     """Warn if the iteration after a finished one is going to repeat earlier rows."""
-    if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
+    if (
+        saved.key is not None
+        and saved.key[2] == 0
+        and saved.epoch is not None
+        and samplers.epoch() == saved.epoch
+        and not saved.left
+    ):
         warn(
             f"The state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this iteration repeats its rows. "
             f"Start the training loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch. {SKIP_ADVICE}"
@@ -64,7 +74,12 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             f"The state was saved by rank {saved.rank}, which uses a different seed, so rank {record.rank} may repeat its first shuffles. "
             f"{OWN_STATE_ADVICE} If the world size must change, use a sampler with set_epoch, such as DistributedSampler."
         )
-    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and carries_state(samplers.outer):
+    if (
+        saved.iterable
+        and saved.rank != record.rank
+        and (saved.persistent or not saved.workers)
+        and carries_state(samplers.outer)
+    ):
         warn(
             f"The state was saved by rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch. "
             f"{OWN_STATE_ADVICE}"
@@ -73,8 +88,15 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
-    if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
-        warn(f"The sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones{_of_release(saved)}. {EPOCH_ADVICE}")
+    if (saved.rank, saved.world_size, saved.length, saved.data) == (
+        replayed.rank,
+        replayed.world_size,
+        replayed.length,
+        replayed.data,
+    ):
+        warn(
+            f"The sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones{_of_release(saved)}. {EPOCH_ADVICE}"
+        )
 
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
@@ -93,13 +115,20 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
 
     with_other_generators says that the sampler draws, and that the saved generators aren't this rank's.
     """
-    if saved.rank != replayed.rank:  # most checkpoints have only one rank's state, and that rank checks the indices for all
+    if (
+        saved.rank != replayed.rank
+    ):  # most checkpoints have only one rank's state, and that rank checks the indices for all
         if saved.world_size != replayed.world_size:
             return _other_world(saved, replayed)
         if with_other_generators:
             return _other_seeds(saved, replayed)
         return _of_other_states(saved, replayed)
-    if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data):
+    if (saved.drawn, saved.checksum, saved.length, saved.data) == (
+        replayed.drawn,
+        replayed.checksum,
+        replayed.length,
+        replayed.data,
+    ):
         return ""
     if saved.world_size != replayed.world_size:
         return _other_world(saved, replayed)
@@ -116,7 +145,9 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
 
 def _of_release(saved: Record) -> str:
     is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
-    return ". This state is from shardfeed v0.5.0, which didn't save what the loop changes in a sampler" if is_old else ""
+    return (
+        ". This state is from shardfeed v0.5.0, which didn't save what the loop changes in a sampler" if is_old else ""
+    )
 
 
 def _of_other_states(saved: Record, replayed: Record) -> str:
@@ -126,10 +157,14 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
         return ""
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
-    problem = f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
+    problem = (
+        f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
+    )
     if checksum(now.start) == then.origin and hides_its_epoch(saved):
         return f"{problem}: {_OWN_STATE}"
-    if saved.epoch is None or checksum(now.start) != then.origin:  # else they differ only in what an earlier epoch has left
+    if (
+        saved.epoch is None or checksum(now.start) != then.origin
+    ):  # else they differ only in what an earlier epoch has left
         warn(
             f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than rank {replayed.rank}'s, so "
             f"this rank may get other rows than in an uninterrupted run. {OWN_STATE_ADVICE}"
@@ -137,11 +172,18 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
     return ""
 
 
-def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool, is_resized: bool) -> str:
+def of_other_ranks(
+    saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool, is_resized: bool
+) -> str:
     """Say why an iteration that had the share then can't go on with the present ranks, or return "". See shares.py."""
     now = replayed.share
     assert now is not None
-    if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data) and now.ranks == 1:
+    if (saved.drawn, saved.checksum, saved.length, saved.data) == (
+        replayed.drawn,
+        replayed.checksum,
+        replayed.length,
+        replayed.data,
+    ) and now.ranks == 1:
         return ""  # each rank reads all rows
     ranks = f"the state was saved on {then.ranks} ranks, and now there are {now.ranks}"
     if not is_resized and (then.global_batch != now.global_batch or now.global_batch % then.ranks):
@@ -175,13 +217,19 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
     if saved.world_size != record.world_size:
         raise ValueError(_other_world(saved, record))
     if saved.workers != record.workers:
-        raise ValueError(f"the state was saved with num_workers={saved.workers}, and now it is {record.workers}: an IterableDataset needs the same")
+        raise ValueError(
+            f"the state was saved with num_workers={saved.workers}, and now it is {record.workers}: an IterableDataset needs the same"
+        )
     if saved.rank == record.rank:
         return
     has_new_workers = saved.workers > 0 and saved.passes == 0
     draws = any(mark is not None and mark.drew for mark in saved.progress.marks)
-    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (carries_state(dataset) and not has_new_workers):
-        raise ValueError(f"the state is from rank {saved.rank}, and doesn't say what the IterableDataset of rank {record.rank} gave: {_OWN_STATE}")
+    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (
+        carries_state(dataset) and not has_new_workers
+    ):
+        raise ValueError(
+            f"the state is from rank {saved.rank}, and doesn't say what the IterableDataset of rank {record.rank} gave: {_OWN_STATE}"
+        )
 
 
 def of_marks(saved: Record, replayed: Record) -> str:

@@ -14,7 +14,9 @@ EPOCH_ADVICE = (
     "Give the sampler a set_epoch method that stores an attribute named epoch, derive its order from that, and call set_epoch "
     "before each epoch. Alternatively, give it state_dict and load_state_dict with plain values, and load each rank's own state."
 )
-OWN_STATE_ADVICE = "To give each rank its own state, save and load AllRanks(loader) instead of the loader, and keep the world size."
+OWN_STATE_ADVICE = (
+    "To give each rank its own state, save and load AllRanks(loader) instead of the loader, and keep the world size."
+)
 SKIP_ADVICE = "If the training loop skips batches itself after a resume, remove that code, because the loader restores its own position."
 _OTHER_RANK = (
     "The state was saved by rank {rank} of {world_size}, so this rank's sampler may repeat earlier epochs. "
@@ -81,17 +83,28 @@ RULES = [
     ),
     Rule("already in the saved state", dict(has_saved_state=True), Action.REPLAY_UNLESS_ENDED),
     Rule("changed after the load finished it", dict(finished_at_load=True), Action.KEEP_SAMPLER),
-    Rule("changed from the saved state", dict(changed_since_load=True, had_saved_state_at_load=True), Action.KEEP_SAMPLER),
+    Rule(
+        "changed from the saved state", dict(changed_since_load=True, had_saved_state_at_load=True), Action.KEEP_SAMPLER
+    ),
     Rule("changed, with a state of v0.5.0", dict(changed_since_load=True, has_latest_state=False), Action.KEEP_SAMPLER),
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
-    Rule("another rank's, with a hidden epoch", dict(is_own=False, shows_epoch=False, drew=False), Action.REPLAY_UNLESS_ENDED, _OTHER_RANK),
+    Rule(
+        "another rank's, with a hidden epoch",
+        dict(is_own=False, shows_epoch=False, drew=False),
+        Action.REPLAY_UNLESS_ENDED,
+        _OTHER_RANK,
+    ),
     # The replay shows whether this rank has lost what the sampler had learned.
     Rule("another rank's, with its latest state", dict(is_own=False, has_latest_state=True), Action.REPLAY),
     Rule("another rank's", dict(is_own=False), Action.REPLAY_UNLESS_ENDED),
     # An epoch that the program has set outlasts the replay, since the sampler shows it.
     Rule("shows its epoch", dict(changed_since_load=False, shows_epoch=True), Action.REPLAY),
     Rule("new sampler", dict(changed_since_load=False, has_initial_state=True), Action.REPLAY),
-    Rule("counts by itself", dict(changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False), Action.REPLAY),
+    Rule(
+        "counts by itself",
+        dict(changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
+        Action.REPLAY,
+    ),
     Rule("unknown state", {}, Action.KEEP_SAMPLER, _UNKNOWN_STATE),
 ]
 
@@ -112,7 +125,9 @@ class Stage(Enum):
     CONTINUE = 6  # make the iterator that continues from the latest states
 
 
-def calls_of_each_stage(has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool) -> dict[Stage, int]:
+def calls_of_each_stage(
+    has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool
+) -> dict[Stage, int]:
     """Return the most calls of iter(sampler) that a rank may need in each stage. All ranks pass the same facts."""
     calls = {Stage.ORDER: int(shares_differ), Stage.REPLAY: 1}
     if has_states and same_world_size:  # otherwise no rank may load the saved states

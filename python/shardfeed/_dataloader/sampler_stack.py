@@ -55,13 +55,19 @@ class SamplerStack:
         self.members = nested_samplers(outer, _wrapped_samplers)
         settable = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
         # The member that has set_epoch, or None. It may lack an attribute epoch.
-        self.epoch_sampler: Any = next((member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None)
+        self.epoch_sampler: Any = next(
+            (member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None
+        )
         self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
     def of(loader: TorchLoader) -> SamplerStack:
         """Return the stack of a DataLoader."""
-        return SamplerStack(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
+        return SamplerStack(
+            loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler,
+            loader.generator,
+            loader.dataset,
+        )
 
     def epoch(self) -> int | None:
         """Return the epoch that was set, or None if no member has an attribute for it."""
@@ -139,8 +145,12 @@ def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
 def _wrapped_samplers(member: object) -> list[object]:
     """Return the attributes of an object that are samplers, by their names or their classes."""
     attributes = _attributes(member)
-    inner = [value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)]
-    inner.append(_attributes(attributes.get("dataset")).get("_sampler"))  # Lightning shards a sampler as if it were a Dataset
+    inner = [
+        value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)
+    ]
+    inner.append(
+        _attributes(attributes.get("dataset")).get("_sampler")
+    )  # Lightning shards a sampler as if it were a Dataset
     return inner
 
 

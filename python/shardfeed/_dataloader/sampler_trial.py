@@ -88,7 +88,9 @@ class SamplerTrial:
         self._lockstep.enter(Stage.CONTINUE)
         with samplers.undoing_draws():
             new = self._lockstep.new_iterator()
-            if saved.exhausted or (leaves and self._keeps_position):  # a generator takes its position only in its first next
+            if saved.exhausted or (
+                leaves and self._keeps_position
+            ):  # a generator takes its position only in its first next
                 next(new, None)
             elif leaves and self._lockstep.is_active:  # other ranks may start theirs now
                 with self._lockstep.without_trace():

@@ -57,7 +57,9 @@ class FirstBatch(NamedTuple):
 
     rows: int  # a checksum of the indices
     seed: str  # ours
-    origins: dict[str, int]  # for each generator that the code drew from, a checksum of the state that PyTorch would have given it
+    origins: dict[
+        str, int
+    ]  # for each generator that the code drew from, a checksum of the state that PyTorch would have given it
     content: int  # a checksum of the batch
 
     def shared_origins(self, other: FirstBatch) -> list[bool]:
@@ -139,13 +141,23 @@ class LoaderSetup:
     def is_like(self, other: LoaderSetup) -> bool:
         """Report whether the two share their Dataset, its files, or their worker_init_fn, as the loaders that one function makes do."""
         pairs = (self._dataset(), other._dataset()), (self._init, other._init)
-        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (self._files is not None and self._files == other._files)
+        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (
+            self._files is not None and self._files == other._files
+        )
 
 
 class _SeenIteration:
     """What is remembered of an iteration, to compare later ones with it."""
 
-    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, comparer: SeedComparer, is_first: bool) -> None:
+    def __init__(
+        self,
+        batch: FirstBatch,
+        record: Record,
+        setup: LoaderSetup,
+        iterator: TorchIterator,
+        comparer: SeedComparer,
+        is_first: bool,
+    ) -> None:
         self.batch = batch
         self.is_first = is_first  # of its loader
         self.in_loop = not record.workers
@@ -160,7 +172,12 @@ class _SeenIteration:
     def is_beginning(self) -> bool:
         """Report whether the loop is still at the start of this iteration, as it is if it reads two loaders together."""
         record = self._record()
-        return self._iterator() is not None and record is not None and record.given <= self._given + _MOST_AHEAD and not record.ended
+        return (
+            self._iterator() is not None
+            and record is not None
+            and record.given <= self._given + _MOST_AHEAD
+            and not record.ended
+        )
 
     def is_like(self, earlier: _SeenIteration) -> bool:
         """Report whether an earlier iteration began with the same rows, and its loader still exists or was set up alike."""
@@ -178,7 +195,9 @@ class SeedComparer:
     def __init__(self) -> None:
         self.has_warned = False
 
-    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, is_first: bool) -> None:
+    def add(
+        self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, is_first: bool
+    ) -> None:
         """Take the first batch of an iteration. is_first says that the loader has had no other iteration."""
         this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)
@@ -198,7 +217,9 @@ def _difference_from_earlier(this: _SeenIteration) -> str:
     """Return the warning for an iteration and any earlier one, or ""."""
     alike = [earlier for earlier in _seen if this.is_like(earlier)]
     if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
-        alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
+        alike = [
+            earlier for earlier in alike if earlier.comparer() is not None
+        ]  # the program has seeded and begun again
     warnings = (_difference(this, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
@@ -218,8 +239,12 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
         has_other_noise = not all(shared)
     has_same_loader = earlier.comparer() is this.comparer()
     if this.batch.seed != earlier.batch.seed:
-        is_run_again = not has_same_loader and this.base_seed == earlier.base_seed  # as a notebook does, perhaps from another epoch
-        return _NEW_NOISE if has_fixed_noise and not is_run_again and this.batch.content != earlier.batch.content else ""
+        is_run_again = (
+            not has_same_loader and this.base_seed == earlier.base_seed
+        )  # as a notebook does, perhaps from another epoch
+        return (
+            _NEW_NOISE if has_fixed_noise and not is_run_again and this.batch.content != earlier.batch.content else ""
+        )
     if has_same_loader or not (earlier.is_first or earlier.is_beginning()):
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
     return _EQUAL_VIEWS if has_other_noise else ""

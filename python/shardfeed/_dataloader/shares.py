@@ -33,7 +33,12 @@ from .sampler_stack import SamplerStack
 # The implementations of __iter__, as the package and the class that define them.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
 _DEALING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
-_NUMBERING = {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler", "torch.RandomSampler", "accelerate.SeedableRandomSampler"}
+_NUMBERING = {
+    "torch.DistributedSampler",
+    "torchdata.StatefulDistributedSampler",
+    "torch.RandomSampler",
+    "accelerate.SeedableRandomSampler",
+}
 _DEALING_ROWS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
@@ -50,13 +55,17 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
             rows, size = outer.sampler, int(outer.batch_size)
             if iterates_as(rows, _DEALING_ROWS):
                 ranks = int(rows.num_replicas)
-                return Share("rows", int(rows.rank), ranks, size * ranks, bool(outer.drop_last), not rows.drop_last), rows
+                return Share(
+                    "rows", int(rows.rank), ranks, size * ranks, bool(outer.drop_last), not rows.drop_last
+                ), rows
             if world_size == 1 and samplers.rank() is None:
                 return Share("all", 0, 1, size, bool(outer.drop_last)), rows
         elif iterates_as(outer, _DEALING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
             ranks = int(outer.num_processes)
             kind, size = ("parts", outer.batch_size) if outer.split_batches else ("batches", outer.batch_size * ranks)
-            return Share(kind, int(outer.process_index), ranks, int(size), bool(outer.drop_last), bool(outer.even_batches)), outer.batch_sampler.sampler
+            return Share(
+                kind, int(outer.process_index), ranks, int(size), bool(outer.drop_last), bool(outer.even_batches)
+            ), outer.batch_sampler.sampler
     return Share("unknown"), None
 
 
@@ -68,7 +77,10 @@ def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
 def iterates_as(sampler: object, known: set[str]) -> bool:
     """Report whether each __iter__ that a sampler's classes have is a known one."""
     methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]
-    names = {f"{getattr(method, '__module__', '').partition('.')[0]}.{method.__qualname__.partition('.')[0]}" for method in methods} - {"torch.Sampler"}
+    names = {
+        f"{getattr(method, '__module__', '').partition('.')[0]}.{method.__qualname__.partition('.')[0]}"
+        for method in methods
+    } - {"torch.Sampler"}
     return bool(names) and names <= known
 
 
@@ -76,7 +88,9 @@ def saved_share(saved: Record, record: Record) -> Share | None:
     """Return the saved rank's share if it belongs to other ranks than this record, and both deal out one order. Else return None."""
     then, now = saved.share, record.share
     assert now is not None
-    if then is None and saved.world_size != record.world_size:  # a state of v0.4.0 or earlier, so the checksum must confirm this
+    if (
+        then is None and saved.world_size != record.world_size
+    ):  # a state of v0.4.0 or earlier, so the checksum must confirm this
         then = now._replace(rank=saved.rank, ranks=saved.world_size)
     if then is None or "unknown" in (then.kind, now.kind) or then.kind == now.kind == "all":
         return None
@@ -86,7 +100,13 @@ def saved_share(saved: Record, record: Record) -> Share | None:
 def in_new_steps(saved: Record, record: Record) -> Record | None:
     """Return a saved iteration of a DistributedSampler as it would be with this record's other global batch, or None if it can't be."""
     then, now = saved.share, record.share
-    if then is None or now is None or saved.over or then.global_batch == now.global_batch or not then.kind == now.kind == "rows":
+    if (
+        then is None
+        or now is None
+        or saved.over
+        or then.global_batch == now.global_batch
+        or not then.kind == now.kind == "rows"
+    ):
         return None
     steps, rest = divmod(saved.given * then.global_batch, now.global_batch)
     return None if rest else replace(saved, progress=Progress(steps), drawn=steps, exhausted=False, epochs={})
@@ -105,12 +125,17 @@ class Order:
             sampler.num_replicas = 1
             sampler.num_samples = sampler.total_size = len(sampler.dataset)
         self._size = samplers.length(saved.start, sampler)
-        batching = copy.copy(getattr(samplers.outer, "batch_sampler", samplers.outer))  # it decides when the sampler starts
+        batching = copy.copy(
+            getattr(samplers.outer, "batch_sampler", samplers.outer)
+        )  # it decides when the sampler starts
         batching.sampler = sampler
         batching.drop_last = False
         batches = iter(batching)
         samplers.restore(saved.first or saved.start)
-        rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch))
+        rows = islice(
+            chain.from_iterable(batches),
+            (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch),
+        )
         has_numbers = iterates_as(sampler, _NUMBERING) and (self._size or 0) < 2**31
         self._rows = array("i", rows) if has_numbers else list(rows)
 
@@ -127,7 +152,13 @@ def _deal(size: int, share: Share) -> Any:
     positions: Any = range(size)
     batch_size = share.global_batch // share.ranks
     if share.kind in ("rows", "all"):
-        return BatchSampler(DistributedSampler(positions, share.ranks, share.rank, shuffle=False, drop_last=not share.pads), batch_size, share.drop_last)
+        return BatchSampler(
+            DistributedSampler(positions, share.ranks, share.rank, shuffle=False, drop_last=not share.pads),
+            batch_size,
+            share.drop_last,
+        )
     splits = share.kind == "parts"
     batches = BatchSampler(positions, share.global_batch if splits else batch_size, share.drop_last)
-    return import_module("accelerate.data_loader").BatchSamplerShard(batches, share.ranks, share.rank, splits, share.pads)
+    return import_module("accelerate.data_loader").BatchSamplerShard(
+        batches, share.ranks, share.rank, splits, share.pads
+    )

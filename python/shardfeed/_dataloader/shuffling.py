@@ -37,7 +37,9 @@ class Shuffling:
         self._copies = saved.now.states
         generator = torch.Generator()
         set_torch_state(generator, saved.now.states.torch)
-        is_other = generator.initial_seed() != torch.initial_seed() and world_size == 1  # of several ranks, each may have its own
+        is_other = (
+            generator.initial_seed() != torch.initial_seed() and world_size == 1
+        )  # of several ranks, each may have its own
         self._other_seed = torch.initial_seed() if is_other else None
 
     def begin(self) -> list[str]:
@@ -45,8 +47,14 @@ class Shuffling:
         now = checksums(get_states())
         if self.origins is None:
             self.origins = {name: [checksum] for name, checksum in now.items()}
-        elif self._copies is None:  # a generator that returns to an origin is seeded alike for each iteration, so drop its origins
-            self.origins = {name: [*earlier, now[name]][:_ORIGINS] for name, earlier in self.origins.items() if now[name] not in earlier}
+        elif (
+            self._copies is None
+        ):  # a generator that returns to an origin is seeded alike for each iteration, so drop its origins
+            self.origins = {
+                name: [*earlier, now[name]][:_ORIGINS]
+                for name, earlier in self.origins.items()
+                if now[name] not in earlier
+            }
         return self.unrestored_generators()
 
     def unrestored_generators(self) -> list[str]:

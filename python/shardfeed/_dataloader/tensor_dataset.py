@@ -73,7 +73,9 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
         array = tensor.numpy()  # which raises for gradients, sparse tensors and other devices
         if array.flags.c_contiguous:
             return torch.from_numpy(array.take(rows, 0))
-    if not is_dense(tensor) or (tensor.dim() >= 4 and not tensor.is_contiguous()):  # a stack of images may keep their order of channels
+    if not is_dense(tensor) or (
+        tensor.dim() >= 4 and not tensor.is_contiguous()
+    ):  # a stack of images may keep their order of channels
         raise TypeError("the tensor isn't plain")
     if context.workers and tensor[0].nbytes * len(rows) >= LARGE:
         return torch.index_select(tensor, 0, torch.from_numpy(rows), out=context.stacker.empty(len(rows), tensor[0]))

@@ -52,7 +52,9 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
     else:
         position.tracking_advice = ""
         return None
-    position.warn_once(f"This DataLoader uses PyTorch's iterator instead of shardfeed's, because {reason}. It can't save or restore its position.")
+    position.warn_once(
+        f"This DataLoader uses PyTorch's iterator instead of shardfeed's, because {reason}. It can't save or restore its position."
+    )
     advice = f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a resume."
     if position.has_loaded():
         warn(
@@ -79,7 +81,12 @@ def _find_patch(loader: TorchLoader) -> str:
         return "_worker_loop"
     classes = [
         (dataloader, "_MultiProcessingDataLoaderIter" if loader.num_workers else "_SingleProcessDataLoaderIter"),
-        (fetch, "_IterableDatasetFetcher" if loader._dataset_kind == dataloader._DatasetKind.Iterable else "_MapDatasetFetcher"),
+        (
+            fetch,
+            "_IterableDatasetFetcher"
+            if loader._dataset_kind == dataloader._DatasetKind.Iterable
+            else "_MapDatasetFetcher",
+        ),
     ]
     for module, class_name in classes:
         cls = getattr(module, class_name)

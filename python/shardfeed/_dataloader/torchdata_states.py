@@ -68,7 +68,9 @@ class TorchdataState:
         if samplers.outer is samplers.dataset or any(reader.get("fetcher_state") is not None for reader in readers):
             raise _refusal("loads only for a map-style Dataset, not for an IterableDataset", _WITHOUT_STATE)
         if any(reader.get("dataset_state") is not None for reader in readers):
-            raise _refusal("holds the Dataset's own state, which shardfeed doesn't load", f"save that yourself, {_WITHOUT_STATE}")
+            raise _refusal(
+                "holds the Dataset's own state, which shardfeed doesn't load", f"save that yourself, {_WITHOUT_STATE}"
+            )
         # torchdata's BatchSampler wraps the states of its sampler. Version 0.11 has moved its state to its iterator.
         self._rows: int | None = None
         self._is_old = self._of_iterator is None
@@ -130,8 +132,12 @@ class TorchdataState:
         sampler: Any = samplers.outer if self._rows is None else getattr(samplers.outer, "sampler", None)
         has_shuffle = isinstance(self._of_iterator, Mapping) and set(self._of_iterator) == {"generator", "yielded"}
         if self._of_iterator is not None and (not has_shuffle or self._of_sampler is not None):
-            raise _refusal("holds the own state of the sampler's iterator, which shardfeed doesn't load", _WITHOUT_STATE)
-        lacks_method = self._of_sampler is not None and not any(sampler is each for each in sampler_states.stateful(samplers))
+            raise _refusal(
+                "holds the own state of the sampler's iterator, which shardfeed doesn't load", _WITHOUT_STATE
+            )
+        lacks_method = self._of_sampler is not None and not any(
+            sampler is each for each in sampler_states.stateful(samplers)
+        )
         if sampler is None or lacks_method or has_shuffle != iterates_as(sampler, _SHUFFLING):
             raise _refusal("is from another kind of sampler", _SAME_LOADER)
         if has_shuffle and self._is_old and sampler.generator is samplers.generator:
@@ -144,7 +150,9 @@ class TorchdataState:
         if self._rows is not None and self._at_snapshot:
             size = samplers.outer.batch_size
             if self._rows not in (self._at_snapshot * size, samplers.length(record.start, samplers.outer.sampler)):
-                raise _refusal(f"has {self._rows} rows in {self._at_snapshot} batches, and now batch_size is {size}", _SAME_LOADER)
+                raise _refusal(
+                    f"has {self._rows} rows in {self._at_snapshot} batches, and now batch_size is {size}", _SAME_LOADER
+                )
         if not record.in_order and self.given not in (0, record.length):
             raise _refusal("doesn't say which batches the loop has got with in_order=False", _AT_THE_END)
 
@@ -171,7 +179,10 @@ class TorchdataState:
             again = copy.copy(record)
             self._draw(again, samplers, record.drawn, 0)
         if again.checksum != checksum:
-            raise _refusal(f"doesn't say how {type(sampler).__name__} had shuffled this epoch", f"{_AT_THE_END}, or leave the state out to begin a new epoch")
+            raise _refusal(
+                f"doesn't say how {type(sampler).__name__} had shuffled this epoch",
+                f"{_AT_THE_END}, or leave the state out to begin a new epoch",
+            )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
         """Go on from a sampler's own state."""
@@ -190,7 +201,9 @@ class TorchdataState:
         if starts_again and self.given != length:
             raise _refusal(f"doesn't say where {type(sampler).__name__} was within its epoch", _AT_THE_END)
         self.left = self.left or starts_again
-        if not self.left or rest != self.given - self._at_snapshot:  # else the count has brought the sampler to the epoch's end
+        if (
+            not self.left or rest != self.given - self._at_snapshot
+        ):  # else the count has brought the sampler to the epoch's end
             samplers.restore(before)
             sampler.load_state_dict(typed_json.loads(text))
         if not self.left:

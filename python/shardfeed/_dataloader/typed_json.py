@@ -17,7 +17,9 @@ _SCALARS = frozenset({type(None), bool, int, float, str})
 _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict, Counter)}
 _PATHS = {type(path).__name__: type(path) for path in (Path(), PurePath())}
-_FACTORIES = {repr(kind): kind for kind in (None, bool, int, float, str, list, dict, set, deque, Counter)}  # of a defaultdict
+_FACTORIES = {
+    repr(kind): kind for kind in (None, bool, int, float, str, list, dict, set, deque, Counter)
+}  # of a defaultdict
 
 
 def dumps(value: object, classes: Sequence[type] = ()) -> str:

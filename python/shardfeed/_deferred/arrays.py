@@ -36,7 +36,9 @@ _TYPES = ("uint8", "float16", "float32", "float64")
 class Steps:
     """Calls that turn an RGB image into an array, and that treat all pixels alike. They may move the axis of the channels."""
 
-    def __init__(self, apply: Callable[[Image], Array], dtype: numpy.dtype[Any], is_planar: bool, keeps_values: bool) -> None:
+    def __init__(
+        self, apply: Callable[[Image], Array], dtype: numpy.dtype[Any], is_planar: bool, keeps_values: bool
+    ) -> None:
         self.apply = apply
         self.dtype = dtype
         self.is_planar = is_planar  # whether the channels come first
@@ -72,7 +74,9 @@ class Steps:
             is_planar = array.shape == (3, _SIDE, _SIDE)
             if array.dtype.name not in _TYPES or not (is_planar or array.shape == (_SIDE, _SIDE, 3)):
                 return None
-            keeps_values = array.dtype == "uint8" and numpy.array_equal(array.transpose(1, 2, 0) if is_planar else array, image)
+            keeps_values = array.dtype == "uint8" and numpy.array_equal(
+                array.transpose(1, 2, 0) if is_planar else array, image
+            )
         return Steps(apply, array.dtype, is_planar, keeps_values)
 
 
@@ -91,7 +95,14 @@ class StandIn:
 
     __slots__ = ("__weakref__", "_array", "_family", "_make", "recording", "spec", "steps")
 
-    def __init__(self, recording: Recording, spec: ImageSpec, steps: Steps, make: Callable[[], Array], family: list[weakref.ref[StandIn]]) -> None:
+    def __init__(
+        self,
+        recording: Recording,
+        spec: ImageSpec,
+        steps: Steps,
+        make: Callable[[], Array],
+        family: list[weakref.ref[StandIn]],
+    ) -> None:
         self.recording = recording
         self.spec = spec
         self.steps = steps
@@ -100,7 +111,9 @@ class StandIn:
         self._family = family
         family.append(weakref.ref(self))
 
-    def then(self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: Steps) -> StandIn:
+    def then(
+        self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: Steps
+    ) -> StandIn:
         """Return the stand-in for function(array, **options), whose values are those of spec and steps."""
         return StandIn(self.recording, spec, steps, lambda: function(self._array, **options), self._family)
 
@@ -136,7 +149,9 @@ class StandIn:
     def __getattr__(self, name: str) -> Any:
         return getattr(self.get(), name)
 
-    def __array_function__(self, function: Callable[..., object], types: object, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
+    def __array_function__(
+        self, function: Callable[..., object], types: object, args: tuple[object, ...], kwargs: dict[str, object]
+    ) -> object:
         return function(*real(args), **real(kwargs))
 
     def __array_ufunc__(self, ufunc: numpy.ufunc, method: str, *args: object, **kwargs: object) -> object:
@@ -149,7 +164,16 @@ def _forward(name: str) -> Callable[..., object]:
 
 # Python looks for these in the class.
 _OPERATORS = {name for name in vars(operator) if name.startswith("__") and name != "__doc__"}
-for _name in {*_OPERATORS, *(f"__r{name[2:]}" for name in _OPERATORS), "__array__", "__bool__", "__copy__", "__iter__", "__len__", "__repr__"}:
+for _name in {
+    *_OPERATORS,
+    *(f"__r{name[2:]}" for name in _OPERATORS),
+    "__array__",
+    "__bool__",
+    "__copy__",
+    "__iter__",
+    "__len__",
+    "__repr__",
+}:
     if _name in vars(numpy.ndarray):
         setattr(StandIn, _name, _forward(_name))
 

@@ -40,7 +40,9 @@ def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str,
         except Exception as error:
             return f"only the deferred calls raise {type(error).__name__}: {error}"
     with recording_into(None):
-        return next((name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), "")
+        return next(
+            (name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), ""
+        )
 
 
 def files() -> list[bytes]:
@@ -57,7 +59,9 @@ def files() -> list[bytes]:
 
 def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str, Sample]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
-    results = [(f"{name} in mode {picture.mode}", call(picture)) for picture in pictures for name, call in calls.items()]
+    results = [
+        (f"{name} in mode {picture.mode}", call(picture)) for picture in pictures for name, call in calls.items()
+    ]
     for picture in pictures:  # the ways from a spec to pixels, and back
         ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
         results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
@@ -90,7 +94,11 @@ def _pillow_calls() -> dict[str, ImageCall]:
         return canvas
 
     return {
-        **{f"resize to {size} with filter {resample}": resize(size, resample) for size in ((81, 60), (60, 19)) for resample in range(6)},
+        **{
+            f"resize to {size} with filter {resample}": resize(size, resample)
+            for size in ((81, 60), (60, 19))
+            for resample in range(6)
+        },
         **{f"rotate with filter {resample}": rotate(resample) for resample in (0, 2, 3)},
         **{f"{name} by {factor}": enhance(name, factor) for name in ENHANCERS.values() for factor in (0.3, 1.7)},
         "convert": lambda image: image.convert("L").convert("RGB"),

@@ -11,7 +11,9 @@ from .specs import ImageSpec, Size, SourceImage
 _STEP = 6_000  # to make an image or a tensor deferred, and to describe it to Go
 _CALL = 60_000  # for one call to Go, with its copies and cold caches
 _MOST_LOSS = 400_000  # after which the rest of a batch isn't recorded
-_FREE_OPERATIONS = frozenset({"crop", "pad", "rgb", "transpose"})  # which take Pillow about as long as recording them takes
+_FREE_OPERATIONS = frozenset(
+    {"crop", "pad", "rgb", "transpose"}
+)  # which take Pillow about as long as recording them takes
 
 
 class CostEstimate:
@@ -78,7 +80,9 @@ class CostEstimate:
     def add_call(self, sources: list[SourceImage], repeated: list[SourceImage]) -> None:
         """Count a call to Go. repeated has those of its sources that Go has computed before, and may have to decode again."""
         self._added += _CALL
-        self._added += sum(area(each.size) for each in repeated if isinstance(each.data, bytes) and each is not self._last_file)
+        self._added += sum(
+            area(each.size) for each in repeated if isinstance(each.data, bytes) and each is not self._last_file
+        )
         if isinstance(sources[-1].data, bytes):
             self._last_file = sources[-1]
 

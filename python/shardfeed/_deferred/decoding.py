@@ -28,7 +28,9 @@ class _File(torch.Tensor):
     """The bytes of a file, on their way to an operator."""
 
     @classmethod
-    def __torch_function__(cls, function: Callable[..., object], types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+    def __torch_function__(
+        cls, function: Callable[..., object], types: object, args: Sequence[Any] = (), kwargs: Any = None
+    ) -> Any:
         with tensors.without_subclass_hooks():
             args = list(map(_ordinary, args))
         name = str(function)
@@ -37,7 +39,9 @@ class _File(torch.Tensor):
             spec = _spec_of(thread.recording, _by_torchvision, *args)
         elif name == "torchcodec_ns.decode_jpeg.default" and len(args) == 2 and not kwargs:
             spec = _spec_of(thread.recording, _by_torchcodec, args[0], args[1], applies_exif=True)
-        return function(*args, **kwargs or {}) if spec is None else tensors.of_image(thread.recording, spec, _as_decoded)
+        return (
+            function(*args, **kwargs or {}) if spec is None else tensors.of_image(thread.recording, spec, _as_decoded)
+        )
 
 
 def _ordinary(argument: Any) -> Any:
@@ -60,11 +64,18 @@ def decode(recording: Recording, original: Callable[..., object], data: Any, *ar
     return original(data.as_subclass(_File), *args, **kwargs)
 
 
-def _spec_of(recording: Recording, decoder: Callable[[bytes], Image], data: torch.Tensor, mode: object, applies_exif: object) -> ImageSpec | None:
+def _spec_of(
+    recording: Recording, decoder: Callable[[bytes], Image], data: torch.Tensor, mode: object, applies_exif: object
+) -> ImageSpec | None:
     """Return the spec of a file, if it is certain that the operator would decode it as Go does."""
     file = data.numpy().tobytes() if data[:2].tolist() == list(jpeg.START) else b""
     frame = jpeg.frame_of(file)
-    if frame is None or not is_size(frame.size) or min(frame.size) < 2 or not jpeg.will_load(file, frame.mode, frame.size):
+    if (
+        frame is None
+        or not is_size(frame.size)
+        or min(frame.size) < 2
+        or not jpeg.will_load(file, frame.mode, frame.size)
+    ):
         recording.refused = "a file of decode_image: it is no plain JPEG file, so the library has decoded it"
         return None
     if type(applies_exif) is not bool or (applies_exif and not frame.is_upright):
@@ -80,13 +91,21 @@ def _spec_of(recording: Recording, decoder: Callable[[bytes], Image], data: torc
 
 
 def _by_torchcodec(file: bytes) -> Image:
-    return of_tensor(torch.ops.torchcodec_ns.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED))
+    return of_tensor(
+        torch.ops.torchcodec_ns.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED)
+    )
 
 
 def _by_torchvision(file: bytes) -> Image:
-    return of_tensor(torch.ops.image.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED, False))
+    return of_tensor(
+        torch.ops.image.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED, False)
+    )
 
 
 def _as_decoded(image: Image) -> torch.Tensor:
     """Return the pixels of an image in a tensor with the strides that the operators choose."""
-    return torch.frombuffer(bytearray(image.tobytes()), dtype=torch.uint8).view(image.height, image.width, -1).permute(2, 0, 1)
+    return (
+        torch.frombuffer(bytearray(image.tobytes()), dtype=torch.uint8)
+        .view(image.height, image.width, -1)
+        .permute(2, 0, 1)
+    )

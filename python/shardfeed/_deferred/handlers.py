@@ -35,7 +35,9 @@ _FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
-_DECODERS = "torchvision.io.image"  # which torchvision has deprecated. If they are gone or patched, all else is still recorded.
+_DECODERS = (
+    "torchvision.io.image"  # which torchvision has deprecated. If they are gone or patched, all else is still recorded.
+)
 _CODECS = "torchcodec.decoders._image_decoders"  # their successors, of which the same holds
 _NEAREST = 0
 _BICUBIC = 3
@@ -64,7 +66,11 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
         return None
     core = image.im
     work = work or area(image.size)
-    is_worth = work >= max(_FEWEST_PIXELS, area(image.size) // 2) and is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
+    is_worth = (
+        work >= max(_FEWEST_PIXELS, area(image.size) // 2)
+        and is_size(image.size)
+        and (core.mode, core.size) == (image.mode, image.size)
+    )
     return recording.copy_of(core) if is_worth and recording.permit() else None
 
 
@@ -130,9 +136,15 @@ def _load_file(recording: Recording, self: Any) -> object:
     if has_core(self):
         return _load(recording, self)
     mode, size = self.mode, self.size
-    is_jpeg = type(self) is pillow("JpegImagePlugin").JpegImageFile and isinstance(self.fp, io.IOBase) and not self.decoderconfig
+    is_jpeg = (
+        type(self) is pillow("JpegImagePlugin").JpegImageFile
+        and isinstance(self.fp, io.IOBase)
+        and not self.decoderconfig
+    )
     if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not is_size(size):
-        recording.refused = f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
+        recording.refused = (
+            f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
+        )
         return NotImplemented
     if self.fp.closed or recording.cost.is_hopeless() or not recording.permit_file(size):
         return NotImplemented
@@ -141,13 +153,17 @@ def _load_file(recording: Recording, self: Any) -> object:
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
-    if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):  # the caller may read on
+    if (
+        not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END)
+    ):  # the caller may read on
         return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
         if self._exclusive_fp and type(file) is bytes:  # Pillow decodes what we have read
             self.fp.close()
             self.fp = io.BytesIO(file)
-        recording.refused = f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
+        recording.refused = (
+            f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
+        )
         return NotImplemented
     self.map = None
     self.tile = []
@@ -161,7 +177,9 @@ def _load_file(recording: Recording, self: Any) -> object:
 def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object) -> object:
     """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
     pixels = images.pixels_of(self)
-    if pixels is not None and (args or kwargs):  # a raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute
+    if pixels is not None and (
+        args or kwargs
+    ):  # a raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute
         recording.replay(pixels, "PIL.Image.tobytes")
         return NotImplemented
     spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
@@ -201,13 +219,23 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
     return _result(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
 
 
-def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None) -> object:
+def _resize(
+    recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None
+) -> object:
     size = _integers(size, 2)
     resample = _BICUBIC if resample is None else _integer(resample)
-    if size is None or not is_size(size) or resample not in _RESIZE_FILTERS or reducing_gap is not None or size == self.size:
+    if (
+        size is None
+        or not is_size(size)
+        or resample not in _RESIZE_FILTERS
+        or reducing_gap is not None
+        or size == self.size
+    ):
         return NotImplemented
     part = () if box is None else _reals(box, 4) if type(box) is tuple else None
-    if part is None or (part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)):
+    if part is None or (
+        part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)
+    ):
         return NotImplemented
     read = 0 if resample == _NEAREST else int((part[2] - part[0]) * (part[3] - part[1])) if part else area(self.size)
     spec = _spec_of(recording, self, work=max(read, area(size)))
@@ -226,15 +254,33 @@ def _transpose(recording: Recording, self: Image, method: Any) -> object:
     return _result(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
 
 
-def _transform(recording: Recording, self: Image, size: Any, method: object, data: object = None, resample: object = 0, fill: object = 1, fillcolor: object = None) -> object:
+def _transform(
+    recording: Recording,
+    self: Image,
+    size: Any,
+    method: object,
+    data: object = None,
+    resample: object = 0,
+    fill: object = 1,
+    fillcolor: object = None,
+) -> object:
     size = _integers(size, 2) if type(size) is tuple else None
     matrix = _reals(data, 6)
     resample = _integer(resample)
     color = _color(fillcolor, self.mode)
-    if size is None or not is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
+    if (
+        size is None
+        or not is_size(size)
+        or _integer(method) != 0
+        or matrix is None
+        or resample not in _AFFINE_FILTERS
+        or color is None
+    ):
         return NotImplemented
     mode = self.mode
-    unloaded = self._new(pillow().core.new("L", (1, 1)))  # Pillow copies the info before it loads the image, which may add to it
+    unloaded = self._new(
+        pillow().core.new("L", (1, 1))
+    )  # Pillow copies the info before it loads the image, which may add to it
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
@@ -263,7 +309,11 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
 
 
 def _filter(recording: Recording, self: Image, filter: Any) -> object:
-    if type(filter) is not pillow("ImageFilter").GaussianBlur or vars(filter).keys() != {"radius"} or type(filter.radius) not in (int, float):
+    if (
+        type(filter) is not pillow("ImageFilter").GaussianBlur
+        or vars(filter).keys() != {"radius"}
+        or type(filter.radius) not in (int, float)
+    ):
         return NotImplemented
     spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
     if spec is None:
@@ -315,7 +365,13 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     if type(border) is int:
         border = (border, border)
     sides = _integers(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
-    if sides is None or min(sides) < 0 or fill is None or images.pixels_of(image) is None or "transparency" in image.info:
+    if (
+        sides is None
+        or min(sides) < 0
+        or fill is None
+        or images.pixels_of(image) is None
+        or "transparency" in image.info
+    ):
         return NotImplemented
     size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
     color = _color(fill, image.mode)
@@ -358,13 +414,20 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
     if visible != spec.size:
         spec = spec.then(ImageOperation("crop", (left - x, top - y, right - x, bottom - y)), visible)
     if visible != canvas.size:
-        spec = spec.then(ImageOperation("pad", (left, top, self.width - right, self.height - bottom, *canvas.color)), canvas.size)
+        spec = spec.then(
+            ImageOperation("pad", (left, top, self.width - right, self.height - bottom, *canvas.color)), canvas.size
+        )
     images.defer_canvas(recording, self, spec)
     return None
 
 
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
-    if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
+    if (
+        type(hue_factor) is not float
+        or not -0.5 <= hue_factor <= 0.5
+        or getattr(img, "mode", None) != "RGB"
+        or not _wraps_hue()
+    ):
         return NotImplemented
     spec = _spec_of(recording, img, work=None)
     if spec is None or spec.mode != "RGB":
@@ -415,7 +478,9 @@ def _to_tensor(name: str) -> Handler:
 def _normalize(recording: Recording, tensor: object, mean: object, std: object, inplace: object = False) -> object:
     if not is_pending(tensor):
         return NotImplemented
-    return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
+    return _tensors().normalized(
+        _diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace
+    )
 
 
 def _decoder(module: str, name: str) -> Handler:
@@ -459,12 +524,20 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     },
     "PIL.ImageFile": {"ImageFile.load": _load_file},
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
-    "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
+    "PIL.ImageOps": {
+        "autocontrast": _by_histogram("autocontrast"),
+        "equalize": _by_histogram("equalize"),
+        "expand": _expand,
+    },
     "torch.nn.parameter": {"Parameter.__new__": _parameter},
     _CODECS: {"decode_jpeg": _decoder(_CODECS, "decode_jpeg")},  # which decode_image calls
     _DECODERS: {name: _decoder(_DECODERS, name) for name in ("decode_image", "decode_jpeg")},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
-    "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
+    "torchvision.transforms.functional": {
+        "normalize": _normalize,
+        "pil_to_tensor": _to_tensor("pil_to_tensor"),
+        "to_tensor": _to_tensor("to_tensor"),
+    },
 }
 # A model may call these too, and torch.compile would compile it again for their other code. Pending tensors do without them.
 _ONLY_IN_WORKERS = frozenset({"normalize"})
@@ -491,7 +564,12 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
 def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
     for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
         importlib.import_module(f"PIL.{module}")
-    return [(module, path) for module in _HANDLERS if with_torchvision or module.startswith("PIL.") for path in _HANDLERS[module]]
+    return [
+        (module, path)
+        for module in _HANDLERS
+        if with_torchvision or module.startswith("PIL.")
+        for path in _HANDLERS[module]
+    ]
 
 
 def _diversion(module: str, path: str) -> Diversion:

@@ -22,7 +22,9 @@ class Pixels(Deferred):
         self.source = spec.source
         self.mode = spec.mode
         self.size = spec.size
-        self.was_read = False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
+        self.was_read = (
+            False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
+        )
 
     def outputs(self) -> list[Output]:
         return [Output.of_image(self.spec, self.recording.buffer)]

@@ -21,7 +21,12 @@ END = b"\xff\xd9"
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
 _EXIF = 0xE1
-_UPRIGHT = 0x112, 3, 1, 1  # an entry of EXIF: the tag of the orientation, the type of 16 bits, one value, and that value
+_UPRIGHT = (
+    0x112,
+    3,
+    1,
+    1,
+)  # an entry of EXIF: the tag of the orientation, the type of 16 bits, one value, and that value
 _MODES = {1: "L", 3: "RGB"}  # by the number of components
 _SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
 _FIRST_RESTART = 0xD0  # of eight
@@ -43,7 +48,11 @@ def frame_of(file: bytes) -> Frame | None:
     if len(frames) != 1 or len(frames[0]) < 6 or frames[0][0] != 8 or frames[0][5] not in _MODES:
         return None
     size = int.from_bytes(frames[0][3:5], "big"), int.from_bytes(frames[0][1:3], "big")
-    return Frame(_MODES[frames[0][5]], size, all(_is_upright(file[start:end]) for marker, start, end in segments if marker == _EXIF))
+    return Frame(
+        _MODES[frames[0][5]],
+        size,
+        all(_is_upright(file[start:end]) for marker, start, end in segments if marker == _EXIF),
+    )
 
 
 def _is_upright(segment: bytes) -> bool:

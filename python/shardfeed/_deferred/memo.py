@@ -8,7 +8,9 @@ from typing import Any, TypeVar
 _Result = TypeVar("_Result")
 
 
-def recall(results: dict[object, _Result], most: int, key: object, compute: Callable[..., _Result], *args: Any) -> _Result:
+def recall(
+    results: dict[object, _Result], most: int, key: object, compute: Callable[..., _Result], *args: Any
+) -> _Result:
     """Return the result for a key, or else compute(*args). None is computed again. Keys may be random, so results is emptied when it is full."""
     result = results.get(key)
     if result is None:

@@ -20,7 +20,16 @@ _LARGEST = 3  # size of a miniature. So an operand with a value for each channel
 _GAP = 4  # a stride grows this much at a gap. That leaves room for the stride of a dimension of size 1.
 _MOST_VALUES = 1 << 16  # in the memory of a miniature
 _MOST_OUTCOMES = 1024
-_TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)
+_TYPES = (
+    torch.uint8,
+    torch.int16,
+    torch.int32,
+    torch.int64,
+    torch.float16,
+    torch.bfloat16,
+    torch.float32,
+    torch.float64,
+)
 
 
 class Miniature(NamedTuple):
@@ -59,7 +68,9 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
         small[stride] = between
     if small[end] > _MOST_VALUES:
         return None
-    return Miniature(tuple([min(size, _LARGEST) for size in shape]), tuple([small[stride] for stride in strides]), dtype)
+    return Miniature(
+        tuple([min(size, _LARGEST) for size in shape]), tuple([small[stride] for stride in strides]), dtype
+    )
 
 
 def outcome(key: object, function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:

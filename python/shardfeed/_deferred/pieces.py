@@ -149,7 +149,9 @@ def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | N
 
 
 @functools.lru_cache(_REMEMBERED)
-def _regrouped(old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape) -> tuple[Shape, tuple[Digits, ...]] | None:
+def _regrouped(
+    old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape
+) -> tuple[Shape, tuple[Digits, ...]] | None:
     """Return the starts and the digits of a piece in another shape."""
     old_strides = row_major(old_shape)
     position = sum([start * stride for start, stride in zip(old_starts, old_strides)])
@@ -207,7 +209,12 @@ def flipped(piece: Piece, dimension: int, size: int) -> Piece:
         origin[axis] += (length - 1) * step
     start = size - piece.starts[dimension] - extent(digits)
     backwards = tuple([Digit(length, axis, -step) for length, axis, step in digits])
-    return Piece(piece.part, tuple(origin), replaced(piece.starts, dimension, start), replaced(piece.digits, dimension, backwards))
+    return Piece(
+        piece.part,
+        tuple(origin),
+        replaced(piece.starts, dimension, start),
+        replaced(piece.digits, dimension, backwards),
+    )
 
 
 def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> list[Piece] | None:
@@ -216,19 +223,25 @@ def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> l
     for piece in pieces:
         if any(times > 1 and extent(digits) != size for times, digits, size in zip(repeats, piece.digits, shape)):
             return None
-        result.append(piece._replace(digits=tuple([_digit(times, 0, 0) + digits for times, digits in zip(repeats, piece.digits)])))
+        result.append(
+            piece._replace(digits=tuple([_digit(times, 0, 0) + digits for times, digits in zip(repeats, piece.digits)]))
+        )
     return result
 
 
 def moved(piece: Piece, dimension: int, distance: int) -> Piece:
     """Return a piece whose box starts later."""
-    return Piece(piece.part, piece.origin, replaced(piece.starts, dimension, piece.starts[dimension] + distance), piece.digits)
+    return Piece(
+        piece.part, piece.origin, replaced(piece.starts, dimension, piece.starts[dimension] + distance), piece.digits
+    )
 
 
 def stacked(piece: Piece, dimension: int, index: int) -> Piece:
     """Return a piece with a new dimension, in which it has one index."""
     part, origin, starts, digits = piece
-    return Piece(part, origin, (*starts[:dimension], index, *starts[dimension:]), (*digits[:dimension], (), *digits[dimension:]))
+    return Piece(
+        part, origin, (*starts[:dimension], index, *starts[dimension:]), (*digits[:dimension], (), *digits[dimension:])
+    )
 
 
 def replaced(values: Sequence[Any], index: int, value: object) -> tuple[Any, ...]:

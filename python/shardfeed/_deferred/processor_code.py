@@ -12,8 +12,13 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, GetSetDescriptorType
 from typing import Any
 
-_PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}) - {"unittest"}
-_SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")  # which give other libraries only arrays that they have made
+_PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}) - {
+    "unittest"
+}
+_SHARED_STEPS = (
+    "transformers.image_transforms",
+    "transformers.image_utils",
+)  # which give other libraries only arrays that they have made
 
 
 def names_used(cls: type, method: FunctionType) -> set[str] | None:
@@ -34,7 +39,11 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
         if id(function) in seen or not callable(function):
             continue
         seen.add(id(function))
-        module = function.__globals__.get("__name__") if type(function) is FunctionType else getattr(function, "__module__", None)
+        module = (
+            function.__globals__.get("__name__")
+            if type(function) is FunctionType
+            else getattr(function, "__module__", None)
+        )
         if isinstance(function, functools.partial) or str(module).partition(".")[0] not in _PACKAGES:
             return None
         waiting.append(getattr(function, "__wrapped__", None))

@@ -76,7 +76,9 @@ def _findings_of(recording: Recording) -> _Findings:
     if recording not in _findings:
         runner = recording.runner
         key = f"image processors, with backends: {_BACKENDS in sys.modules}, with torch: {'torch' in sys.modules}"
-        is_trusted = recording.permit() and not runner.difference(runner.verdict(key, lambda: _compare(recording)), "the steps of transformers")
+        is_trusted = recording.permit() and not runner.difference(
+            runner.verdict(key, lambda: _compare(recording)), "the steps of transformers"
+        )
         _findings[recording] = _Findings(is_trusted)
     return _findings[recording]
 
@@ -95,7 +97,9 @@ def _names_used(recording: Recording, processor: object, method: FunctionType) -
 def _preprocess(method: FunctionType, recording: Recording, self: object, /, *args: object, **kwargs: object) -> object:
     """Run a processor's method preprocess, with stand-ins if they are safe."""
     uses_tensors = isinstance(self, getattr(sys.modules.get(_BACKENDS), "TorchvisionBackend", ()))
-    names = None if uses_tensors or any(map(callable, [*args, *kwargs.values()])) else _names_used(recording, self, method)
+    names = (
+        None if uses_tensors or any(map(callable, [*args, *kwargs.values()])) else _names_used(recording, self, method)
+    )
     with _with_stand_ins(names is not None and names.isdisjoint(_NEED_REAL_ARRAYS)):
         result = method(self, *args, **kwargs)
         return arrays.real(result) if _scope.has_stand_ins else result
@@ -118,13 +122,25 @@ def _process_image(backend: str) -> Handler:
     """Return the handler of a backend's conversion, whose result has the channels first."""
 
     def convert(
-        recording: Recording, self: Any, image: object, do_convert_rgb: object = None, input_data_format: object = None, device: object = None, **others: object
+        recording: Recording,
+        self: Any,
+        image: object,
+        do_convert_rgb: object = None,
+        input_data_format: object = None,
+        device: object = None,
+        **others: object,
     ) -> object:
         cls = getattr(sys.modules[_BACKENDS], backend)
         gives_array = backend == "PilBackend"
-        if (gives_array and not _scope.has_stand_ins) or input_data_format is not None or str(device) not in ("None", "cpu"):
+        if (
+            (gives_array and not _scope.has_stand_ins)
+            or input_data_format is not None
+            or str(device) not in ("None", "cpu")
+        ):
             return NotImplemented
-        if (do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb) or _names_used(recording, self, cls.process_image) is None:
+        if (do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb) or _names_used(
+            recording, self, cls.process_image
+        ) is None:
             return NotImplemented
         spec = _spec_of(recording, image, do_convert_rgb)
         array = NotImplemented if spec is None else _with_channels(arrays.of_image(recording, spec), _FIRST)
@@ -145,7 +161,12 @@ def _layout(array: StandIn) -> str:
 
 def _is_deferred(recording: Recording, array: Any, layout: object = None) -> bool:
     """Report whether a value is a stand-in that is still deferred, and that has the layout that the caller names, if any."""
-    return type(array) is StandIn and array.recording is recording and array.is_deferred() and layout in (None, _layout(array))
+    return (
+        type(array) is StandIn
+        and array.recording is recording
+        and array.is_deferred()
+        and layout in (None, _layout(array))
+    )
 
 
 def _with_channels(array: StandIn, layout: object) -> Any:
@@ -174,14 +195,31 @@ def _by_pixel(name: str) -> Handler:
 
 
 def _resize(
-    recording: Recording, image: Any, size: object, resample: object = None, reducing_gap: object = None, data_format: object = None,
-    return_numpy: object = True, input_data_format: object = None,
+    recording: Recording,
+    image: Any,
+    size: object,
+    resample: object = None,
+    reducing_gap: object = None,
+    data_format: object = None,
+    return_numpy: object = True,
+    input_data_format: object = None,
 ) -> object:
     """Give the library's function a deferred image, which it would otherwise make of the array."""
-    if not _is_deferred(recording, image, input_data_format) or not image.steps.keeps_values or data_format not in (None, _FIRST, _LAST):
+    if (
+        not _is_deferred(recording, image, input_data_format)
+        or not image.steps.keeps_values
+        or data_format not in (None, _FIRST, _LAST)
+    ):
         return NotImplemented
     resize = _diversion(_TRANSFORMS, "resize").original
-    resized = resize(images.new_image(recording, image.spec), size, resample, reducing_gap, return_numpy=False, input_data_format=_LAST)
+    resized = resize(
+        images.new_image(recording, image.spec),
+        size,
+        resample,
+        reducing_gap,
+        return_numpy=False,
+        input_data_format=_LAST,
+    )
     if not return_numpy:
         return resized
     layout = data_format or _layout(image)
@@ -191,9 +229,19 @@ def _resize(
     return _with_channels(arrays.of_image(recording, pixels.spec), layout)
 
 
-def _center_crop(recording: Recording, image: Any, size: Any, data_format: object = None, input_data_format: object = None) -> object:
-    is_plain = type(size) in (list, tuple) and len(size) == 2 and all(type(side) is int and side >= _SHORTEST_SIDE for side in size)
-    if not is_plain or not _is_deferred(recording, image, input_data_format) or data_format not in (None, _layout(image)):
+def _center_crop(
+    recording: Recording, image: Any, size: Any, data_format: object = None, input_data_format: object = None
+) -> object:
+    is_plain = (
+        type(size) in (list, tuple)
+        and len(size) == 2
+        and all(type(side) is int and side >= _SHORTEST_SIDE for side in size)
+    )
+    if (
+        not is_plain
+        or not _is_deferred(recording, image, input_data_format)
+        or data_format not in (None, _layout(image))
+    ):
         return NotImplemented
     height, width = size
     left = (image.spec.size[0] - width) // 2
@@ -205,13 +253,17 @@ def _center_crop(recording: Recording, image: Any, size: Any, data_format: objec
     return image.then(_diversion(_TRANSFORMS, "center_crop").original, options, spec, image.steps)
 
 
-def _convert_to_tensors(recording: Recording, self: Any, tensor_type: object = None, skip_tensor_conversion: Any = None) -> object:
+def _convert_to_tensors(
+    recording: Recording, self: Any, tensor_type: object = None, skip_tensor_conversion: Any = None
+) -> object:
     """Replace each list of stand-ins by a stack of pending tensors, and other stand-ins by arrays. The library converts the rest."""
     if not _scope.has_stand_ins or tensor_type is None:
         return NotImplemented
     torch = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
-    if torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu:  # the program may have another default device
+    if (
+        torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu
+    ):  # the program may have another default device
         for key, value in list(self.items()):
             is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
             if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:
@@ -221,7 +273,9 @@ def _convert_to_tensors(recording: Recording, self: Any, tensor_type: object = N
 
 
 HANDLERS: dict[str, dict[str, Handler]] = {
-    _BACKENDS: {f"{backend}.process_image": _process_image(backend) for backend in ("PilBackend", "TorchvisionBackend")},
+    _BACKENDS: {
+        f"{backend}.process_image": _process_image(backend) for backend in ("PilBackend", "TorchvisionBackend")
+    },
     _FEATURES: {"BatchFeature.convert_to_tensors": _convert_to_tensors},
     _TRANSFORMS: {
         "center_crop": _center_crop,
@@ -235,7 +289,12 @@ HANDLERS: dict[str, dict[str, Handler]] = {
 def diversions() -> list[Diversion]:
     """Return the diversions of the shared steps, and of each imported processor's preprocess. Return none if a step is patched or missing."""
     try:
-        steps = [_diversion(module, path) for module in HANDLERS if module != _BACKENDS or module in sys.modules for path in HANDLERS[module]]
+        steps = [
+            _diversion(module, path)
+            for module in HANDLERS
+            if module != _BACKENDS or module in sys.modules
+            for path in HANDLERS[module]
+        ]
     except LookupError:
         return []
     methods = (vars(cls).get("preprocess") for cls in _with_subclasses(sys.modules[_BASE].BaseImageProcessor))
@@ -255,7 +314,11 @@ def _diversion(module: str, path: str) -> Diversion:
 def _scope_of(method: FunctionType) -> Diversion | None:
     """Return the diversion of a method preprocess of the library. One that calls super has a closure, and leaves the work to its base."""
     function = inspect.unwrap(method, stop=lambda each: not getattr(each, "__closure__", None))
-    if type(function) is not FunctionType or function.__closure__ or not function.__globals__.get("__name__", "").startswith("transformers."):
+    if (
+        type(function) is not FunctionType
+        or function.__closure__
+        or not function.__globals__.get("__name__", "").startswith("transformers.")
+    ):
         return None
     return _diverted_method(function)
 
@@ -294,8 +357,16 @@ def _compare(recording: Recording) -> Verdict:
 
     calls: dict[str, check.ImageCall] = {"the steps on arrays": prepare}
     if "torch" in sys.modules:
-        calls["BatchFeature"] = lambda image: sys.modules[_FEATURES].BatchFeature({"pixels": [prepare(image)]}, "pt")["pixels"]
+        calls["BatchFeature"] = lambda image: sys.modules[_FEATURES].BatchFeature({"pixels": [prepare(image)]}, "pt")[
+            "pixels"
+        ]
     if _BACKENDS in sys.modules:
         backends = ["PilBackend", "TorchvisionBackend"] if has_torchvision() else ["PilBackend"]
-        calls |= {f"{backend} with do_convert_rgb={converts}": process(backend, converts) for backend in backends for converts in (False, True)}
-    return Verdict(check.difference(recording.runner, recording.differing, {name: checking(call) for name, call in calls.items()}))
+        calls |= {
+            f"{backend} with do_convert_rgb={converts}": process(backend, converts)
+            for backend in backends
+            for converts in (False, True)
+        }
+    return Verdict(
+        check.difference(recording.runner, recording.differing, {name: checking(call) for name, call in calls.items()})
+    )

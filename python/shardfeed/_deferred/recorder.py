@@ -32,7 +32,9 @@ _SAMPLES_BEFORE_SMALL_FILES = 2048
 # Why a batch has gained nothing.
 _FEW_CALLS = "only some batches call a function of Pillow or torchvision that Go can take over"
 _CHEAP_CALLS = "the calls of Pillow are too cheap for Go to be faster, or Go doesn't have them for these images"
-_NO_GAIN = "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"
+_NO_GAIN = (
+    "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"
+)
 _SMALL_FILES = "the images are so small that starting Go pays off only after a few thousand samples"
 _ON_TRIAL = "a few batches are left to Python, to measure whether Go is faster"
 
@@ -104,7 +106,9 @@ class Recorder:
         deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        if deferred and not (last.reason or last.has_failed):  # Go has computed the images, so the reason against a plan is none for work in Python
+        if deferred and not (
+            last.reason or last.has_failed
+        ):  # Go has computed the images, so the reason against a plan is none for work in Python
             report.reason = ""
         report.reason = report.reason or last.reason
         report.refused = report.refused or last.refused

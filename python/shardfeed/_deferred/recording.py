@@ -24,7 +24,9 @@ Holder = Any  # a deferred Pillow image or a pending tensor
 BySource = dict[SourceImage, list[Output]]
 
 _MOST_WAITING = 32 << 20  # bytes of files and copied pixels that wait for Go
-_MOST_IN_CALL = 8 << 20  # bytes of files, and of results without memory of their own, that one call to Go needs in shared memory
+_MOST_IN_CALL = (
+    8 << 20
+)  # bytes of files, and of results without memory of their own, that one call to Go needs in shared memory
 
 
 class Deferred(ABC):
@@ -72,7 +74,9 @@ class Recording:
         self.runner = runner
         self.obstacle = obstacle  # why nothing may be deferred, as far as that is known
         self.lasting_obstacle = ""  # why the reader mustn't record again
-        self.differing: frozenset[str] = frozenset()  # the operations that Pillow must run. It is known once permit has agreed.
+        self.differing: frozenset[str] = (
+            frozenset()
+        )  # the operations that Pillow must run. It is known once permit has agreed.
         self.min_file_pixels = 0  # the size below which the library decodes a file
         self.has_skipped_small_file = False  # whether a file was below that size
         self.is_collating = False
@@ -84,7 +88,9 @@ class Recording:
         self.refused = ""  # why Pillow has decoded a file or replayed a spec
         self.settle_strays: Callable[[Recording], None] | None = None  # set with the first pending tensor
         self._find_obstacle: Callable[[], str] | None = find_obstacle
-        self._watched: list[tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]] = []
+        self._watched: list[
+            tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]
+        ] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
         self._has_collator_forced = False
         self._waiting = 0  # bytes of sources
@@ -108,7 +114,9 @@ class Recording:
             return False
         return self.permit()
 
-    def watch(self, holder: Holder, deferred_of: Callable[[Holder], Deferred | None], make_ordinary: Callable[[Holder], None]) -> None:
+    def watch(
+        self, holder: Holder, deferred_of: Callable[[Holder], Deferred | None], make_ordinary: Callable[[Holder], None]
+    ) -> None:
         """Note an image or a tensor that must be ordinary at the end, if it is alive then."""
         self._watched.append((weakref.ref(holder), deferred_of, make_ordinary))
 
@@ -159,7 +167,9 @@ class Recording:
         with interception.lock:
             if deferred.value is None:
                 self.forced[call] += 1
-                siblings = [other for other in self._alive() if other.source is not None and other.source is deferred.source]
+                siblings = [
+                    other for other in self._alive() if other.source is not None and other.source is deferred.source
+                ]
                 self.compute([deferred, *siblings], uses_go=False)
 
     def finish(self) -> None:
@@ -255,7 +265,9 @@ def _name_of(call: str) -> str:
     frame: FrameType | None = sys._getframe()
     of_pillow = "PIL.Image.load"
     within = ""
-    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed.", "torch.", "torchvision.")):
+    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(
+        ("PIL.", "shardfeed.", "torch.", "torchvision.")
+    ):
         function = frame.f_code.co_name
         if module.startswith("PIL."):
             of_pillow = "numpy.asarray" if function == "__array_interface__" else f"{module}.{function}"

@@ -30,14 +30,18 @@ class Axis(NamedTuple):
     def copy(target: Array, source: Array, origin: int, axes: Sequence[Axis]) -> None:
         """Copy values between two flat arrays. The first comes from origin, and goes to 0."""
         shape = [axis.length for axis in axes]
-        values = numpy.ndarray(shape, source.dtype, source, origin * source.itemsize, [axis.source * source.itemsize for axis in axes])
+        values = numpy.ndarray(
+            shape, source.dtype, source, origin * source.itemsize, [axis.source * source.itemsize for axis in axes]
+        )
         numpy.ndarray(shape, target.dtype, target, 0, [axis.target * target.itemsize for axis in axes])[...] = values
 
 
 class Output:
     """An image for Go to compute, and the memory for it. form, table, origin and axes are as in Go's deferred.Result."""
 
-    def __init__(self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer, origin: int = 0, axes: Sequence[Axis] = ()) -> None:
+    def __init__(
+        self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer, origin: int = 0, axes: Sequence[Axis] = ()
+    ) -> None:
         self.spec = spec
         self.form = form
         self.table = table
@@ -98,23 +102,43 @@ class Request:
         self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
 
     def _source(self, source: SourceImage, outputs: list[Output]) -> Json:
-        data, depth = (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
+        data, depth = (
+            (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
+        )
         self.buffers.append(data)
         width, height = source.size
-        return {"Data": data.describe(), "Depth": depth, "Width": width, "Height": height, "Results": list(map(self._result, outputs))}
+        return {
+            "Data": data.describe(),
+            "Depth": depth,
+            "Width": width,
+            "Height": height,
+            "Results": list(map(self._result, outputs)),
+        }
 
     def _result(self, output: Output) -> Json:
         buffer = output.buffer
         self.buffers.append(buffer)
         operations = [_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
-        result = {"Steps": operations, "Channels": len(output.spec.mode), "Form": output.form, "Output": buffer.describe(), "Fresh": buffer.is_fresh()}
+        result = {
+            "Steps": operations,
+            "Channels": len(output.spec.mode),
+            "Form": output.form,
+            "Output": buffer.describe(),
+            "Fresh": buffer.is_fresh(),
+        }
         if output.table:
             result["Table"] = self._tables[output.table].describe()
         if output.form == "strided":
             result["Origin"] = output.origin
-            result["Axes"] = [{"Length": length, "Source": source, "Target": target} for length, source, target in output.axes]
+            result["Axes"] = [
+                {"Length": length, "Source": source, "Target": target} for length, source, target in output.axes
+            ]
         return result
 
 
 def _operation(operation: ImageOperation) -> Json:
-    return {"Op": operation.op, "Table": b64encode(operation.table).decode()} if operation.table else {"Op": operation.op, "Args": operation.args}
+    return (
+        {"Op": operation.op, "Table": b64encode(operation.table).decode()}
+        if operation.table
+        else {"Op": operation.op, "Args": operation.args}
+    )

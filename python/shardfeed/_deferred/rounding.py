@@ -58,7 +58,9 @@ def _compare(runner: NativeRunner) -> Verdict:
     for spec, buffer in zip(specs, buffers):
         by_source.setdefault(spec.source, []).append(Output(spec, "image", b"", buffer))
     request = Request(runner, by_source)
-    refused = {(refusal["Source"], refusal["Result"]) for refusal in runner.engine.compute(request.fields, request.buffers)}
+    refused = {
+        (refusal["Source"], refusal["Result"]) for refusal in runner.engine.compute(request.fields, request.buffers)
+    }
 
     names = set()
     for i, (source, outputs) in enumerate(by_source.items()):
@@ -99,7 +101,10 @@ def _operations() -> Iterator[tuple[ImageOperation, Size]]:
     yield ImageOperation("gaussian_blur", (1.82925, 1.82925)), _SIZE
     for resample in range(6):
         yield ImageOperation("resize", (81, 19, resample)), (81, 19)
-    yield ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)), (10, 57)  # centers of pixels fall on the edges of the filter
+    yield (
+        ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)),
+        (10, 57),
+    )  # centers of pixels fall on the edges of the filter
     for matrix in (0.6, -0.2, 0.3, 0.2, 0.6, 0.1), (1 / 3, 0, 0, 0, 1 / 3, 0):
         for resample in _NEAREST, _BILINEAR, _BICUBIC:
             yield ImageOperation("affine", (*_SIZE, *matrix, resample, 0, 0, 0)), _SIZE

@@ -22,7 +22,11 @@ Size = tuple[int, int]  # width, height
 Core = Any  # the C object in which Pillow keeps the pixels of an image
 
 DEPTHS = {"L": 1, "RGB": 4}  # the modes that a spec may have, and the bytes of a pixel in Pillow's memory
-TENSOR_FILTERS = {"lanczos": 1, "bilinear": 2, "bicubic": 3}  # the modes of torch's interpolate, and Pillow's numbers for them
+TENSOR_FILTERS = {
+    "lanczos": 1,
+    "bilinear": 2,
+    "bicubic": 3,
+}  # the modes of torch's interpolate, and Pillow's numbers for them
 LARGEST = 1 << 15  # side, coordinate or factor
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
@@ -71,7 +75,12 @@ def is_size(size: Sequence[int]) -> bool:
     """Report whether a deferred image may have this size."""
     width, height = size
     limit = pillow().MAX_IMAGE_PIXELS
-    return 0 < width <= LARGEST and 0 < height <= LARGEST and width * height <= _MOST_PIXELS and (limit is None or width * height <= limit)
+    return (
+        0 < width <= LARGEST
+        and 0 < height <= LARGEST
+        and width * height <= _MOST_PIXELS
+        and (limit is None or width * height <= limit)
+    )
 
 
 @functools.cache
@@ -126,7 +135,11 @@ def replay(source: SourceImage, chains: Sequence[Operations]) -> Iterator[Image]
         for done, (op, args, table) in enumerate(chain[start:], start):
             if uses[chain[:done]] > uses[chain[: done + 1]]:
                 kept[chain[:done]] = image
-            image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
+            image = (
+                image.point(list(table[: 256 * len(image.getbands())]))
+                if op == "point"
+                else _IN_PILLOW[op](image, *args)
+            )
         if uses[chain] > 1:
             kept[chain] = image
             image = image.copy()
@@ -140,7 +153,9 @@ def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> 
 def of_tensor(tensor: Any) -> Image:
     """Return the image of a tensor of bytes, which is channels × height × width."""
     channels, height, width = tensor.shape
-    image: Image = pillow().frombytes("RGB" if channels == 3 else "L", (width, height), tensor.permute(1, 2, 0).numpy().tobytes())
+    image: Image = pillow().frombytes(
+        "RGB" if channels == 3 else "L", (width, height), tensor.permute(1, 2, 0).numpy().tobytes()
+    )
     return image
 
 
@@ -153,7 +168,13 @@ def _tensor_resize(image: Image, width: int, height: int, resample: int) -> Imag
 
 def _affine(image: Image, width: int, height: int, *args: Any) -> Image:
     matrix, resample, color = args[:6], args[6], args[7:]
-    return image.transform((width, height), pillow().Transform.AFFINE, matrix, resample, fillcolor=_fill(image, color) if any(color) else None)
+    return image.transform(
+        (width, height),
+        pillow().Transform.AFFINE,
+        matrix,
+        resample,
+        fillcolor=_fill(image, color) if any(color) else None,
+    )
 
 
 def _pad(image: Image, *args: int) -> Any:
@@ -178,7 +199,12 @@ def _enhancer(name: str) -> Callable[[Image, float], Image]:
     return lambda image, factor: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
 
-ENHANCERS = {"brightness": "Brightness", "color": "Color", "contrast": "Contrast", "sharpness": "Sharpness"}  # ops and their classes
+ENHANCERS = {
+    "brightness": "Brightness",
+    "color": "Color",
+    "contrast": "Contrast",
+    "sharpness": "Sharpness",
+}  # ops and their classes
 
 _IN_PILLOW: dict[str, Callable[..., Image]] = {
     "affine": _affine,

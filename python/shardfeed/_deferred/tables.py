@@ -37,7 +37,9 @@ class LookupTable:
     @cached_property
     def content(self) -> bytes:
         """The 256 values of each channel, or nothing if the pixels stay as they are."""
-        content = (self._tensor.view(torch.int16) if self._tensor.dtype is torch.bfloat16 else self._tensor).numpy().tobytes()
+        content = (
+            (self._tensor.view(torch.int16) if self._tensor.dtype is torch.bfloat16 else self._tensor).numpy().tobytes()
+        )
         return b"" if content == bytes(range(256)) * len(self._tensor) else content
 
     def after(self, key: object, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:

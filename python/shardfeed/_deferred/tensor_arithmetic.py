@@ -27,18 +27,28 @@ _NUMBERS = (int, float)
 
 def is_plain(tensor: torch.Tensor) -> bool:
     """Report whether an ordinary tensor is nothing but its values."""
-    return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
+    return (
+        tensor.is_cpu
+        and tensor.layout is torch.strided
+        and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
+    )
 
 
 def converted(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a change of the dtype or of the strides, or a clone."""
     if not all(map(_is_option, [*args, *kwargs.values()])):
         return None
-    return _changed(view, (function, *args, *kwargs.items()), lambda tensor: function(tensor, *args, **kwargs), None, None, False)
+    return _changed(
+        view, (function, *args, *kwargs.items()), lambda tensor: function(tensor, *args, **kwargs), None, None, False
+    )
 
 
 def _is_option(value: object) -> bool:
-    return value is None or type(value) in (bool, torch.dtype, torch.memory_format) or (type(value) in (str, torch.device) and str(value) == "cpu")
+    return (
+        value is None
+        or type(value) in (bool, torch.dtype, torch.memory_format)
+        or (type(value) in (str, torch.device) and str(value) == "cpu")
+    )
 
 
 def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
@@ -48,7 +58,12 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
         return None
     dimensions = set()  # in which an operand has several values, counted from the end
     for operand in args:
-        if type(operand) is torch.Tensor and is_plain(operand) and operand.ndim <= view.ndim and operand.numel() in (1, 3):
+        if (
+            type(operand) is torch.Tensor
+            and is_plain(operand)
+            and operand.ndim <= view.ndim
+            and operand.numel() in (1, 3)
+        ):
             dimensions.update([index - operand.ndim for index, size in enumerate(operand.shape) if size > 1])
         elif type(operand) not in _NUMBERS:
             return None
@@ -56,11 +71,20 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
         return None
 
     def change_table(table: torch.Tensor) -> Any:
-        return function(table, *[each.reshape(-1, 1, 1) if isinstance(each, torch.Tensor) and each.ndim else each for each in args])
+        return function(
+            table, *[each.reshape(-1, 1, 1) if isinstance(each, torch.Tensor) and each.ndim else each for each in args]
+        )
 
     in_place = name == "__idiv__" or (name.endswith("_") and not name.endswith("__"))
     key = function, _described(args)
-    return _changed(view, key, lambda tensor: function(tensor, *args), change_table, dimensions.pop() if dimensions else None, in_place)
+    return _changed(
+        view,
+        key,
+        lambda tensor: function(tensor, *args),
+        change_table,
+        dimensions.pop() if dimensions else None,
+        in_place,
+    )
 
 
 def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
@@ -73,7 +97,9 @@ def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords
     def change(tensor: torch.Tensor) -> Any:
         return function(tensor, *args)
 
-    return _changed(view, (function, _described(args)), change, change, -3 if max(len(mean), len(std)) > 1 else None, in_place)
+    return _changed(
+        view, (function, _described(args)), change, change, -3 if max(len(mean), len(std)) > 1 else None, in_place
+    )
 
 
 def _is_by_channel(values: Any) -> bool:
@@ -84,10 +110,14 @@ def _is_by_channel(values: Any) -> bool:
 
 def _described(operands: Arguments) -> str:
     """Return an exact description, which tells 1 from 1.0, and 0.0 from -0.0."""
-    return repr([(each.dtype, each.stride(), each.tolist()) if isinstance(each, torch.Tensor) else each for each in operands])
+    return repr(
+        [(each.dtype, each.stride(), each.tolist()) if isinstance(each, torch.Tensor) else each for each in operands]
+    )
 
 
-def _changed(view: View, key: object, change: _Change, change_table: _Change | None, channels: int | None, in_place: bool) -> View | None:
+def _changed(
+    view: View, key: object, change: _Change, change_table: _Change | None, channels: int | None, in_place: bool
+) -> View | None:
     """Return a view after a change. change_table does the same to a table, and is None for a conversion.
 
     channels is the dimension in which the operands differ, if there is one.
@@ -128,7 +158,9 @@ def _changed(view: View, key: object, change: _Change, change_table: _Change | N
 def _in_place(view: View, tables: dict[LookupTable, LookupTable]) -> View | None:
     """Give the images of a storage other tables, if the view has each of its values once."""
     storage = view.storage
-    if math.prod(view.shape) != storage.size or any(size > 1 and not stride for size, stride in zip(view.shape, view.strides)):
+    if math.prod(view.shape) != storage.size or any(
+        size > 1 and not stride for size, stride in zip(view.shape, view.strides)
+    ):
         return None
     with interception.lock:  # another thread may be computing the old values
         if storage.value is not None:

@@ -24,7 +24,9 @@ def resizes_as_torch(runner: NativeRunner, mode: str) -> bool:
 
     def specs() -> Iterable[ImageSpec]:
         for spec in _pictures(None):
-            yield from (spec.then(ImageOperation("tensor_resize", (*size, TENSOR_FILTERS[mode])), size) for size in _SIZES)
+            yield from (
+                spec.then(ImageOperation("tensor_resize", (*size, TENSOR_FILTERS[mode])), size) for size in _SIZES
+            )
 
     return _agree(runner, f"interpolate in mode {mode}", specs)
 
@@ -49,7 +51,9 @@ def _agree(runner: NativeRunner, name: str, specs: Callable[[], Iterable[ImageSp
             return Verdict(str(error) or name, is_compared=False)
         with recording_into(recording):
             recording.compute(values)
-        is_same = [value.value for value in values] == theirs and not runner.known_obstacle()  # without Go, the library has computed both
+        is_same = [
+            value.value for value in values
+        ] == theirs and not runner.known_obstacle()  # without Go, the library has computed both
         return Verdict("" if is_same else name, is_compared=False)
 
     return not runner.verdict(f"deferred {name}", compare).difference

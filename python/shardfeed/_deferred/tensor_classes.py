@@ -67,7 +67,9 @@ def pending_class(base: type, ordinary: type) -> Any:
     if ordinary not in _classes.by_ordinary:
         before = _classes.count_references()
         bases = (base,) if ordinary is torch.Tensor else (base, ordinary)
-        _classes.by_ordinary[ordinary] = _PendingClass(ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary})
+        _classes.by_ordinary[ordinary] = _PendingClass(
+            ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary}
+        )
         _classes.references += _classes.count_references() - before
     return _classes.by_ordinary[ordinary]
 

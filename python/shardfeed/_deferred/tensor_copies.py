@@ -19,7 +19,9 @@ from .tensor_values import ImagePart, View, copied, image_piece, is_whole_image
 from .tensor_views import INTEGERS, Arguments, Function, Keywords, copy_of
 
 
-def _strides(key: object, call: Callable[..., torch.Tensor], inputs: Sequence[Miniature | None], shape: Shape) -> Shape | None:
+def _strides(
+    key: object, call: Callable[..., torch.Tensor], inputs: Sequence[Miniature | None], shape: Shape
+) -> Shape | None:
     """Return the strides of a call's result, or None if the call fails or they are unknown."""
     outcome = None if None in inputs else miniatures.outcome(key, call, inputs)  # type: ignore[arg-type]
     return None if outcome is None else miniatures.scaled_strides(outcome.result, shape)
@@ -37,7 +39,12 @@ def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -
     dimensions = _integers(args, kwargs)
     if dimensions is None or view.pieces is None:
         return None
-    strides = _strides((function, repr(args), repr(kwargs)), lambda small: function(small, *args, **kwargs), [view.miniature()], view.shape)
+    strides = _strides(
+        (function, repr(args), repr(kwargs)),
+        lambda small: function(small, *args, **kwargs),
+        [view.miniature()],
+        view.shape,
+    )
     if strides is None:
         return None
     found = view.pieces
@@ -62,7 +69,9 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
     view = next(each for each in inputs if type(each) is View)
     is_stack = function is torch.stack
     ndim = view.ndim + is_stack
-    if not -ndim <= dimension < ndim or any(each.ndim != view.ndim or each.dtype is not view.dtype or 0 in each.shape for each in inputs):
+    if not -ndim <= dimension < ndim or any(
+        each.ndim != view.ndim or each.dtype is not view.dtype or 0 in each.shape for each in inputs
+    ):
         return None
     dimension %= ndim
     shapes = [(*each.shape[:dimension], 1, *each.shape[dimension:]) if is_stack else each.shape for each in inputs]
@@ -77,8 +86,15 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
     found: list[Piece] = []
     start = 0
     for each, own_shape in zip(inputs, shapes):
-        own: Any = each.pieces if isinstance(each, View) else [pieces.whole(each.clone(memory_format=torch.contiguous_format), each.shape)]
-        found += [pieces.stacked(piece, dimension, start) if is_stack else pieces.moved(piece, dimension, start) for piece in own]
+        own: Any = (
+            each.pieces
+            if isinstance(each, View)
+            else [pieces.whole(each.clone(memory_format=torch.contiguous_format), each.shape)]
+        )
+        found += [
+            pieces.stacked(piece, dimension, start) if is_stack else pieces.moved(piece, dimension, start)
+            for piece in own
+        ]
         start += own_shape[dimension]
     return copy_of(view, shape, strides, found if is_stack else _with_repeats(found, dimension))
 
@@ -90,9 +106,18 @@ def _with_repeats(found: list[Piece], dimension: int) -> list[Piece]:
     for piece in found:
         part, origin, starts, digits = piece
         if type(part) is ImagePart and not any(digit.step for digit in digits[dimension]):
-            key = part.spec, part.table, origin, pieces.replaced(starts, dimension, 0), pieces.replaced(digits, dimension, ())
+            key = (
+                part.spec,
+                part.table,
+                origin,
+                pieces.replaced(starts, dimension, 0),
+                pieces.replaced(digits, dimension, ()),
+            )
             earlier = result[last[key]] if key in last else None
-            if earlier is not None and earlier.starts[dimension] + pieces.extent(earlier.digits[dimension]) == starts[dimension]:
+            if (
+                earlier is not None
+                and earlier.starts[dimension] + pieces.extent(earlier.digits[dimension]) == starts[dimension]
+            ):
                 length = pieces.extent(earlier.digits[dimension]) + pieces.extent(digits[dimension])
                 result[last[key]] = earlier._replace(digits=pieces.replaced(digits, dimension, (Digit(length, 0, 0),)))
                 continue
@@ -102,7 +127,11 @@ def _with_repeats(found: list[Piece], dimension: int) -> list[Piece]:
 
 
 def _miniature(tensor: View | torch.Tensor) -> Miniature | None:
-    return tensor.miniature() if isinstance(tensor, View) else miniatures.miniature_of(tensor.shape, tensor.stride(), tensor.dtype)
+    return (
+        tensor.miniature()
+        if isinstance(tensor, View)
+        else miniatures.miniature_of(tensor.shape, tensor.stride(), tensor.dtype)
+    )
 
 
 def _images(view: View) -> list[Piece] | None:
@@ -111,10 +140,18 @@ def _images(view: View) -> list[Piece] | None:
         return None
     found = list(map(copied, view.pieces))
     size = view.shape[-1], view.shape[-2]
-    return found if all(is_whole_image(piece) and piece.part.spec.size == size and not piece.part.table.content for piece in found) else None
+    return (
+        found
+        if all(
+            is_whole_image(piece) and piece.part.spec.size == size and not piece.part.table.content for piece in found
+        )
+        else None
+    )
 
 
-def _with_operation(view: View, images: list[Piece], operation: ImageOperation, shape: Shape, strides: Shape) -> View | None:
+def _with_operation(
+    view: View, images: list[Piece], operation: ImageOperation, shape: Shape, strides: Shape
+) -> View | None:
     """Return a tensor whose images have one more operation, which gives them the size in the shape."""
     size = shape[-1], shape[-2]
     recording = view.storage.recording
@@ -133,14 +170,33 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
     """Record the antialiased resize of uint8. torch passes all of interpolate's arguments by name."""
     size: Any = kwargs.get("size")
     mode = kwargs.get("mode")
-    others = {name: value for name, value in kwargs.items() if name not in ("size", "mode") and value is not None and value is not False}
-    if args or list(others) != ["antialias"] or others["antialias"] is not True or type(mode) is not str or mode not in TENSOR_FILTERS:
+    others = {
+        name: value
+        for name, value in kwargs.items()
+        if name not in ("size", "mode") and value is not None and value is not False
+    }
+    if (
+        args
+        or list(others) != ["antialias"]
+        or others["antialias"] is not True
+        or type(mode) is not str
+        or mode not in TENSOR_FILTERS
+    ):
         return None
-    if view.ndim != 4 or type(size) not in (list, tuple, torch.Size) or len(size) != 2 or not set(map(type, size)) <= INTEGERS:
+    if (
+        view.ndim != 4
+        or type(size) not in (list, tuple, torch.Size)
+        or len(size) != 2
+        or not set(map(type, size)) <= INTEGERS
+    ):
         return None
     size = list(map(int, size))
     images = _images(view)
-    if images is None or min(*size, *view.shape[-2:]) < 2 or not tensor_check.resizes_as_torch(view.storage.recording.runner, mode):
+    if (
+        images is None
+        or min(*size, *view.shape[-2:]) < 2
+        or not tensor_check.resizes_as_torch(view.storage.recording.runner, mode)
+    ):
         return None
     shape = (*view.shape[:-2], *size)
     small = {**kwargs, "size": (4, 4)}
@@ -153,9 +209,18 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     """Record a constant padding. Images of bytes grow, so that they can still be resized. Otherwise the margins are pieces of their own."""
     margins: Any = kwargs.get("pad", args[0] if args else None)
     value = kwargs.get("value")
-    if len(args) > 1 or kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float) or view.pieces is None:
+    if (
+        len(args) > 1
+        or kwargs.get("mode") != "constant"
+        or type(value) not in (type(None), int, float)
+        or view.pieces is None
+    ):
         return None
-    if type(margins) not in (list, tuple) or not set(map(type, margins)) <= INTEGERS or not 0 < len(margins) <= 2 * view.ndim:
+    if (
+        type(margins) not in (list, tuple)
+        or not set(map(type, margins)) <= INTEGERS
+        or not 0 < len(margins) <= 2 * view.ndim
+    ):
         return None
     margins = list(map(int, margins))
     if min(margins) < 0:
@@ -175,10 +240,14 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     if images is None:
         return copy_of(view, shape, strides, _with_margins(view.pieces, view.shape, sides, fill))
     (top, bottom), (left, right) = sides[-2:]
-    return _with_operation(view, images, ImageOperation("pad", (left, top, right, bottom, *[int(fill)] * 3)), shape, strides)
+    return _with_operation(
+        view, images, ImageOperation("pad", (left, top, right, bottom, *[int(fill)] * 3)), shape, strides
+    )
 
 
-def _with_margins(inner: Sequence[Piece], shape: Shape, sides: list[tuple[int, int]], fill: torch.Tensor) -> list[Piece]:
+def _with_margins(
+    inner: Sequence[Piece], shape: Shape, sides: list[tuple[int, int]], fill: torch.Tensor
+) -> list[Piece]:
     found = list(inner)
     for dimension in reversed(range(len(shape))):
         before, after = sides[dimension]

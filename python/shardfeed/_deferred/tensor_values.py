@@ -54,7 +54,11 @@ def _image_digits(mode: str, size: Size) -> tuple[Digits, ...]:
 def is_whole_image(piece: Piece) -> bool:
     """Report whether a piece is all of one image, in its last three dimensions."""
     part = piece.part
-    return type(part) is ImagePart and piece.digits[-3:] == _image_digits(part.spec.mode, part.spec.size) and not any(piece.digits[:-3])
+    return (
+        type(part) is ImagePart
+        and piece.digits[-3:] == _image_digits(part.spec.mode, part.spec.size)
+        and not any(piece.digits[:-3])
+    )
 
 
 def copied(piece: Piece) -> Piece:
@@ -82,7 +86,9 @@ def copied(piece: Piece) -> Piece:
             origin[axis] = 0
         else:
             origin[axis] -= low[axis]
-    forwards = tuple([tuple([Digit(length, axis, step * signs[axis]) for length, axis, step in digits]) for digits in piece.digits])
+    forwards = tuple(
+        [tuple([Digit(length, axis, step * signs[axis]) for length, axis, step in digits]) for digits in piece.digits]
+    )
     return Piece(ImagePart(spec, part.table), tuple(origin), piece.starts, forwards)
 
 
@@ -100,7 +106,9 @@ class _Outputs(list[Output]):
 class Storage(Deferred):
     """The memory of a dense tensor. Its value is a tensor of one dimension."""
 
-    def __init__(self, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]) -> None:
+    def __init__(
+        self, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]
+    ) -> None:
         self.recording = recording
         self.strides = strides
         self.size = math.prod(shape)
@@ -124,7 +132,9 @@ class Storage(Deferred):
         return type(other) is Storage and other.dtype is self.dtype and len(other.strides) == len(self.strides)
 
     def relief(self) -> Deferred | None:
-        parts = [part for part in self.image_parts() if part.spec.operations or not isinstance(part.spec.source.data, Buffer)]
+        parts = [
+            part for part in self.image_parts() if part.spec.operations or not isinstance(part.spec.source.data, Buffer)
+        ]
         return _NewSources(self.recording, parts) if parts else None
 
     def outputs(self) -> list[Output]:
@@ -141,7 +151,9 @@ class Storage(Deferred):
             form, axes, span = _layout(piece.digits, self.strides, part.spec.mode, part.spec.size)
             channel, y, x = piece.origin
             origin = channel + PIXEL * (x + y * part.spec.size[0])
-            outputs.append(Output(part.spec, form, part.table.content, buffer.slice(first * width, span * width), origin, axes))
+            outputs.append(
+                Output(part.spec, form, part.table.content, buffer.slice(first * width, span * width), origin, axes)
+            )
         return outputs
 
     def _fill(self, memory: Array, first: int, piece: Piece) -> None:
@@ -149,7 +161,10 @@ class Storage(Deferred):
         kind = f"u{self.dtype.itemsize}"
         strides = piece.part.stride()
         origin = sum([index * stride for index, stride in zip(piece.origin, strides)])
-        axes = [Axis(digit.length, digit.step * strides[digit.axis], stride) for digit, stride in with_strides(piece.digits, self.strides)]
+        axes = [
+            Axis(digit.length, digit.step * strides[digit.axis], stride)
+            for digit, stride in with_strides(piece.digits, self.strides)
+        ]
         Axis.copy(memory.view(kind)[first:], piece.part.view(-1).view(torch.uint8).numpy().view(kind), origin, axes)
 
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
@@ -219,7 +234,9 @@ class View:
     is_cpu = True
     is_cuda = False
 
-    def __init__(self, storage: Storage, shape: Shape, strides: Shape, offset: int, pieces: Sequence[Piece] | None) -> None:
+    def __init__(
+        self, storage: Storage, shape: Shape, strides: Shape, offset: int, pieces: Sequence[Piece] | None
+    ) -> None:
         self.storage = storage
         self.shape = torch.Size(shape)
         self.ndim = len(shape)
@@ -230,7 +247,9 @@ class View:
         self._value: torch.Tensor | None = None
 
     @classmethod
-    def of_new_storage(cls, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]) -> View:
+    def of_new_storage(
+        cls, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]
+    ) -> View:
         """Return a dense tensor. No other storage may have the images of its pieces."""
         return cls(Storage(recording, shape, strides, dtype, pieces), shape, strides, 0, pieces)
 

@@ -50,7 +50,10 @@ _selections: dict[object, Any] = {}  # the results of _select
 
 def are_integers(values: Sequence[Any]) -> bool:
     """Report whether some arguments are integers, or lists of them."""
-    return all(type(value) in INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value)) for value in values)
+    return all(
+        type(value) in INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value))
+        for value in values
+    )
 
 
 def _is_basic(index: Any) -> bool:
@@ -115,7 +118,13 @@ def _selection(result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape)
 
 def _view_of(view: View, selection: _Selection) -> View:
     shape, strides, offset, first, dimensions = selection
-    return View(view.storage, shape, strides, offset, None if view.pieces is None else pieces.viewed(view.pieces, first, dimensions))
+    return View(
+        view.storage,
+        shape,
+        strides,
+        offset,
+        None if view.pieces is None else pieces.viewed(view.pieces, first, dimensions),
+    )
 
 
 def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:
@@ -132,7 +141,9 @@ def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     meta = _META.as_strided(view.shape, view.strides, view.offset)
     is_contiguous = meta.is_contiguous()
     try:
-        result = function(meta if is_contiguous else _META.as_strided(view.shape, pieces.row_major(view.shape), 0), *args, **kwargs)
+        result = function(
+            meta if is_contiguous else _META.as_strided(view.shape, pieces.row_major(view.shape), 0), *args, **kwargs
+        )
     except Exception:
         return None
     shape = tuple(result.shape)
@@ -178,7 +189,11 @@ def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record an as_strided that only changes the strides of dimensions of size 1, as torchvision's resize does."""
-    if kwargs or len(args) != 2 or any(type(value) not in (list, tuple) or set(map(type, value)) != {int} for value in args):
+    if (
+        kwargs
+        or len(args) != 2
+        or any(type(value) not in (list, tuple) or set(map(type, value)) != {int} for value in args)
+    ):
         return None
     shape, strides = map(tuple, args)
     if shape != view.shape or len(strides) != view.ndim or min(strides) < 0 or max(strides) > _MOST_PROBED:
@@ -189,7 +204,11 @@ def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords)
 
 def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Piece] | None) -> View | None:
     """Return a new tensor with some pieces, and otherwise like a view. Return None if it is unknown, huge, or has no work for Go."""
-    if strides is None or found is None or math.prod(shape) > _MOST_COPIED or all(isinstance(piece.part, torch.Tensor) for piece in found):
+    if (
+        strides is None
+        or found is None
+        or math.prod(shape) > _MOST_COPIED
+        or all(isinstance(piece.part, torch.Tensor) for piece in found)
+    ):
         return None
     return View.of_new_storage(view.storage.recording, shape, strides, view.dtype, list(map(copied, found)))
-

@@ -33,27 +33,43 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _NO_MEMORY = "shardfeed hasn't computed this tensor yet, and C++ code asks for its memory: set SHARDFEED_NATIVE=0"
-_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
+_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(
+    torch._C, "_set_storage_access_error_msg"
+)  # since PyTorch 2.3
 
 _Tensor: Any = torch.Tensor
 without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
 _without_dispatch: Any = torch._C._DisableTorchDispatch  # type: ignore[attr-defined, unused-ignore]
-_METADATA_CALLS = frozenset({
-    *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
-    *(getattr(_Tensor, name) for name in "__len__ dim element_size is_contiguous is_floating_point ndimension numel size storage_offset stride".split()),
-    torch.is_floating_point,
-})
+_METADATA_CALLS = frozenset(
+    {
+        *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
+        *(
+            getattr(_Tensor, name)
+            for name in "__len__ dim element_size is_contiguous is_floating_point ndimension numel size storage_offset stride".split()
+        ),
+        torch.is_floating_point,
+    }
+)
 
 
 def _functions(methods: str, functions: str = "") -> list[Function]:
-    return [*(getattr(_Tensor, name) for name in methods.split()), *(getattr(torch, name) for name in functions.split())]
+    return [
+        *(getattr(_Tensor, name) for name in methods.split()),
+        *(getattr(torch, name) for name in functions.split()),
+    ]
 
 
 _SELECTING = "chunk movedim moveaxis narrow permute select split squeeze swapaxes transpose unbind unsqueeze"
 # Each gets the function, the View of its first argument, and the other arguments. It returns the View of the result, or None.
 _RECORDERS: dict[Function, Callable[..., View | tuple[View, ...] | None]] = {
-    **dict.fromkeys(_functions("bfloat16 byte clone contiguous cpu double float half int long to", "clone"), tensor_arithmetic.converted),
-    **dict.fromkeys(_functions("__idiv__ __rsub__ add add_ clamp clamp_ div div_ mul mul_ sub sub_", "add clamp div mul sub"), tensor_arithmetic.computed),
+    **dict.fromkeys(
+        _functions("bfloat16 byte clone contiguous cpu double float half int long to", "clone"),
+        tensor_arithmetic.converted,
+    ),
+    **dict.fromkeys(
+        _functions("__idiv__ __rsub__ add add_ clamp clamp_ div div_ mul mul_ sub sub_", "add clamp div mul sub"),
+        tensor_arithmetic.computed,
+    ),
     **dict.fromkeys(_functions(f"{_SELECTING} expand", _SELECTING), tensor_views.selected),
     **dict.fromkeys(_functions("flatten reshape unflatten view", "flatten reshape unflatten"), tensor_views.reshaped),
     **dict.fromkeys(_functions("flip", "flip"), tensor_copies.flipped),
@@ -66,7 +82,11 @@ for _name, _recorder in ("interpolate", tensor_copies.interpolated), ("pad", ten
     if originals.is_original(getattr(torch.nn.functional, _name), "torch.nn.functional", "", _name):
         _RECORDERS[getattr(torch.nn.functional, _name)] = _recorder
 _JOINING = frozenset(_functions("", "cat concat concatenate stack"))
-_WITHOUT_VALUES = frozenset(_functions("new_empty new_full new_ones new_zeros", "empty_like full_like ones_like rand_like randn_like zeros_like"))
+_WITHOUT_VALUES = frozenset(
+    _functions(
+        "new_empty new_full new_ones new_zeros", "empty_like full_like ones_like rand_like randn_like zeros_like"
+    )
+)
 
 
 def _metadata(name: str) -> Any:
@@ -140,7 +160,9 @@ class PendingTensor(torch.Tensor):
             if sys._getframe(1).f_globals.get("__name__") != "torchvision.tv_tensors._tv_tensor":
                 _give_memory(args[0], "C++ code")
             return CPU
-        if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # it changes the C++ tensor itself
+        if torch.Tag.inplace_view in function.tags and isinstance(
+            args[0], PendingTensor
+        ):  # it changes the C++ tensor itself
             tree_map(lambda value: _give_memory(value, str(function)), (args, kwargs))
             with without_subclass_hooks(), _without_dispatch():
                 return function(*args, **kwargs or {})
@@ -154,7 +176,11 @@ class PendingTensor(torch.Tensor):
         """Return a tensor with the same memory. torch has no hook for this method."""
         ordinary = getattr(cls, "_shardfeed_ordinary", cls)
         values = values_of(self)
-        if values is not None and values.storage.recording is thread.recording and ordinary in (torch.Tensor, _tv_image()):
+        if (
+            values is not None
+            and values.storage.recording is thread.recording
+            and ordinary in (torch.Tensor, _tv_image())
+        ):
             return _pending(values, ordinary, self)
         make_ordinary(self, "torch.Tensor.as_subclass")
         return self.as_subclass(ordinary)
@@ -204,7 +230,9 @@ def _tv_image() -> Any:
 def _pending(view: View, ordinary: type, origin: Any = None) -> Any:
     """Return a pending tensor. It is a view of origin if the two have the same storage."""
     cls = tensor_classes.pending_class(PendingTensor, ordinary)
-    tensor = _Tensor._make_wrapper_subclass(cls, view.shape, view.strides, view.offset, dtype=view.dtype, device=CPU, dispatch_device=True)
+    tensor = _Tensor._make_wrapper_subclass(
+        cls, view.shape, view.strides, view.offset, dtype=view.dtype, device=CPU, dispatch_device=True
+    )
     torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
     tensor._shardfeed_values = view
     if _storage_of(origin) is view.storage:
@@ -235,7 +263,11 @@ def _storage_of(tensor: object) -> Storage | None:
 def _recordable(tensor: object) -> View | None:
     """Return the View of a pending tensor, if calls on it may be recorded now."""
     view = values_of(tensor)
-    if view is None or view.storage.recording is not thread.recording or view.storage.is_inference != torch.is_inference_mode_enabled():
+    if (
+        view is None
+        or view.storage.recording is not thread.recording
+        or view.storage.is_inference != torch.is_inference_mode_enabled()
+    ):
         return None
     return view
 
@@ -255,12 +287,21 @@ def _record(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> 
     if function is _Tensor.requires_grad_:  # tv_tensors.Image calls it
         return args[0] if args[1:] == (False,) else NotImplemented
     if function in _WITHOUT_VALUES and args[0]._shardfeed_ordinary is torch.Tensor:
-        return function(torch.empty_strided(view.shape, view.strides, dtype=view.dtype, device=CPU), *args[1:], **kwargs)
+        return function(
+            torch.empty_strided(view.shape, view.strides, dtype=view.dtype, device=CPU), *args[1:], **kwargs
+        )
     recorder = _RECORDERS.get(function)
     return NotImplemented if recorder is None else _run(recorder, function, args[0], view, args[1:], kwargs)
 
 
-def _run(recorder: Callable[..., Any], function: Function, tensor: Any, view: View, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
+def _run(
+    recorder: Callable[..., Any],
+    function: Function,
+    tensor: Any,
+    view: View,
+    args: Sequence[Any],
+    kwargs: dict[str, Any],
+) -> object:
     """Record a call, and return its tensors."""
     cls = torch.Tensor
     if tensor._shardfeed_ordinary is not cls:
@@ -274,7 +315,11 @@ def _run(recorder: Callable[..., Any], function: Function, tensor: Any, view: Vi
     view.storage.recording.cost.add_tensor_call()
     if result is view and cls is tensor._shardfeed_ordinary:
         return tensor
-    return tuple([_pending(each, cls, tensor) for each in result]) if type(result) is tuple else _pending(result, cls, tensor)
+    return (
+        tuple([_pending(each, cls, tensor) for each in result])
+        if type(result) is tuple
+        else _pending(result, cls, tensor)
+    )
 
 
 def normalized(function: Function, tensor: Any, mean: object, std: object, in_place: object) -> object:
@@ -360,12 +405,17 @@ def _become_view(tensor: Any, base: torch.Tensor) -> None:
     """Make a pending tensor a view of its base, which has just become ordinary."""
     if isinstance(tensor, PendingTensor) and (values := tensor._shardfeed_values) is not None:
         with without_subclass_hooks(), torch.enable_grad():
-            _become(tensor, base.as_strided(values.shape, values.strides, values.offset).as_subclass(tensor._shardfeed_ordinary))
+            _become(
+                tensor,
+                base.as_strided(values.shape, values.strides, values.offset).as_subclass(tensor._shardfeed_ordinary),
+            )
 
 
 def _become(tensor: Any, ordinary: Any) -> None:
     """Exchange the contents of a pending tensor and an ordinary one."""
-    ordinary._shardfeed_values = vars(tensor).pop("_shardfeed_values", None)  # C++ code may still refer to the pending tensor
+    ordinary._shardfeed_values = vars(tensor).pop(
+        "_shardfeed_values", None
+    )  # C++ code may still refer to the pending tensor
     for name in "_shardfeed_base", "_shardfeed_views":
         vars(tensor).pop(name, None)
     tensor_classes.swap(tensor, ordinary)

@@ -97,7 +97,9 @@ class Trials:
         median = statistics.median(self._ratios)
         recording_wins = median < _LEAST_GAIN or len(self._ratios) == 1
         has_turned = recording_wins != self.recording_wins
-        loss = min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)  # that a trial is sure to cause, in rounds
+        loss = (
+            min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)
+        )  # that a trial is sure to cause, in rounds
         if has_turned or (ratio < _LEAST_GAIN) != recording_wins:  # the trials disagree, so look again soon
             self._wait = 2
         else:

@@ -118,13 +118,21 @@ class Caller(ABC):
         images Go may send as rows.Undecoded. allowed is the set of rows that may replace the rows of a lost file. With
         unchecked, Go may send JPEG files without decoding or checking them: see rows.unchecked.
         """
-        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": unchecked, "Allowed": b64encode(allowed).decode()}
+        request = {
+            "Rows": {"Epoch": epoch, "Index": index, "Samples": samples},
+            "Files": list(files),
+            "Photos": unchecked,
+            "Allowed": b64encode(allowed).decode(),
+        }
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:
         """Yield the rows that may replace a bad row, best first. allowed is the set of rows that the user's sampler draws from."""
         for attempt in itertools.count():
-            request = {"Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt}, "Allowed": b64encode(allowed).decode()}
+            request = {
+                "Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt},
+                "Allowed": b64encode(allowed).decode(),
+            }
             other = json.loads(self.exchange(request, warnings.append))
             if other is None:
                 return
@@ -213,7 +221,9 @@ class Calls(Caller):
         except BaseException as error:
             self.socket.close()  # otherwise the next call would read the rest of this answer
             if has_hung_up(error):
-                raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
+                raise Ended(
+                    "the shardfeed process that reads the data has ended: the machine may be out of memory"
+                ) from None
             raise
 
     def _converse(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
@@ -275,7 +285,9 @@ def awaited(calls: Calls, pid: int, **fields: object) -> str:
 def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
     """Return the error of a Loader or a Dataset that has waited too long."""
     doing = "read files" if is_open else "opened the data"
-    return RuntimeError(f"the {who} timed out after {timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout")
+    return RuntimeError(
+        f"the {who} timed out after {timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout"
+    )
 
 
 def error_of(failure: dict[str, str]) -> Exception:

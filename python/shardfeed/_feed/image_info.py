@@ -30,7 +30,12 @@ _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
 _DIRECTORIES = (0x8769, 0x8825)  # the EXIF tags that point to the camera's tags and to the GPS tags
 _XMP_ORIENTATION = re.compile(rb'tiff:Orientation="[0-9]"|<tiff:Orientation>[0-9]</tiff:Orientation>')
 # Pillow's modes for each color space that an ICC profile can name in its header.
-_SPACES = {b"RGB ": ("RGB", "RGBA", "P", "PA"), b"GRAY": ("1", "L", "LA", "I", "I;16", "I;16B", "F"), b"CMYK": ("CMYK",), b"Lab ": ("LAB",)}
+_SPACES = {
+    b"RGB ": ("RGB", "RGBA", "P", "PA"),
+    b"GRAY": ("1", "L", "LA", "I", "I;16", "I;16B", "F"),
+    b"CMYK": ("CMYK",),
+    b"Lab ": ("LAB",),
+}
 
 
 class OwnText(str):
@@ -48,7 +53,11 @@ def without(info: Info, name: str) -> Info:
 
 def _entries(info: Info) -> Info:
     """Return the metadata of an info under its original keys. Empty values and settings such as dpi are left out."""
-    return {key: value for key, value in info.items() if value and (key in _BINARY or (isinstance(value, str) and not isinstance(value, OwnText)))}
+    return {
+        key: value
+        for key, value in info.items()
+        if value and (key in _BINARY or (isinstance(value, str) and not isinstance(value, OwnText)))
+    }
 
 
 def _canonical(entries: Info) -> Info:

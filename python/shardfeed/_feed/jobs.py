@@ -67,7 +67,15 @@ def receive(calls: Calls) -> Job:
     seeds, payload = _split_first(rest)
     job = json.loads(bytes(text))
     packing = job["Packed"], job["PerToken"], job["Keep"] or [], job["Tokens"]
-    return Job(job["Transform"], *packing, seeds.cast("Q").tolist(), payload, job["Trial"], job["Origins"], job["Optional"] or ())
+    return Job(
+        job["Transform"],
+        *packing,
+        seeds.cast("Q").tolist(),
+        payload,
+        job["Trial"],
+        job["Origins"],
+        job["Optional"] or (),
+    )
 
 
 def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:

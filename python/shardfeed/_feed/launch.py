@@ -35,7 +35,9 @@ def usable_folder(folder: str) -> str | None:
     return folder if os.access(folder, os.X_OK) else None
 
 
-def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) -> tuple[subprocess.Popen[bytes], socket.socket]:
+def launch(
+    folder: str, *flags: str, environment: dict[str, str] | None = None
+) -> tuple[subprocess.Popen[bytes], socket.socket]:
     """Start the command feed, and return it with the socket for its messages."""
     system.require_unix()
     system.allow_more_files()
@@ -62,7 +64,9 @@ def most_numbers(to: socket.socket) -> int:
     """Return how many numbers a message may have, so that its frame is written whole. The package comment of Go's feed says why."""
     size = _SHORT_FRAME
     if system.is_linux():
-        size = min(_LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64)  # the socket's largest packet
+        size = min(
+            _LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
+        )  # the socket's largest packet
     return size // 8 - 1
 
 

@@ -61,7 +61,9 @@ class Leases:
 
     def ended(self) -> list[Any]:
         """Return the labels of the leases that have ended since the last call."""
-        if self._ending.locked():  # a finalizer or signal handler may have interrupted this method, so waiting could deadlock
+        if (
+            self._ending.locked()
+        ):  # a finalizer or signal handler may have interrupted this method, so waiting could deadlock
             return []
         with self._ending:
             if self._forks:
@@ -112,7 +114,9 @@ def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
 
 _all: weakref.WeakSet[Leases] = weakref.WeakSet()
 _fork = threading.local()
-_lifelines: list[Connection | None] = []  # the ends of pipes that stay open until this process ends or runs another program
+_lifelines: list[
+    Connection | None
+] = []  # the ends of pipes that stay open until this process ends or runs another program
 
 
 def _before_fork() -> None:

@@ -37,11 +37,21 @@ KEY = "shardfeed"  # the key of our _Entry in an image's info
 OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 
 _LINK = "_shardfeed_file"  # the attribute with an image's _Link
-_INHERITED = "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
+_INHERITED = (
+    "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
+)
 _ALL = "*"  # in a set of removed metadata, this stands for all of it
 _GO_PIXELS = 1 << 20  # maxPixels in Go's package rows
 _JPEG = ("JPEG", "MPO")
-_TRANSPOSITIONS = {2: "FLIP_LEFT_RIGHT", 3: "ROTATE_180", 4: "FLIP_TOP_BOTTOM", 5: "TRANSPOSE", 6: "ROTATE_270", 7: "TRANSVERSE", 8: "ROTATE_90"}
+_TRANSPOSITIONS = {
+    2: "FLIP_LEFT_RIGHT",
+    3: "ROTATE_180",
+    4: "FLIP_TOP_BOTTOM",
+    5: "TRANSPOSE",
+    6: "ROTATE_270",
+    7: "TRANSVERSE",
+    8: "ROTATE_90",
+}
 _SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 
 
@@ -112,7 +122,9 @@ class Original:
     It also supplies the pixels of its lazy images when they are first used. lazy_pixels calls that role a promise.
     """
 
-    def __init__(self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS) -> None:
+    def __init__(
+        self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS
+    ) -> None:
         """file may be a function, which is called when the bytes are first needed. rgb says whether the image is converted to RGB."""
         self._file = file
         self._where = where
@@ -158,12 +170,16 @@ class Original:
         if mode != image.mode:
             info.pop("transparency", None)
         size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
-        self._header = Header(image.format, mode, size, orientation, info, orientation == 1 and mode == image.mode and not is_from_go)
+        self._header = Header(
+            image.format, mode, size, orientation, info, orientation == 1 and mode == image.mode and not is_from_go
+        )
         return self._header
 
     def _has_whole_header(self, image: Image) -> bool:
         """Report whether Image.open is known to have found all metadata, so that the file needn't be decoded for that."""
-        return image.format in (*_JPEG, "WEBP") or (image.format == "PNG" and not image_info.has_late_metadata(self.file))
+        return image.format in (*_JPEG, "WEBP") or (
+            image.format == "PNG" and not image_info.has_late_metadata(self.file)
+        )
 
     def opened(self) -> Image:
         """Return a new ordinary image, which is undecoded if possible."""
@@ -210,7 +226,11 @@ class Original:
         that the program itself has opened the image from this file.
         """
         header = self.header()
-        if (image.mode, image.size, image.info.get("transparency")) != (header.mode, header.size, header.info.get("transparency")):
+        if (image.mode, image.size, image.info.get("transparency")) != (
+            header.mode,
+            header.size,
+            header.info.get("transparency"),
+        ):
             return False
         if (is_its_file or _linked_original(image) is self) and _is_undecoded(image):
             return True
@@ -299,7 +319,9 @@ class _Unopened:
 @functools.cache
 def _unopened_class() -> type:
     """Return a subclass of Pillow's Image with the methods of _Unopened. It is made on demand, since Pillow is optional."""
-    return type("Image", (pillow().Image.Image,), {name: member for name, member in vars(_Unopened).items() if callable(member)})
+    return type(
+        "Image", (pillow().Image.Image,), {name: member for name, member in vars(_Unopened).items() if callable(member)}
+    )
 
 
 def unopened(value: object) -> Original | None:
@@ -361,7 +383,12 @@ def prepare(value: object) -> None:
 
     A list that begins and ends with a number is taken to have no images, so long lists of tokens aren't searched.
     """
-    if isinstance(value, (list, tuple)) and value and isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float)):
+    if (
+        isinstance(value, (list, tuple))
+        and value
+        and isinstance(value[0], (int, float))
+        and isinstance(value[-1], (int, float))
+    ):
         return
     if isinstance(value, (dict, list, tuple)):
         for item in value.values() if isinstance(value, dict) else value:

@@ -46,7 +46,9 @@ class Undecoded(NamedTuple):
     has_info: bool  # whether the decoded image should have the file's metadata, as it does if Pillow decodes it
 
 
-def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Sequence[dict[str, Any]]:
+def decode(
+    payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image
+) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
     A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step of data
@@ -127,7 +129,12 @@ def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str
 class _Rows(Sequence[dict[str, Any]]):
     """The rows of a payload. The payload ends with the offsets of their pickles, and their number."""
 
-    def __init__(self, payload: _Payload, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> None:
+    def __init__(
+        self,
+        payload: _Payload,
+        unpickler: type[_Unpickler],
+        make_image: lazy_images.MakeImage = lazy_images.encoded_image,
+    ) -> None:
         self._make_image = make_image
         self._payload = memoryview(payload)
         self._unpickler = unpickler

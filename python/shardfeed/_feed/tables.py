@@ -94,7 +94,9 @@ class Table(Caller):
             self._shared.idle.append(calls)
 
     def _timed_out(self, cause: str) -> RuntimeError:
-        cause = cause or awaited(connect(self._shared.socket, self._warned, _SOCKET), self.process.pid, Table=self._number)
+        cause = cause or awaited(
+            connect(self._shared.socket, self._warned, _SOCKET), self.process.pid, Table=self._number
+        )
         return timeout_error("Dataset", self._timeout, bool(self.table), cause)
 
     def close(self) -> None:
@@ -103,7 +105,9 @@ class Table(Caller):
             self._shared.remove(self._number)
 
 
-_shared_processes: dict[tuple[object, ...], _SharedProcess] = {}  # the ones that this process has started, by their settings
+_shared_processes: dict[
+    tuple[object, ...], _SharedProcess
+] = {}  # the ones that this process has started, by their settings
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 

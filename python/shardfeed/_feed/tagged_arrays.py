@@ -32,6 +32,9 @@ def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
         return convert(arrays[-1])
 
     rows = [json.loads(text, object_hook=restore) if text else None for text in texts]
-    if all(text.startswith(ARRAYS_TAG + b"{") for text in texts) and len({(array.shape, array.dtype) for array in arrays}) == 1:
+    if (
+        all(text.startswith(ARRAYS_TAG + b"{") for text in texts)
+        and len({(array.shape, array.dtype) for array in arrays}) == 1
+    ):
         return convert(numpy.stack(arrays))
     return rows

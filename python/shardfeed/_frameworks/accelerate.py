@@ -56,7 +56,9 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
     if not sizes or accelerator.distributed_type != "DEEPSPEED":
         return
     plugin = accelerator.state.deepspeed_plugin
-    if plugin.is_auto(_MICRO_BATCH) and not any(isinstance(each, sys.modules["torch"].utils.data.DataLoader) for each in objects):
+    if plugin.is_auto(_MICRO_BATCH) and not any(
+        isinstance(each, sys.modules["torch"].utils.data.DataLoader) for each in objects
+    ):
         plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
 
 
@@ -159,7 +161,11 @@ class ActiveIteration:
             return gathered[:left]
         world, size = self.world_size, len(gathered)
         if self._slots:
-            order = [rank * size // world + k for rank in range(world) for k in range(len(slots(min(left, size), rank, world)))]
+            order = [
+                rank * size // world + k
+                for rank in range(world)
+                for k in range(len(slots(min(left, size), rank, world)))
+            ]
         else:
             order = numpy.argsort(numpy.argsort(numpy.arange(size) % world, kind="stable"))[:left].tolist()
         return _take(gathered, order)

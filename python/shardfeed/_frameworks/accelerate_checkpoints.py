@@ -61,7 +61,9 @@ def _world_size() -> int:
     return int(sys.modules[ACCELERATE].PartialState().num_processes)
 
 
-def save_states(folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1) -> None:
+def save_states(
+    folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
+) -> None:
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
     states = [loader.state_dict() if _needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
@@ -117,8 +119,12 @@ def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation
     saved = _read(file)
     others = []
     is_own = file == own and saved.get("world_size") == _world_size()
-    bookmarks = [record["state"]["bookmarks"] for record in saved.get("loaders", []) if record and "bookmarks" in record["state"]]
-    may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(":changed" in words or ":allowed" in words for words in bookmarks)
+    bookmarks = [
+        record["state"]["bookmarks"] for record in saved.get("loaders", []) if record and "bookmarks" in record["state"]
+    ]
+    may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(
+        ":changed" in words or ":allowed" in words for words in bookmarks
+    )
     if bookmarks and (may_change or not is_own):
         others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
     theirs = [record for other in others for record in other.get("loaders", []) if record]
@@ -149,7 +155,15 @@ def _read(file: Path) -> dict[str, Any]:
 
 @around
 def saving(
-    original: Function, output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Adapter], process_index: int, *args: object, **kwargs: object
+    original: Function,
+    output_dir: str,
+    model_states: object,
+    optimizers: object,
+    schedulers: object,
+    dataloaders: list[Adapter],
+    process_index: int,
+    *args: object,
+    **kwargs: object,
 ) -> object:
     result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
@@ -158,17 +172,29 @@ def saving(
 
 @around
 def loading(
-    original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Adapter], process_index: int, *args: object, **kwargs: object
+    original: Function,
+    input_dir: str,
+    models: object,
+    optimizers: object,
+    schedulers: object,
+    dataloaders: list[Adapter],
+    process_index: int,
+    *args: object,
+    **kwargs: object,
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
     if optimizers:
-        resumes.expect(resumes.IN_ACCELERATE, between_epochs, stored_progress(input_dir, process_index), has_own_loop=True)
+        resumes.expect(
+            resumes.IN_ACCELERATE, between_epochs, stored_progress(input_dir, process_index), has_own_loop=True
+        )
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
     if isinstance(result, dict) and "step" in result and (other_ranks or _has_other_accumulation(input_dir, loaders)):
-        result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches, which new ranks lack
+        result["step"] = (
+            0  # Accelerate ends an optimizer step at each multiple of this count of batches, which new ranks lack
+        )
     return result
 
 
@@ -198,7 +224,11 @@ def _is_from_the_end_of_an_epoch(file: Path) -> bool:
     try:
         with zipfile.ZipFile(file) as archive:
             name = next(name for name in archive.namelist() if name.endswith("/data.pkl"))
-            codes = [(code.name, value) for code, value, _ in pickletools.genops(archive.read(name)) if not code.name.endswith("PUT")]
+            codes = [
+                (code.name, value)
+                for code, value, _ in pickletools.genops(archive.read(name))
+                if not code.name.endswith("PUT")
+            ]
         return codes[codes.index(("BINUNICODE", "_iterator_finished")) + 1][0] == "NEWTRUE"
     except (OSError, StopIteration, ValueError, zipfile.BadZipFile):
         return False
@@ -206,7 +236,9 @@ def _is_from_the_end_of_an_epoch(file: Path) -> bool:
 
 def _shuffles_with_default_generator(adapter: Adapter) -> bool:
     sampler = getattr(adapter.batch_sampler, "sampler", None)
-    return type(sampler) is sys.modules["torch.utils.data"].RandomSampler and getattr(sampler, "generator", None) is None
+    return (
+        type(sampler) is sys.modules["torch.utils.data"].RandomSampler and getattr(sampler, "generator", None) is None
+    )
 
 
 def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
@@ -266,7 +298,10 @@ def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> boo
         return False
     if loaded.share is None:  # a state of v0.4.0 or earlier doesn't have its batch size
         return True
-    return bool(loaded.share.kind != "unknown" and loaded.given * loaded.share.global_batch == skipped * adapter.total_batch_size)
+    return bool(
+        loaded.share.kind != "unknown"
+        and loaded.given * loaded.share.global_batch == skipped * adapter.total_batch_size
+    )
 
 
 def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
@@ -281,10 +316,14 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     if _skips_the_saved_rows(adapter, loaded, skipped):
         position.drop_loaded()
         return
-    if loaded.epoch is None and next_epoch(loaded) is not None:  # load_state_dict sets only an epoch that the sampler shows
+    if (
+        loaded.epoch is None and next_epoch(loaded) is not None
+    ):  # load_state_dict sets only an epoch that the sampler shows
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
-        position.pending = replace(cast(Any, loaded), progress=loaded.progress._replace(given=skipped, early=frozenset()))
+        position.pending = replace(
+            cast(Any, loaded), progress=loaded.progress._replace(given=skipped, early=frozenset())
+        )
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:

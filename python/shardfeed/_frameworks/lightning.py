@@ -12,7 +12,9 @@ from .lightning_gathering import joined, needs_gathering, of_ranks
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
-_used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
+_used: WeakKeyDictionary[object, list[object]] = (
+    WeakKeyDictionary()
+)  # by fit loop, the states that were loaded between epochs
 
 
 @around
@@ -65,7 +67,12 @@ def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: obj
     states = checkpoint.get("combined_loader")
     if states:
         for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
-            if is_loader(loader) and len(loop._combined_loader.flattened) > 1 and not loop.epoch_loop.batch_progress.is_last_batch and loop._data_fetcher:
+            if (
+                is_loader(loader)
+                and len(loop._combined_loader.flattened) > 1
+                and not loop.epoch_loop.batch_progress.is_last_batch
+                and loop._data_fetcher
+            ):
                 states[index] = loader._state_before(batches_ahead(loop)) or states[index]
             if needs_gathering(loader):
                 states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
@@ -93,7 +100,9 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
     except ValueError as error:
         if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may have its own data
             return
-        if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
+        if (
+            loader._reader.table["sources"] or loader._reader.table["streams"]
+        ):  # only these keep a position between epochs
             raise
         warn(
             f"The Loader begins the next epoch without the state in the checkpoint ({error}). To continue in the saved order, "
@@ -129,7 +138,9 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
         loop.batch_progress.increment_completed()
     original(loop, *args, **kwargs)
     _follow_position(loop, loaders)
-    if lags and loop.batch_progress.is_last_batch:  # Lightning enters the epoch again to end it, and would train on one more batch
+    if (
+        lags and loop.batch_progress.is_last_batch
+    ):  # Lightning enters the epoch again to end it, and would train on one more batch
         loop.trainer.fit_loop._data_fetcher.done = True
 
 

@@ -73,7 +73,9 @@ def setting_training_epoch(original: Function, dataloader: object, epoch: int, *
         epoch = first
     setting_epoch(original)(dataloader, epoch, *args, **kwargs)
     if goes_on and loop._combined_loader._mode == "max_size" and not position.epoch_and_batch()[1]:
-        position.move_to(epoch, len(dataloader), dataloader._reader)  # it had ended, and gives nothing more in this epoch
+        position.move_to(
+            epoch, len(dataloader), dataloader._reader
+        )  # it had ended, and gives nothing more in this epoch
 
 
 def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:

@@ -50,7 +50,9 @@ _seen: WeakSet[object] = WeakSet()  # the fit loops whose checkpoint the hooks h
 
 
 @around
-def rebuilding(original: Function, dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object) -> object:
+def rebuilding(
+    original: Function, dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object
+) -> object:
     rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
     link(dataloader, rebuilt, with_state=mode == "train")  # the same loader may also be rebuilt for validation
     return rebuilt
@@ -70,7 +72,9 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
     rebuilt._position().times = position.times
     if not with_state:
         return
-    running: DataLoaderLike = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
+    running: DataLoaderLike = (
+        original if position.rebuilt is None else position.rebuilt
+    )  # a loader may be rebuilt many times
     if running._position().has_loaded():
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().drop_loaded()
@@ -147,7 +151,9 @@ def _collect(trainer: Any, loaders: list[DataLoaderLike], back: int) -> dict[str
     """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
     states = [class_of(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
-    if any(_is_iterable(loader) or _has_sampler_states(loader) for loader in loaders):  # otherwise rank 0's state suits all
+    if any(
+        _is_iterable(loader) or _has_sampler_states(loader) for loader in loaders
+    ):  # otherwise rank 0's state suits all
         ranks = list((of_ranks(trainer, states) or {0: states}).values())
     # On one rank, Lightning adds no DistributedSampler, so later epochs are shuffled by torch's generator.
     generator = _generator_to_save(trainer.fit_loop) if trainer.world_size == 1 else None
@@ -195,7 +201,9 @@ def _skipped_seeds(fit_loop: Any) -> int:
         shuffles = type(loader.sampler) is torch.utils.data.RandomSampler and loader.sampler.generator is None
         if loader.generator is None and loader._iterator is None and not is_begun:  # persistent workers keep their seed
             seeds += 1
-        if shuffles and not (is_begun and loader.num_workers):  # without workers, only the first batch starts the sampler
+        if shuffles and not (
+            is_begun and loader.num_workers
+        ):  # without workers, only the first batch starts the sampler
             seeds += 1
     return seeds
 
@@ -219,7 +227,9 @@ def loading(original: Function, self: Any, state_dict: dict[str, Any], *args: ob
 
 def _note_checkpoint(loop: Any, state: dict[str, Any]) -> None:
     _seen.add(loop)
-    _pending[loop] = _Checkpoint(state.get(_KEY), state.get("combined_loader", []), loop.epoch_progress.current.started - 1)
+    _pending[loop] = _Checkpoint(
+        state.get(_KEY), state.get("combined_loader", []), loop.epoch_progress.current.started - 1
+    )
 
 
 @around
@@ -239,7 +249,9 @@ def _has_dropped_checkpoint(loop: Any) -> bool:
     Lightning holds none before it loads one either, or after it has refused one. Only the restored loop tells these apart.
     """
     trainer = loop.trainer
-    return bool(loop.restarting and trainer.ckpt_path is not None and not trainer._checkpoint_connector._loaded_checkpoint)
+    return bool(
+        loop.restarting and trainer.ckpt_path is not None and not trainer._checkpoint_connector._loaded_checkpoint
+    )
 
 
 def _read_again(loop: Any) -> None:
@@ -262,7 +274,9 @@ def _load_without_code(trainer: Any) -> Any:
     load = trainer.strategy.checkpoint_io.load_checkpoint
     if "weights_only" in inspect.signature(load).parameters:
         return load(trainer.ckpt_path, weights_only=True)
-    with importlib.import_module("fsspec").open(str(trainer.ckpt_path), "rb") as file:  # Lightning opens its paths with fsspec too
+    with importlib.import_module("fsspec").open(
+        str(trainer.ckpt_path), "rb"
+    ) as file:  # Lightning opens its paths with fsspec too
         return sys.modules["torch"].load(file, map_location="cpu", weights_only=True)
 
 
@@ -286,7 +300,9 @@ def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: 
     pending = _pending.get(self)
     batches = self.epoch_loop.batch_progress
     if pending is not None and pending.ours is not None and batches.current.processed == self.max_batches:
-        batches.is_last_batch = True  # with drop_last, the saved ranks may have had one more, and Lightning would repeat the epoch
+        batches.is_last_batch = (
+            True  # with drop_last, the saved ranks may have had one more, and Lightning would repeat the epoch
+        )
     # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
     original(self, *args, **kwargs)
@@ -303,7 +319,11 @@ def lags_by_a_batch(epoch_loop: Any) -> bool:
     completed ones. With limit_train_batches, the epoch would then get a batch more, and gradient accumulation would be off by one.
     """
     count = epoch_loop.batch_progress.current
-    return bool(epoch_loop.restarting and count.processed > count.completed and is_before(_package(epoch_loop).partition(".")[0], (2, 5)))
+    return bool(
+        epoch_loop.restarting
+        and count.processed > count.completed
+        and is_before(_package(epoch_loop).partition(".")[0], (2, 5))
+    )
 
 
 @around
@@ -430,7 +450,9 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     if has_ours and (checkpoint.ours is not None or _switched(loaders, checkpoint.others)):
         return checkpoint
     if epoch_loop.batch_progress.current.ready == 0:
-        return checkpoint if epoch > 0 else None  # without a state, it is enough to start the iteration after the epoch is set
+        return (
+            checkpoint if epoch > 0 else None
+        )  # without a state, it is enough to start the iteration after the epoch is set
     if has_ours:
         _warn_of_repeats(_NO_STATE)
     return None
@@ -472,7 +494,9 @@ def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> N
         if trained:
             _warn_of_repeats(str(error))
         else:
-            warn(f"shardfeed begins this epoch without the loader's state, so its rows may come in another order. The cause is that {error}.")
+            warn(
+                f"shardfeed begins this epoch without the loader's state, so its rows may come in another order. The cause is that {error}."
+            )
             resumes.positioned.add(loader._position().times)
 
 

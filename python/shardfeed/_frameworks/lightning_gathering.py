@@ -52,7 +52,9 @@ def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
 
 
 @around
-def saving_in_fabric(original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object) -> object:
+def saving_in_fabric(
+    original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object
+) -> object:
     if self.world_size > 1:
         state = {key: _state_in_fabric(value) if needs_gathering(value) else value for key, value in state.items()}
     return original(self, path, state, *args, **kwargs)

@@ -37,22 +37,41 @@ class Feature(NamedTuple):
 
 # PyTorch and albumentations
 
-_ITERATOR = Feature(("torch",), "A DataLoader may fail, or use PyTorch's iterator and not resume", [
-    Patch(
-        "utils.data.dataloader:DataLoader", "_get_iterator", "self", None,
-        "Our DataLoader overrides it, and _launcher/patching.py replaces it in PyTorch's class.",
-        needs={"utils.data.dataloader:DataLoader": "_auto_collation _index_sampler _iterator check_worker_number_rationality"},
-    ),
-])
+_ITERATOR = Feature(
+    ("torch",),
+    "A DataLoader may fail, or use PyTorch's iterator and not resume",
+    [
+        Patch(
+            "utils.data.dataloader:DataLoader",
+            "_get_iterator",
+            "self",
+            None,
+            "Our DataLoader overrides it, and _launcher/patching.py replaces it in PyTorch's class.",
+            needs={
+                "utils.data.dataloader:DataLoader": "_auto_collation _index_sampler _iterator check_worker_number_rationality"
+            },
+        ),
+    ],
+)
 
-_AUGMENTERS = Feature(("albumentations",), "Its transforms may draw other numbers after a resume, and the same in all workers", [
-    Patch(
-        "core.transforms_interface:BasicTransform", "set_random_state", "self random_generator py_random", None,
-        "_dataloader/augmenters.py replaces the attributes that it sets, to seed each sample.",
-        needs={"core.transforms_interface:BasicTransform": "random_generator py_random", "core.composition:BaseCompose": "random_generator py_random"},
-        since=(2, 0),
-    ),
-])
+_AUGMENTERS = Feature(
+    ("albumentations",),
+    "Its transforms may draw other numbers after a resume, and the same in all workers",
+    [
+        Patch(
+            "core.transforms_interface:BasicTransform",
+            "set_random_state",
+            "self random_generator py_random",
+            None,
+            "_dataloader/augmenters.py replaces the attributes that it sets, to seed each sample.",
+            needs={
+                "core.transforms_interface:BasicTransform": "random_generator py_random",
+                "core.composition:BaseCompose": "random_generator py_random",
+            },
+            since=(2, 0),
+        ),
+    ],
+)
 
 # Accelerate
 
@@ -64,117 +83,278 @@ _DISPATCHER = "data_loader:DataLoaderDispatcher"
 _SKIPPER = "data_loader:SkipDataLoader"
 _SCHEDULER = "scheduler:AcceleratedScheduler"
 
-_ACCELERATE_PREPARES = Feature((ACCELERATE,), "prepare doesn't move a Loader's batches to the device, and save_state doesn't keep its state", [
-    Patch(
-        _ACCELERATOR, "prepare", "self", accelerate.preparing,
-        "It returns a Loader as it is. In accelerator.prepare(Loader(...)), it is looked up before the Loader is made.",
-        needs={_ACCELERATOR: "_dataloaders device_placement split_batches"}, in_place=True,
-    ),
-    Patch(_ACCELERATOR, "prepare_data_loader", "self data_loader", accelerate.preparing_one, "It would rebuild a Loader.", in_place=True),
-])
+_ACCELERATE_PREPARES = Feature(
+    (ACCELERATE,),
+    "prepare doesn't move a Loader's batches to the device, and save_state doesn't keep its state",
+    [
+        Patch(
+            _ACCELERATOR,
+            "prepare",
+            "self",
+            accelerate.preparing,
+            "It returns a Loader as it is. In accelerator.prepare(Loader(...)), it is looked up before the Loader is made.",
+            needs={_ACCELERATOR: "_dataloaders device_placement split_batches"},
+            in_place=True,
+        ),
+        Patch(
+            _ACCELERATOR,
+            "prepare_data_loader",
+            "self data_loader",
+            accelerate.preparing_one,
+            "It would rebuild a Loader.",
+            in_place=True,
+        ),
+    ],
+)
 
-_ACCELERATE_SKIPS = Feature((ACCELERATE,), "skip_first_batches, and so a resumed Trainer, may fail on a Loader or give other rows", [
-    Patch(
-        "data_loader", "skip_first_batches", "dataloader num_batches", accelerate.skipping,
-        "It builds a DataLoader, which would lose the order, the rank and the options.", in_place=True,
-    ),
-])
+_ACCELERATE_SKIPS = Feature(
+    (ACCELERATE,),
+    "skip_first_batches, and so a resumed Trainer, may fail on a Loader or give other rows",
+    [
+        Patch(
+            "data_loader",
+            "skip_first_batches",
+            "dataloader num_batches",
+            accelerate.skipping,
+            "It builds a DataLoader, which would lose the order, the rank and the options.",
+            in_place=True,
+        ),
+    ],
+)
 
-_ACCELERATE_GATHERS = Feature((ACCELERATE,), "With a Loader, gather_for_metrics may keep padding, and accumulate may miss an epoch's end", [
-    Patch(
-        _ACCELERATOR, "gather", "self tensor", accelerate.gathering,
-        "gather_for_metrics calls it, and expects padding only at the end. That can't be wrapped: a Trainer binds it before it asks for a Loader.",
-        needs={_ACCELERATOR: "gather_for_metrics", _GRADIENT_STATE: "active_dataloader initialized _remove_dataloader"},
-    ),
-    Patch("accelerator", "gather_object", "object", accelerate.gathering, "The same, for lists."),
-    Patch(_GRADIENT_STATE, "_add_dataloader", "self dataloader", None, "An iteration of a Loader calls it, to be the active dataloader."),
-])
+_ACCELERATE_GATHERS = Feature(
+    (ACCELERATE,),
+    "With a Loader, gather_for_metrics may keep padding, and accumulate may miss an epoch's end",
+    [
+        Patch(
+            _ACCELERATOR,
+            "gather",
+            "self tensor",
+            accelerate.gathering,
+            "gather_for_metrics calls it, and expects padding only at the end. That can't be wrapped: a Trainer binds it before it asks for a Loader.",
+            needs={
+                _ACCELERATOR: "gather_for_metrics",
+                _GRADIENT_STATE: "active_dataloader initialized _remove_dataloader",
+            },
+        ),
+        Patch("accelerator", "gather_object", "object", accelerate.gathering, "The same, for lists."),
+        Patch(
+            _GRADIENT_STATE,
+            "_add_dataloader",
+            "self dataloader",
+            None,
+            "An iteration of a Loader calls it, to be the active dataloader.",
+        ),
+    ],
+)
 
-_ACCELERATE_SCHEDULES = Feature((ACCELERATE,), "A schedule that is sized from a Loader may run too fast, without a warning", [
-    Patch(
-        _SCHEDULER, "step", "self", accelerate.stepping, "It steps once for each process, but a Loader's length is one rank's.",
-        needs={_SCHEDULER: "gradient_state scheduler split_batches step_with_optimizer", _GRADIENT_STATE: "active_dataloader num_steps sync_gradients"},
-    ),
-])
+_ACCELERATE_SCHEDULES = Feature(
+    (ACCELERATE,),
+    "A schedule that is sized from a Loader may run too fast, without a warning",
+    [
+        Patch(
+            _SCHEDULER,
+            "step",
+            "self",
+            accelerate.stepping,
+            "It steps once for each process, but a Loader's length is one rank's.",
+            needs={
+                _SCHEDULER: "gradient_state scheduler split_batches step_with_optimizer",
+                _GRADIENT_STATE: "active_dataloader num_steps sync_gradients",
+            },
+        ),
+    ],
+)
 
 _REGISTER = "A loader resumes with the same rows only if you remove your own skipping of batches, and pass it to register_for_checkpointing"
-_ACCELERATE_SAVES = Feature((ACCELERATE,), _REGISTER, [
-    Patch(
-        "checkpointing", "save_accelerator_state", "output_dir model_states optimizers schedulers dataloaders process_index step",
-        accelerate_checkpoints.saving, "It saves no state of a loader that isn't registered.", in_place=True,
-    ),
-    Patch(
-        "checkpointing", "load_accelerator_state", "input_dir models optimizers schedulers dataloaders process_index",
-        accelerate_checkpoints.loading, "It doesn't know our file.", in_place=True,
-    ),
-])
+_ACCELERATE_SAVES = Feature(
+    (ACCELERATE,),
+    _REGISTER,
+    [
+        Patch(
+            "checkpointing",
+            "save_accelerator_state",
+            "output_dir model_states optimizers schedulers dataloaders process_index step",
+            accelerate_checkpoints.saving,
+            "It saves no state of a loader that isn't registered.",
+            in_place=True,
+        ),
+        Patch(
+            "checkpointing",
+            "load_accelerator_state",
+            "input_dir models optimizers schedulers dataloaders process_index",
+            accelerate_checkpoints.loading,
+            "It doesn't know our file.",
+            in_place=True,
+        ),
+    ],
+)
 
-_ACCELERATE_ADAPTS = Feature((ACCELERATE,), accelerate_dataloader.LOSS, [
-    Patch(
-        "data_loader", "prepare_data_loader", "dataloader", accelerate_dataloader.preparing,
-        "It builds a DataLoader of PyTorch's class.", needs={_ADAPTER: "base_dataloader"}, in_place=True,
-    ),
-    Patch("data_loader", "skip_first_batches", "dataloader num_batches", accelerate_dataloader.skipping, "The same.", in_place=True),
-    Patch(
-        "data_loader", "skip_first_batches", "dataloader num_batches", accelerate_checkpoints.skipping,
-        "A call of it is the sign that a state from the middle of an iteration is wanted.", in_place=True,
-    ),
-    Patch(_ADAPTER, "__getattr__", "self name", accelerate_dataloader.without_pickle_methods, "Pickle would give an adapter's state to its DataLoader."),
-    Patch(_ADAPTER, "state_dict", "self", accelerate_dataloader.saving, "It knows only the state of torchdata's loader."),
-    Patch(_ADAPTER, "load_state_dict", "self state_dict", accelerate_dataloader.loading, "It doesn't take the adapter's epoch from the state."),
-    Patch(
-        _ADAPTER, "_update_state_dict", "self", accelerate_dataloader.counting_ahead,
-        "An adapter calls it before it reads ahead. It would make a state for every batch.",
-    ),
-    Patch(_DISPATCHER, "_fetch_batches", "self iterator", accelerate_dataloader.fetching, "It reads ahead by a batch for each rank."),
-    Patch(
-        _SHARD, "__iter__", "self", accelerate_dataloader.iterating, "It reads ahead, sets the epoch, and skips batches that a state has skipped.",
-        needs={_SHARD: "iteration set_epoch skip_batches total_batch_size"},
-    ),
-    Patch(
-        _DISPATCHER, "__iter__", "self", accelerate_dataloader.iterating, "The same, but only rank 0 reads.",
-        needs={_DISPATCHER: "_drop_last end_of_dataloader iteration set_epoch skip_batches split_batches state"},
-    ),
-    Patch(_SKIPPER, "__iter__", "self", accelerate_dataloader.iterating, "It skips batches that a state has skipped.", needs={_SKIPPER: "skip_batches"}),
-])
+_ACCELERATE_ADAPTS = Feature(
+    (ACCELERATE,),
+    accelerate_dataloader.LOSS,
+    [
+        Patch(
+            "data_loader",
+            "prepare_data_loader",
+            "dataloader",
+            accelerate_dataloader.preparing,
+            "It builds a DataLoader of PyTorch's class.",
+            needs={_ADAPTER: "base_dataloader"},
+            in_place=True,
+        ),
+        Patch(
+            "data_loader",
+            "skip_first_batches",
+            "dataloader num_batches",
+            accelerate_dataloader.skipping,
+            "The same.",
+            in_place=True,
+        ),
+        Patch(
+            "data_loader",
+            "skip_first_batches",
+            "dataloader num_batches",
+            accelerate_checkpoints.skipping,
+            "A call of it is the sign that a state from the middle of an iteration is wanted.",
+            in_place=True,
+        ),
+        Patch(
+            _ADAPTER,
+            "__getattr__",
+            "self name",
+            accelerate_dataloader.without_pickle_methods,
+            "Pickle would give an adapter's state to its DataLoader.",
+        ),
+        Patch(
+            _ADAPTER,
+            "state_dict",
+            "self",
+            accelerate_dataloader.saving,
+            "It knows only the state of torchdata's loader.",
+        ),
+        Patch(
+            _ADAPTER,
+            "load_state_dict",
+            "self state_dict",
+            accelerate_dataloader.loading,
+            "It doesn't take the adapter's epoch from the state.",
+        ),
+        Patch(
+            _ADAPTER,
+            "_update_state_dict",
+            "self",
+            accelerate_dataloader.counting_ahead,
+            "An adapter calls it before it reads ahead. It would make a state for every batch.",
+        ),
+        Patch(
+            _DISPATCHER,
+            "_fetch_batches",
+            "self iterator",
+            accelerate_dataloader.fetching,
+            "It reads ahead by a batch for each rank.",
+        ),
+        Patch(
+            _SHARD,
+            "__iter__",
+            "self",
+            accelerate_dataloader.iterating,
+            "It reads ahead, sets the epoch, and skips batches that a state has skipped.",
+            needs={_SHARD: "iteration set_epoch skip_batches total_batch_size"},
+        ),
+        Patch(
+            _DISPATCHER,
+            "__iter__",
+            "self",
+            accelerate_dataloader.iterating,
+            "The same, but only rank 0 reads.",
+            needs={_DISPATCHER: "_drop_last end_of_dataloader iteration set_epoch skip_batches split_batches state"},
+        ),
+        Patch(
+            _SKIPPER,
+            "__iter__",
+            "self",
+            accelerate_dataloader.iterating,
+            "It skips batches that a state has skipped.",
+            needs={_SKIPPER: "skip_batches"},
+        ),
+    ],
+)
 
 # The Trainer of transformers
 
-_TRAINER_SAVES = Feature(("transformers",), trainer_checkpoints.LOSS, module=TRAINER, patches=[
-    Patch(
-        "trainer:Trainer", "_save_rng_state", "self output_dir", trainer_checkpoints.saving, "Every rank calls it for a checkpoint.",
-        needs={"trainer:Trainer": "accelerator callback_handler", "trainer:CallbackHandler": "train_dataloader"},
-    ),
-    Patch(
-        "trainer:Trainer", "_load_optimizer_and_scheduler", "self checkpoint", trainer_checkpoints.loading,
-        "It runs after the loader is made, and before it skips.",
-    ),
-    Patch(
-        "trainer:CallbackHandler", "on_train_begin", "self args state control", trainer_checkpoints.beginning,
-        "Only then does the handler know a Loader.",
-    ),
-])
+_TRAINER_SAVES = Feature(
+    ("transformers",),
+    trainer_checkpoints.LOSS,
+    module=TRAINER,
+    patches=[
+        Patch(
+            "trainer:Trainer",
+            "_save_rng_state",
+            "self output_dir",
+            trainer_checkpoints.saving,
+            "Every rank calls it for a checkpoint.",
+            needs={"trainer:Trainer": "accelerator callback_handler", "trainer:CallbackHandler": "train_dataloader"},
+        ),
+        Patch(
+            "trainer:Trainer",
+            "_load_optimizer_and_scheduler",
+            "self checkpoint",
+            trainer_checkpoints.loading,
+            "It runs after the loader is made, and before it skips.",
+        ),
+        Patch(
+            "trainer:CallbackHandler",
+            "on_train_begin",
+            "self args state control",
+            trainer_checkpoints.beginning,
+            "Only then does the handler know a Loader.",
+        ),
+    ],
+)
 
 # The image processors of transformers. _deferred/processors.py diverts these, and each processor's method preprocess.
 
 _STEPS = "image_transforms"
 _BACKENDS = "image_processing_backends"
 
-_PROCESSOR_STEPS = Feature(("transformers",), "Its image processors run in Python, which is slower", module="transformers.image_processing_utils", patches=[
-    Patch("image_utils", "to_numpy_array", "img", None, "It needs the pixels of a deferred image."),
-    Patch(_STEPS, "resize", "image size", None, "It makes an image of the array, and an array of the result."),
-    Patch(_STEPS, "center_crop", "image size", None, "It needs the values of the array."),
-    Patch(_STEPS, "rescale", "image scale", None, "The same."),
-    Patch(_STEPS, "normalize", "image mean std", None, "The same."),
-    Patch(_STEPS, "pad", "image padding", None, "The same."),
-    Patch(_STEPS, "to_channel_dimension_format", "image channel_dim", None, "The same."),
-    Patch("feature_extraction_utils:BatchFeature", "convert_to_tensors", "self", None, "It makes tensors of the arrays."),
-])
+_PROCESSOR_STEPS = Feature(
+    ("transformers",),
+    "Its image processors run in Python, which is slower",
+    module="transformers.image_processing_utils",
+    patches=[
+        Patch("image_utils", "to_numpy_array", "img", None, "It needs the pixels of a deferred image."),
+        Patch(_STEPS, "resize", "image size", None, "It makes an image of the array, and an array of the result."),
+        Patch(_STEPS, "center_crop", "image size", None, "It needs the values of the array."),
+        Patch(_STEPS, "rescale", "image scale", None, "The same."),
+        Patch(_STEPS, "normalize", "image mean std", None, "The same."),
+        Patch(_STEPS, "pad", "image padding", None, "The same."),
+        Patch(_STEPS, "to_channel_dimension_format", "image channel_dim", None, "The same."),
+        Patch(
+            "feature_extraction_utils:BatchFeature",
+            "convert_to_tensors",
+            "self",
+            None,
+            "It makes tensors of the arrays.",
+        ),
+    ],
+)
 
-_PROCESSOR_BACKENDS = Feature(("transformers",), "The backends of its image processors run in Python, which is slower", module=f"transformers.{_BACKENDS}", patches=[
-    Patch(f"{_BACKENDS}:TorchvisionBackend", "process_image", "self image", None, "It needs the pixels of a deferred image."),
-    Patch(f"{_BACKENDS}:PilBackend", "process_image", "self image", None, "The same."),
-])
+_PROCESSOR_BACKENDS = Feature(
+    ("transformers",),
+    "The backends of its image processors run in Python, which is slower",
+    module=f"transformers.{_BACKENDS}",
+    patches=[
+        Patch(
+            f"{_BACKENDS}:TorchvisionBackend",
+            "process_image",
+            "self image",
+            None,
+            "It needs the pixels of a deferred image.",
+        ),
+        Patch(f"{_BACKENDS}:PilBackend", "process_image", "self image", None, "The same."),
+    ],
+)
 
 # Lightning
 
@@ -190,152 +370,366 @@ _PROGRESS = {
 }
 _WRAPPER = "wrappers:_FabricDataLoader"
 
-_LIGHTNING_RESUMES_LOADER = Feature(LIGHTNING, "A run that resumes from a checkpoint may get other rows from a Loader", [
-    Patch(
-        _FIT_LOOP, "_load_combined_loader_states", "self", lightning.loading_between_epochs,
-        "It loads no state from the end of an epoch. The lanes and stages would be lost, and a change not noticed.",
-        needs={_FIT_LOOP: "_combined_loader _combined_loader_states_to_load epoch_progress", _COMBINED: "flattened limits"},
-    ),
-    Patch(
-        _FIT_LOOP, "setup_data", "self", lightning.loading_late,
-        "After trainer.estimated_stepping_batches, it has run before the checkpoint is read, and the loaders get no state.",
-    ),
-    Patch(
-        _EPOCH_LOOP, "reset", "self", lightning.following, "It takes the count of batches from the checkpoint, which may not be the Loader's.",
-        needs={_EPOCH_LOOP: "batch_progress restarting", _FIT_LOOP: "_data_fetcher", _FETCHER: "done", **_PROGRESS},
-    ),
-    Patch(
-        _FETCHER, "__iter__", "self", lightning.without_prefetch,
-        "Without a len, it takes a batch ahead. The state is saved after that batch, so a resume would lose it.",
-        needs={_FETCHER: "combined_loader prefetch_batches"},
-    ),
-    Patch(
-        "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", lightning_cycles.setting_training_epoch,
-        "It tells only the user's sampler. A state from the end of an epoch would then give an empty iteration.",
-        needs={_FIT_LOOP: "max_batches restarting", _COMBINED: "_mode"},
-    ),
-    Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning_cycles.setting_epoch, "The same, for validation."),
-])
+_LIGHTNING_RESUMES_LOADER = Feature(
+    LIGHTNING,
+    "A run that resumes from a checkpoint may get other rows from a Loader",
+    [
+        Patch(
+            _FIT_LOOP,
+            "_load_combined_loader_states",
+            "self",
+            lightning.loading_between_epochs,
+            "It loads no state from the end of an epoch. The lanes and stages would be lost, and a change not noticed.",
+            needs={
+                _FIT_LOOP: "_combined_loader _combined_loader_states_to_load epoch_progress",
+                _COMBINED: "flattened limits",
+            },
+        ),
+        Patch(
+            _FIT_LOOP,
+            "setup_data",
+            "self",
+            lightning.loading_late,
+            "After trainer.estimated_stepping_batches, it has run before the checkpoint is read, and the loaders get no state.",
+        ),
+        Patch(
+            _EPOCH_LOOP,
+            "reset",
+            "self",
+            lightning.following,
+            "It takes the count of batches from the checkpoint, which may not be the Loader's.",
+            needs={_EPOCH_LOOP: "batch_progress restarting", _FIT_LOOP: "_data_fetcher", _FETCHER: "done", **_PROGRESS},
+        ),
+        Patch(
+            _FETCHER,
+            "__iter__",
+            "self",
+            lightning.without_prefetch,
+            "Without a len, it takes a batch ahead. The state is saved after that batch, so a resume would lose it.",
+            needs={_FETCHER: "combined_loader prefetch_batches"},
+        ),
+        Patch(
+            "loops.fit_loop",
+            "_set_sampler_epoch",
+            "dataloader epoch",
+            lightning_cycles.setting_training_epoch,
+            "It tells only the user's sampler. A state from the end of an epoch would then give an empty iteration.",
+            needs={_FIT_LOOP: "max_batches restarting", _COMBINED: "_mode"},
+        ),
+        Patch(
+            "loops.evaluation_loop",
+            "_set_sampler_epoch",
+            "dataloader epoch",
+            lightning_cycles.setting_epoch,
+            "The same, for validation.",
+        ),
+    ],
+)
 
-_LIGHTNING_GATHERS = Feature(LIGHTNING, "A checkpoint has only rank 0's state of a Loader", [
-    Patch(
-        _FIT_LOOP, "on_save_checkpoint", "self", lightning.saving_all_ranks, "Only the state of rank 0 is written.",
-        needs={_FIT_LOOP: "_combined_loader", _COMBINED: "flattened", "trainer.trainer:Trainer": "interrupted world_size"},
-    ),
-])
+_LIGHTNING_GATHERS = Feature(
+    LIGHTNING,
+    "A checkpoint has only rank 0's state of a Loader",
+    [
+        Patch(
+            _FIT_LOOP,
+            "on_save_checkpoint",
+            "self",
+            lightning.saving_all_ranks,
+            "Only the state of rank 0 is written.",
+            needs={
+                _FIT_LOOP: "_combined_loader",
+                _COMBINED: "flattened",
+                "trainer.trainer:Trainer": "interrupted world_size",
+            },
+        ),
+    ],
+)
 
-_FABRIC_GATHERS = Feature(FABRIC, "save keeps only rank 0's state of a Loader, unless it gets shardfeed.AllRanks(loader)", [
-    Patch("fabric:Fabric", "save", "self path state", lightning_gathering.saving_in_fabric, "Only the state of rank 0 is written."),
-])
+_FABRIC_GATHERS = Feature(
+    FABRIC,
+    "save keeps only rank 0's state of a Loader, unless it gets shardfeed.AllRanks(loader)",
+    [
+        Patch(
+            "fabric:Fabric",
+            "save",
+            "self path state",
+            lightning_gathering.saving_in_fabric,
+            "Only the state of rank 0 is written.",
+        ),
+    ],
+)
 
-_LIGHTNING_OVERFITS = Feature(LIGHTNING, "overfit_batches may fail on a Loader", [
-    Patch(
-        _CONNECTORS, "_update_dataloader", "dataloader sampler", lightning.overfitting,
-        "For overfit_batches, it turns shuffling off by rebuilding a DataLoader.",
-    ),
-])
+_LIGHTNING_OVERFITS = Feature(
+    LIGHTNING,
+    "overfit_batches may fail on a Loader",
+    [
+        Patch(
+            _CONNECTORS,
+            "_update_dataloader",
+            "dataloader sampler",
+            lightning.overfitting,
+            "For overfit_batches, it turns shuffling off by rebuilding a DataLoader.",
+        ),
+    ],
+)
 
-_LIGHTNING_SHARDS = Feature(LIGHTNING, "With tensor parallelism, a Loader needs the rank and world_size of the data-parallel group", [
-    Patch(
-        f"{_CONNECTORS}:_DataConnector", "_prepare_dataloader", "self dataloader shuffle mode", strategies.sharding,
-        "It shards only a DataLoader by the strategy's data-parallel ranks.", needs={"trainer.trainer:Trainer": "distributed_sampler_kwargs"},
-    ),
-])
+_LIGHTNING_SHARDS = Feature(
+    LIGHTNING,
+    "With tensor parallelism, a Loader needs the rank and world_size of the data-parallel group",
+    [
+        Patch(
+            f"{_CONNECTORS}:_DataConnector",
+            "_prepare_dataloader",
+            "self dataloader shuffle mode",
+            strategies.sharding,
+            "It shards only a DataLoader by the strategy's data-parallel ranks.",
+            needs={"trainer.trainer:Trainer": "distributed_sampler_kwargs"},
+        ),
+    ],
+)
 
-_LIGHTNING_SIZES = Feature(LIGHTNING, "DeepSpeedStrategy may not find a Loader's batch size", [
-    Patch("strategies.deepspeed:DeepSpeedStrategy", "_auto_select_batch_size", "self", None, "strategies.NoBatchSampler knows it by its name."),
-])
+_LIGHTNING_SIZES = Feature(
+    LIGHTNING,
+    "DeepSpeedStrategy may not find a Loader's batch size",
+    [
+        Patch(
+            "strategies.deepspeed:DeepSpeedStrategy",
+            "_auto_select_batch_size",
+            "self",
+            None,
+            "strategies.NoBatchSampler knows it by its name.",
+        ),
+    ],
+)
 
-_LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
-    Patch(
-        _FIT_LOOP, "on_save_checkpoint", "self", lightning_dataloader.saving, "It saves a state that is ahead of the loop, and only that of rank 0.",
-        needs={
-            _FIT_LOOP: "_combined_loader _data_fetcher epoch_loop max_batches",
-            _EPOCH_LOOP: "batch_progress val_loop",
-            _VALIDATION_LOOP: "_combined_loader batch_progress setup_data",
-            **_PROGRESS,
-        },
-    ),
-    Patch(_EPOCH_LOOP, "_should_check_val_fx", "self data_fetcher", None, "The wrapper of on_save_checkpoint calls it."),
-    Patch(
-        _VALIDATION_LOOP, "increment_progress_to_evaluation_end", "self", None, "It draws a seed too late, so the wrapper of on_run_start calls it.",
-        needs={_EPOCH_LOOP: "restarted_on_train_batch_end"}, since=(2, 5),
-    ),
-    Patch(
-        _FIT_LOOP, "setup_data", "self", lightning_dataloader.reloading, "It counts the epochs between reloads from the resume, and begins an iteration.",
-        needs={_FIT_LOOP: "_last_train_dl_reload_epoch _should_reload_train_dl"},
-    ),
-    Patch(
-        _FIT_LOOP, "on_load_checkpoint", "self state_dict", lightning_dataloader.loading, "It doesn't know our key.",
-        needs={_FIT_LOOP: "epoch_progress"},
-    ),
-    Patch(
-        _FIT_LOOP, "_load_combined_loader_states", "self", lightning_dataloader.catching_up,
-        "It is the first call after train_dataloader, which may have imported us.",
-        needs={"trainer.trainer:Trainer": "ckpt_path _checkpoint_connector", "trainer.connectors.checkpoint_connector:_CheckpointConnector": "_loaded_checkpoint"},
-    ),
-    Patch(
-        _FIT_LOOP, "reset", "self", lightning_dataloader.starting_next_epoch, "After an epoch's last batch, it treats the next epoch as started.",
-        needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"}, since=(2, 5),
-    ),
-    Patch(
-        _EPOCH_LOOP, "reset", "self", lightning_dataloader.resetting,
-        "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it counts a batch again.",
-        needs={_EPOCH_LOOP: "restarting"},
-    ),
-    Patch(
-        _EPOCH_LOOP, "on_run_start", "self data_fetcher", lightning_dataloader.resuming, "The first iteration has begun before the epoch is set.",
-        needs={
-            _EPOCH_LOOP: "_num_ready_batches_reached",
-            _FIT_LOOP: "_combined_loader_states_to_load",
-            _FETCHER: "batches done fetched",
-            _COMBINED: "_iterator _mode flattened",
-            "utilities.combined_loader:_ModeIterator": "iterators",
-        },
-    ),
-    Patch("loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", None, "The wrapper of on_run_start calls it."),
-    Patch(_COMBINED, "_state_dicts", "self", lightning_dataloader.without_ours, "With our states in it, a checkpoint would need shardfeed."),
-    Patch(_COMBINED, "_load_state_dicts", "self states", lightning_dataloader.loading_others, "It would miss the states that were left out."),
-    Patch(_CONNECTORS, "_update_dataloader", "dataloader sampler mode", lightning_dataloader.rebuilding, "It runs a copy in place of the user's loader."),
-])
+_LIGHTNING_RESUMES_DATALOADER = Feature(
+    LIGHTNING,
+    lightning_dataloader.LOSS,
+    [
+        Patch(
+            _FIT_LOOP,
+            "on_save_checkpoint",
+            "self",
+            lightning_dataloader.saving,
+            "It saves a state that is ahead of the loop, and only that of rank 0.",
+            needs={
+                _FIT_LOOP: "_combined_loader _data_fetcher epoch_loop max_batches",
+                _EPOCH_LOOP: "batch_progress val_loop",
+                _VALIDATION_LOOP: "_combined_loader batch_progress setup_data",
+                **_PROGRESS,
+            },
+        ),
+        Patch(
+            _EPOCH_LOOP,
+            "_should_check_val_fx",
+            "self data_fetcher",
+            None,
+            "The wrapper of on_save_checkpoint calls it.",
+        ),
+        Patch(
+            _VALIDATION_LOOP,
+            "increment_progress_to_evaluation_end",
+            "self",
+            None,
+            "It draws a seed too late, so the wrapper of on_run_start calls it.",
+            needs={_EPOCH_LOOP: "restarted_on_train_batch_end"},
+            since=(2, 5),
+        ),
+        Patch(
+            _FIT_LOOP,
+            "setup_data",
+            "self",
+            lightning_dataloader.reloading,
+            "It counts the epochs between reloads from the resume, and begins an iteration.",
+            needs={_FIT_LOOP: "_last_train_dl_reload_epoch _should_reload_train_dl"},
+        ),
+        Patch(
+            _FIT_LOOP,
+            "on_load_checkpoint",
+            "self state_dict",
+            lightning_dataloader.loading,
+            "It doesn't know our key.",
+            needs={_FIT_LOOP: "epoch_progress"},
+        ),
+        Patch(
+            _FIT_LOOP,
+            "_load_combined_loader_states",
+            "self",
+            lightning_dataloader.catching_up,
+            "It is the first call after train_dataloader, which may have imported us.",
+            needs={
+                "trainer.trainer:Trainer": "ckpt_path _checkpoint_connector",
+                "trainer.connectors.checkpoint_connector:_CheckpointConnector": "_loaded_checkpoint",
+            },
+        ),
+        Patch(
+            _FIT_LOOP,
+            "reset",
+            "self",
+            lightning_dataloader.starting_next_epoch,
+            "After an epoch's last batch, it treats the next epoch as started.",
+            needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"},
+            since=(2, 5),
+        ),
+        Patch(
+            _EPOCH_LOOP,
+            "reset",
+            "self",
+            lightning_dataloader.resetting,
+            "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it counts a batch again.",
+            needs={_EPOCH_LOOP: "restarting"},
+        ),
+        Patch(
+            _EPOCH_LOOP,
+            "on_run_start",
+            "self data_fetcher",
+            lightning_dataloader.resuming,
+            "The first iteration has begun before the epoch is set.",
+            needs={
+                _EPOCH_LOOP: "_num_ready_batches_reached",
+                _FIT_LOOP: "_combined_loader_states_to_load",
+                _FETCHER: "batches done fetched",
+                _COMBINED: "_iterator _mode flattened",
+                "utilities.combined_loader:_ModeIterator": "iterators",
+            },
+        ),
+        Patch(
+            "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", None, "The wrapper of on_run_start calls it."
+        ),
+        Patch(
+            _COMBINED,
+            "_state_dicts",
+            "self",
+            lightning_dataloader.without_ours,
+            "With our states in it, a checkpoint would need shardfeed.",
+        ),
+        Patch(
+            _COMBINED,
+            "_load_state_dicts",
+            "self states",
+            lightning_dataloader.loading_others,
+            "It would miss the states that were left out.",
+        ),
+        Patch(
+            _CONNECTORS,
+            "_update_dataloader",
+            "dataloader sampler mode",
+            lightning_dataloader.rebuilding,
+            "It runs a copy in place of the user's loader.",
+        ),
+    ],
+)
 
-_FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
-    Patch("fabric", "_update_dataloader", "dataloader sampler", fabric.rebuilding, "It runs a copy in place of the user's loader."),
-    Patch(_WRAPPER, "__init__", "self dataloader", fabric.with_methods, "The wrapper has no state_dict."),
-    Patch(
-        _WRAPPER, "__iter__", "self", fabric.following_loaded_epoch, "It gives the sampler its own count of iterations as the epoch.",
-        needs={_WRAPPER: "_dataloader _num_iter_calls"},
-    ),
-])
+_FABRIC_RESUMES = Feature(
+    FABRIC,
+    fabric.LOSS,
+    [
+        Patch(
+            "fabric",
+            "_update_dataloader",
+            "dataloader sampler",
+            fabric.rebuilding,
+            "It runs a copy in place of the user's loader.",
+        ),
+        Patch(_WRAPPER, "__init__", "self dataloader", fabric.with_methods, "The wrapper has no state_dict."),
+        Patch(
+            _WRAPPER,
+            "__iter__",
+            "self",
+            fabric.following_loaded_epoch,
+            "It gives the sampler its own count of iterations as the epoch.",
+            needs={_WRAPPER: "_dataloader _num_iter_calls"},
+        ),
+    ],
+)
 
 # The check of resumes.py
 
 _UNCHECKED = "A resume under %s that lacks the loader's position may give no warning"
 
-_ACCELERATE_CHECKS = Feature((ACCELERATE,), _UNCHECKED % "Accelerate or Trainer", [
-    Patch(_ACCELERATOR, "backward", "self loss", resumes.checking, "It shows that the last batch was for training."),
-])
+_ACCELERATE_CHECKS = Feature(
+    (ACCELERATE,),
+    _UNCHECKED % "Accelerate or Trainer",
+    [
+        Patch(
+            _ACCELERATOR, "backward", "self loss", resumes.checking, "It shows that the last batch was for training."
+        ),
+    ],
+)
 
-_LIGHTNING_CHECKS = Feature(LIGHTNING, _UNCHECKED % "Lightning", [
-    Patch(_EPOCH_LOOP, "advance", "self data_fetcher", resumes.advancing_in_lightning, "It takes a batch.", needs=_PROGRESS),
-])
+_LIGHTNING_CHECKS = Feature(
+    LIGHTNING,
+    _UNCHECKED % "Lightning",
+    [
+        Patch(
+            _EPOCH_LOOP,
+            "advance",
+            "self data_fetcher",
+            resumes.advancing_in_lightning,
+            "It takes a batch.",
+            needs=_PROGRESS,
+        ),
+    ],
+)
 
-_FABRIC_CHECKS = Feature(FABRIC, _UNCHECKED % "Fabric", [
-    Patch("fabric:Fabric", "save", "self path state", resumes.saving_in_fabric, "A checkpoint doesn't say if it is from between epochs."),
-    Patch("fabric:Fabric", "load", "self path state", resumes.loading_in_fabric, "With an optimizer in the state, it resumes a run."),
-    Patch("fabric:Fabric", "backward", "self tensor", resumes.checking, "It shows that the last batch was for training."),
-])
+_FABRIC_CHECKS = Feature(
+    FABRIC,
+    _UNCHECKED % "Fabric",
+    [
+        Patch(
+            "fabric:Fabric",
+            "save",
+            "self path state",
+            resumes.saving_in_fabric,
+            "A checkpoint doesn't say if it is from between epochs.",
+        ),
+        Patch(
+            "fabric:Fabric",
+            "load",
+            "self path state",
+            resumes.loading_in_fabric,
+            "With an optimizer in the state, it resumes a run.",
+        ),
+        Patch(
+            "fabric:Fabric",
+            "backward",
+            "self tensor",
+            resumes.checking,
+            "It shows that the last batch was for training.",
+        ),
+    ],
+)
 
 _CHECKS = [_ACCELERATE_CHECKS, _LIGHTNING_CHECKS, _FABRIC_CHECKS]
 
 # These must see a checkpoint that is loaded before the program makes its first loader.
 AT_IMPORT = [_ACCELERATE_SAVES, _LIGHTNING_RESUMES_DATALOADER, *_CHECKS]
 FOR_LOADER = [
-    _ACCELERATE_PREPARES, _ACCELERATE_SKIPS, _ACCELERATE_GATHERS, _ACCELERATE_SCHEDULES, _ACCELERATE_SAVES, _TRAINER_SAVES,
-    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_GATHERS, _FABRIC_GATHERS, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES,
-    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS, *_CHECKS,
+    _ACCELERATE_PREPARES,
+    _ACCELERATE_SKIPS,
+    _ACCELERATE_GATHERS,
+    _ACCELERATE_SCHEDULES,
+    _ACCELERATE_SAVES,
+    _TRAINER_SAVES,
+    _LIGHTNING_RESUMES_LOADER,
+    _LIGHTNING_GATHERS,
+    _FABRIC_GATHERS,
+    _LIGHTNING_OVERFITS,
+    _LIGHTNING_SHARDS,
+    _LIGHTNING_SIZES,
+    _PROCESSOR_STEPS,
+    _PROCESSOR_BACKENDS,
+    *_CHECKS,
 ]
 FOR_DATALOADER = [
-    _ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES,
-    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS, *_CHECKS,
+    _ITERATOR,
+    _AUGMENTERS,
+    _ACCELERATE_ADAPTS,
+    _ACCELERATE_SAVES,
+    _TRAINER_SAVES,
+    _LIGHTNING_RESUMES_DATALOADER,
+    _FABRIC_RESUMES,
+    _PROCESSOR_STEPS,
+    _PROCESSOR_BACKENDS,
+    *_CHECKS,
 ]

@@ -34,7 +34,10 @@ IN_ACCELERATE = (
 )
 IN_TRAINER = "Return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint."
 _IN_LIGHTNING = "Pass the loader itself to Lightning, without a wrapper, also in the run that saves the checkpoint."
-_IN_FABRIC = "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. " + _REMOVE_SKIPPING
+_IN_FABRIC = (
+    "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. "
+    + _REMOVE_SKIPPING
+)
 
 _FABRIC_KEY = "shardfeed_progress"
 _KEPT_ORDERS = 8  # a loader that has lost its place begins with the first of them
@@ -76,14 +79,18 @@ class _Resume(NamedTuple):
 
 _resume: _Resume | None = None
 _iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # in the order of their starts
-_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # the iterations since expect that have skipped batches
+_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = (
+    WeakKeyDictionary()
+)  # the iterations since expect that have skipped batches
 _trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and Progress.batches
 _first_orders: list[int] = []
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
 positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
 
 
-def note_start(times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None) -> None:
+def note_start(
+    times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None
+) -> None:
     """Note that a loader begins an iteration. The arguments are fields of Iteration."""
     _iterations.pop(times, None)
     iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order, length)
@@ -125,7 +132,9 @@ def _rank_and_world_size() -> tuple[int, int]:
     return 0, 1
 
 
-def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False) -> None:
+def expect(
+    advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False
+) -> None:
     """Note that a framework resumes. stored is the checkpoint's result of progress, which this rank or another has saved.
 
     Only the first call counts, because Trainer calls Accelerate afterwards.
@@ -139,7 +148,9 @@ def expect(advice: str, between_epochs: bool = False, stored: dict[str, Any] | N
     if saved is not None and saved.world_size != world_size:  # its counts and orders don't apply to any rank
         saved = None
     is_own = saved is not None and saved.rank == rank
-    _resume = _Resume(advice, has_own_loop, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, [])
+    _resume = _Resume(
+        advice, has_own_loop, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, []
+    )
     _resumed_at.clear()
     _trained = None
     _first_orders[:] = saved.first_orders if saved is not None and is_own else []
@@ -185,7 +196,9 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
     if not resume.between_epochs:
         if _has_skipped_itself(resume, times):
             return ""
-        return f"The run has resumed without the loader's position, so rows may be repeated or left out. {resume.advice}"
+        return (
+            f"The run has resumed without the loader's position, so rows may be repeated or left out. {resume.advice}"
+        )
     if iteration.order is None:
         return ""
     # If the saved run had an order more than once, then repeating it is what the program does.
@@ -202,7 +215,9 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
         return ""
     taken = _taken_since(resumed, times)
     # A loop that skips more batches than are left has its first training step in a later iteration.
-    untrained = _iterations[times].batches_before - resumed.batches_before  # the batches of the iterations before that one
+    untrained = (
+        _iterations[times].batches_before - resumed.batches_before
+    )  # the batches of the iterations before that one
     was_only_a_peek = untrained == 1 and not resumed.is_finished  # next(iter(loader))
     has_run_out = untrained > 0 and not was_only_a_peek
     if taken <= resumed.skipped and not has_run_out:
@@ -245,7 +260,9 @@ def _has_optimizer(state: dict[str, object] | None) -> bool:
 
 
 @around
-def saving_in_fabric(original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object) -> object:
+def saving_in_fabric(
+    original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object
+) -> object:
     # A state with a loader needs no check. One without an optimizer may be a model's weights, which must not gain a key.
     has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
     if _has_optimizer(state) and not has_loader and (stored := progress()) is not None:
@@ -254,7 +271,9 @@ def saving_in_fabric(original: Function, self: object, path: object, state: dict
 
 
 @around
-def loading_in_fabric(original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object) -> object:
+def loading_in_fabric(
+    original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object
+) -> object:
     rest = original(self, path, state, *args, **kwargs)
     stored = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
     if _has_optimizer(state):

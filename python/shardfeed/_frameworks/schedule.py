@@ -25,7 +25,9 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
     if prepared not in _longest:
         _longest[prepared] = max(_settings(scheduler), default=(0, ""))
     steps, name = _longest[prepared]
-    epochs = {batches, batches // accumulation, -(-batches // accumulation)} - {0}  # how programs count an epoch's steps
+    epochs = {batches, batches // accumulation, -(-batches // accumulation)} - {
+        0
+    }  # how programs count an epoch's steps
     fitting = [epoch for epoch in epochs if steps % epoch == 0]
     if steps <= 0 or not fitting:
         return
@@ -44,7 +46,9 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
 
 def _settings(scheduler: object) -> Iterator[tuple[int, str]]:
     """Yield the integers that a scheduler was made with, and their names."""
-    values = [(name, value) for name, value in vars(scheduler).items() if name not in _COUNTERS and not name.startswith("_")]
+    values = [
+        (name, value) for name, value in vars(scheduler).items() if name not in _COUNTERS and not name.startswith("_")
+    ]
     values += [("milestones", value) for value in getattr(scheduler, "milestones", ())]
     for function in getattr(scheduler, "lr_lambdas", ()):
         values += _captured(function)

@@ -21,7 +21,9 @@ def calling_trainer() -> Any:
     kind = getattr(sys.modules.get("transformers.trainer"), "Trainer", None)
     frame: FrameType | None = sys._getframe(1) if kind is not None else None
     while frame is not None:
-        if frame.f_globals.get("__name__") == "transformers.trainer" and isinstance(frame.f_locals.get("self"), kind or ()):
+        if frame.f_globals.get("__name__") == "transformers.trainer" and isinstance(
+            frame.f_locals.get("self"), kind or ()
+        ):
             return frame.f_locals["self"]
         frame = frame.f_back
     return None

@@ -16,7 +16,9 @@ from .wrapping import Function, around, is_loader
 
 LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose data has changed, may give other rows after a resume"
 
-_resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()  # by a Trainer's callback handler, the checkpoint, until training begins
+_resumed: WeakKeyDictionary[object, str] = (
+    WeakKeyDictionary()
+)  # by a Trainer's callback handler, the checkpoint, until training begins
 
 
 def _training_loaders(trainer: Any) -> list[Adapter]:
@@ -34,7 +36,9 @@ def _loaders(handler: object) -> list[LoaderLike]:
 def saving(original: Function, self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
     result = original(self, output_dir, *args, **kwargs)
     loaders = _loaders(self.callback_handler)
-    save_states(output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps)
+    save_states(
+        output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps
+    )
     return result
 
 

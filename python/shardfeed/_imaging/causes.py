@@ -39,12 +39,16 @@ def of_code(reason: str, value: object) -> str:
     """
     file = _file_of(value)
     for library in CHECKED:
-        if any(file.startswith(os.path.join(folder, "")) for folder in getattr(sys.modules.get(library), "__path__", ())):
+        if any(
+            file.startswith(os.path.join(folder, "")) for folder in getattr(sys.modules.get(library), "__path__", ())
+        ):
             return of_libraries(reason, *CHECKED)
     if package := package_of(file):
         return of_libraries(reason, package)
     is_standard = file.startswith((os.path.dirname(os.__file__), "<frozen")) and "unittest" not in file
-    return of_libraries(reason, *CHECKED) if value is None or (is_standard and hasattr(value, "__wrapped__")) else reason
+    return (
+        of_libraries(reason, *CHECKED) if value is None or (is_standard and hasattr(value, "__wrapped__")) else reason
+    )
 
 
 def patched(name: str, value: object) -> str:

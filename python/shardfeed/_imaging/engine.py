@@ -71,7 +71,9 @@ class Buffer(NamedTuple):
 
     def slice(self, start: int, size: int) -> Buffer:
         """Return some of the bytes."""
-        location = self.location and Location(self.location.file, self.location.descriptor, self.location.offset + start, self.location.is_cold)
+        location = self.location and Location(
+            self.location.file, self.location.descriptor, self.location.offset + start, self.location.is_cold
+        )
         return Buffer(self.array[start : start + size], location)
 
     def describe(self) -> dict[str, int]:
@@ -99,7 +101,11 @@ class Shape(NamedTuple):
 
     def dimensions(self) -> tuple[int, int, int]:
         """Return the shape of the array."""
-        return (self.Height, self.Width, self.Channels) if self.Form == "picture" else (self.Channels, self.Height, self.Width)
+        return (
+            (self.Height, self.Width, self.Channels)
+            if self.Form == "picture"
+            else (self.Channels, self.Height, self.Width)
+        )
 
     def dtype(self) -> numpy.dtype[numpy.generic]:
         """Return the type of the array's values."""
@@ -226,7 +232,9 @@ class Engine:
             jobs.update(Output=rows.buffer.describe(), Shape=rows.shape._asdict(), Fresh=rows.buffer.is_fresh())
         return _parse_results(self._exchange({"Run": jobs}, buffers), forms)
 
-    def series(self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
+    def series(
+        self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool
+    ) -> Series:
         """Copy images to shared memory, for run_series. Each source has operations and images, and order has the source of each sample."""
         self.end_batch()
         generator = self.buffer(_STATE_SIZE)
@@ -239,7 +247,12 @@ class Engine:
             buffers.append(pixels)
             described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": pixels.describe()})
         rows = self.rows(len(order), shape)
-        request = {"Sources": described, "Count": len(order), "Output": rows.buffer.describe(), "Fresh": rows.buffer.is_fresh()}
+        request = {
+            "Sources": described,
+            "Count": len(order),
+            "Output": rows.buffer.describe(),
+            "Fresh": rows.buffer.is_fresh(),
+        }
         if len(sources) > 1:
             request["Order"] = order
         if draws:
@@ -264,9 +277,14 @@ class Engine:
         """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
         self.end_batch()
         inputs = self.pack(images)
-        outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it was allocated alone
+        outputs = [
+            self.buffer(size) for size in sizes
+        ]  # the loop gets an array without a copy only if it was allocated alone
         pairs = zip(inputs, outputs)
-        requests = [{"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.is_fresh()} for encoded, output in pairs]
+        requests = [
+            {"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.is_fresh()}
+            for encoded, output in pairs
+        ]
         errors = json.loads(self._exchange({"Photos": requests}, [*inputs, *outputs]))
         return [output.array for output in outputs], errors
 

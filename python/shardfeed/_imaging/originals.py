@@ -21,10 +21,15 @@ from typing import Any
 
 from .interception import own_code
 
-_LIBRARIES = frozenset(("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing"))
+_LIBRARIES = frozenset(
+    ("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing")
+)
 _LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
 
-_ANNOTATORS = ("__annotate__", "__annotate_func__")  # since Python 3.14, these functions compute the annotations of a module or class
+_ANNOTATORS = (
+    "__annotate__",
+    "__annotate_func__",
+)  # since Python 3.14, these functions compute the annotations of a module or class
 
 
 class Snapshot:
@@ -78,7 +83,9 @@ def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
         body = next((each for each in _nested(body) if each.co_name == cls), None)
     found: dict[str, list[CodeType]] = {}
     for code in _nested(body):
-        if code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS:  # the body of a class doesn't have the flag
+        if (
+            code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS
+        ):  # the body of a class doesn't have the flag
             found.setdefault(code.co_name, []).append(code)
     return found
 
@@ -156,7 +163,9 @@ def _imports(module: str) -> list[tuple[str, str]]:
     for instruction in _until_last_import(_module_code(module)):
         if instruction.opname == "IMPORT_NAME":
             level, names = operands
-            path = importlib.util.resolve_name("." * level + instruction.argval, importlib.util.find_spec(module).parent)  # type: ignore[union-attr]
+            path = importlib.util.resolve_name(
+                "." * level + instruction.argval, importlib.util.find_spec(module).parent
+            )  # type: ignore[union-attr]
             source = path if names else ""
         elif instruction.opname == "IMPORT_FROM" and source:
             path = f"{source}.{instruction.argval}"
@@ -215,4 +224,6 @@ def is_defined(cls: type) -> bool:
     body = _module_code(cls.__module__)
     if not any(code.co_name == cls.__qualname__ for code in _nested(body)):
         return False
-    return not any((base.__module__, base.__qualname__) == (cls.__module__, cls.__qualname__) for base in cls.__mro__[1:])
+    return not any(
+        (base.__module__, base.__qualname__) == (cls.__module__, cls.__qualname__) for base in cls.__mro__[1:]
+    )

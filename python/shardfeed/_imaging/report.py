@@ -87,7 +87,9 @@ class SharedVerdicts:
 class Settings(NamedTuple):
     """The loop's settings for a NativeRunner."""
 
-    obstacle: str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
+    obstacle: (
+        str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
+    )
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
     verdicts: dict[str, Verdict]  # of the plans that earlier readers have compared
@@ -105,7 +107,9 @@ class Report:
     transforms: list[str] = field(default_factory=list)  # that have run in Go
     reason: str = ""  # why a transform or a Dataset runs in Python
     refused: str = ""  # a file that Go has left to Python, and why
-    forced: dict[str, int] = field(default_factory=dict)  # how often each call has needed the pixels of a deferred image
+    forced: dict[str, int] = field(
+        default_factory=dict
+    )  # how often each call has needed the pixels of a deferred image
     warning: str = ""
     verdicts: dict[str, Verdict] = field(default_factory=dict)  # that are new
     has_images: bool = False  # whether the reader has met any
@@ -154,7 +158,10 @@ class Tally:
         total = self.total
         counts = {"samples": total.samples, "python_samples": total.python_samples}
         reasons = [total.reason] if total.reason else []
-        reasons += [f"the call that most often needs the pixels is {call}, {count} times" for call, count in self._forced.most_common(1)]
+        reasons += [
+            f"the call that most often needs the pixels is {call}, {count} times"
+            for call, count in self._forced.most_common(1)
+        ]
         return {**counts, "transforms": list(total.transforms), "reason": "; ".join(reasons), "refused": total.refused}
 
 

@@ -19,10 +19,28 @@ _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
 # Modules whose functions and classes make a sample. patched checks the classes of transforms.
 _MODULES = (
-    "PIL.Image", "PIL.ImageEnhance", "PIL.ImageFile", "PIL.ImageFilter", "PIL.ImageOps", "PIL.ImageStat", *_PLUGINS.values(),
-    "torchvision.tv_tensors._image", "torchvision.tv_tensors._tv_tensor",
+    "PIL.Image",
+    "PIL.ImageEnhance",
+    "PIL.ImageFile",
+    "PIL.ImageFilter",
+    "PIL.ImageOps",
+    "PIL.ImageStat",
+    *_PLUGINS.values(),
+    "torchvision.tv_tensors._image",
+    "torchvision.tv_tensors._tv_tensor",
 )
-_TORCH_FUNCTIONS = ("as_tensor", "empty", "exp", "from_numpy", "linspace", "log", "rand", "randint", "randperm", "tensor")
+_TORCH_FUNCTIONS = (
+    "as_tensor",
+    "empty",
+    "exp",
+    "from_numpy",
+    "linspace",
+    "log",
+    "rand",
+    "randint",
+    "randperm",
+    "tensor",
+)
 _TENSOR_METHODS = ("clone", "div", "div_", "item", "mul_", "normal_", "sub", "sub_", "to", "uniform_")
 _MODULE_METHODS = ("_call_impl", "_wrapped_call_impl", "__getattr__", "__getattribute__")
 # These have no part in a call. We read the attributes that __init__ has left.
@@ -62,7 +80,9 @@ _module_names = _ModuleNames()
 def search_before_forks() -> None:
     """Search the libraries now, so that forked workers need only check that nothing has changed since."""
     changed()
-    for name in _PLUGINS.values():  # Pillow imports them for the first file. An earlier import would change their order.
+    for (
+        name
+    ) in _PLUGINS.values():  # Pillow imports them for the first file. An earlier import would change their order.
         originals.read_source(name)
 
 
@@ -73,7 +93,9 @@ def changed() -> str:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
         problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
-        return causes.of_libraries(". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED)
+        return causes.of_libraries(
+            ". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED
+        )
 
 
 def patched(transform: Transform) -> str:
@@ -106,9 +128,15 @@ def _holds(finding: _Finding) -> bool:
 
 def _examine(cls: type) -> _Finding:
     classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
-    patches = [causes.patched(f"{each.__name__}.{name}", getattr(each, name, None)) for each in classes for name in _patches_of(each)]
+    patches = [
+        causes.patched(f"{each.__name__}.{name}", getattr(each, name, None))
+        for each in classes
+        for name in _patches_of(each)
+    ]
     views = [vars(each) for each in classes]
-    return _Finding(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
+    return _Finding(
+        views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else ""
+    )
 
 
 def _patches_of(cls: type) -> list[str]:

@@ -42,7 +42,9 @@ def main() -> NoReturn:
     """Replace this process by the program, which keeps its process id, standard files and signals."""
     command = [sys.executable, *_interpreter_options(), *_program(sys.argv[1:])]
     if sys.flags.ignore_environment or sys.flags.no_site:
-        _fail("Python's options -E, -I and -S turn python -m shardfeed off: leave them out, or import DataLoader from shardfeed")
+        _fail(
+            "Python's options -E, -I and -S turn python -m shardfeed off: leave them out, or import DataLoader from shardfeed"
+        )
     os.environ["PYTHONPATH"] = _python_path()
     if os.name == "nt":  # exec would return to the shell at once
         signal.signal(signal.SIGINT, lambda *_: None)  # the program gets Ctrl-C too
@@ -69,7 +71,9 @@ def _program(arguments: list[str]) -> list[str]:
         return [*arguments[:2], *rank, *arguments[2:]]
     if first.startswith("-"):
         if first != "-" and not first.startswith(("-m", "-c")):
-            _fail(f"unknown option {first!r}: put Python's options before -m shardfeed, and the program's after its name")
+            _fail(
+                f"unknown option {first!r}: put Python's options before -m shardfeed, and the program's after its name"
+            )
     elif not os.path.exists(first):
         _fail(f"can't find the script {first!r}")
     return [first, *rank, *arguments[1:]]

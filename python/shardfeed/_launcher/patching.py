@@ -41,7 +41,10 @@ def _patch(module: Any) -> None:
     original = getattr(module.DataLoader, "_get_iterator", None)
     if original is None:
         _unavailable = True
-        print(f"shardfeed: {sys.executable} keeps PyTorch's iterator: this torch has no DataLoader._get_iterator", file=sys.stderr)
+        print(
+            f"shardfeed: {sys.executable} keeps PyTorch's iterator: this torch has no DataLoader._get_iterator",
+            file=sys.stderr,
+        )
         return
     if hasattr(original, "_shardfeed"):  # another installation of shardfeed has patched it
         return
@@ -66,10 +69,15 @@ def _report_other_iterators(base: Any) -> None:
     @wraps(original)
     def __init__(self: object, loader: Any) -> None:
         kind = type(loader)
-        is_ours = type(self).__module__.startswith("shardfeed.") or hasattr(getattr(kind, "_get_iterator", None), "_shardfeed")
+        is_ours = type(self).__module__.startswith("shardfeed.") or hasattr(
+            getattr(kind, "_get_iterator", None), "_shardfeed"
+        )
         if not is_ours and kind not in reported:
             reported.add(kind)
-            print(f"shardfeed: {kind.__name__} keeps its own iterator, so shardfeed doesn't load its batches", file=sys.stderr)
+            print(
+                f"shardfeed: {kind.__name__} keeps its own iterator, so shardfeed doesn't load its batches",
+                file=sys.stderr,
+            )
         original(self, loader)
 
     base.__init__ = __init__

@@ -25,7 +25,9 @@ NO_STATE = (
 def check_order(order: str, shuffle: bool) -> None:
     """Warn if shuffle=False overrides an order."""
     if not shuffle and str(order).partition(":")[0] in _SHUFFLING_ORDERS:
-        warn(f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order: leave out one of the two')
+        warn(
+            f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order: leave out one of the two'
+        )
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
@@ -46,7 +48,9 @@ def check_count(loaded: int, counted: int) -> None:
         )
 
 
-def check_first_batch(loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object) -> bool:
+def check_first_batch(
+    loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object
+) -> bool:
     """Warn of settings that Accelerate or a Trainer applies only to a DataLoader. Report whether either uses this Loader."""
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
@@ -59,7 +63,9 @@ def check_first_batch(loader: object, batch_size: int | None, reader: Reader, ow
     return True
 
 
-def _under_trainer(trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object) -> Iterator[str]:
+def _under_trainer(
+    trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object
+) -> Iterator[str]:
     groups = reader.source.files.groups if reader.source.files else ""
     if groups == "pack":
         yield trainers.attention_leak(trainer, batch)

@@ -41,7 +41,10 @@ def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, 
             raise TypeError(f"Loader has no {name}: {advice}")
     check_names(more, arguments.keys() - {"self", "options"})
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
-    return {**{name: value for name, value in given.items() if value is not None}, **more}  # programs pass on None for "not set"
+    return {
+        **{name: value for name, value in given.items() if value is not None},
+        **more,
+    }  # programs pass on None for "not set"
 
 
 def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
@@ -56,16 +59,25 @@ def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, 
 def check_overlap(has_sampler: bool, persistent: bool) -> None:
     """Refuse the options that overlap_epochs can't work with."""
     if has_sampler:
-        raise ValueError("overlap_epochs needs the next epoch's order, which your sampler may change until then: leave out one of the two")
+        raise ValueError(
+            "overlap_epochs needs the next epoch's order, which your sampler may change until then: leave out one of the two"
+        )
     if not persistent:
         raise ValueError("overlap_epochs needs workers that outlast an epoch: leave out persistent_workers=False")
 
 
 def advise_collate_rows(error: Exception) -> None:
     """Add advice to an error that suggests that collate_fn expects a list of rows, although it gets a dict of columns."""
-    signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* (values to unpack|may differ in length)"}
+    signs = {
+        KeyError: "0$",
+        TypeError: "string indices",
+        AttributeError: "'str' object",
+        ValueError: ".* (values to unpack|may differ in length)",
+    }
     if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
-        error.args = (f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",)
+        error.args = (
+            f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",
+        )
 
 
 def import_library(as_: str) -> None:
@@ -92,7 +104,9 @@ def check_drop_bad(source: Source, native: bool) -> None:
             "replaces them itself. Remove skip_bad from the Dataset, and pass it to the Loader."
         )
     if not source.skip_bad:
-        raise ValueError("drop_bad=True needs a limit, but skip_bad is 0. Set skip_bad to the maximum number of rows that may be dropped.")
+        raise ValueError(
+            "drop_bad=True needs a limit, but skip_bad is 0. Set skip_bad to the maximum number of rows that may be dropped."
+        )
     if native:
         raise ValueError("drop_bad=True is not supported with native=True. Remove native=True.")
     if source.files and (source.files.streams() or source.files.groups):

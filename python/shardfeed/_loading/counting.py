@@ -50,13 +50,18 @@ def parts(epoch: int, first: int, left: int, length: int) -> list[tuple[int, ran
 def needs_state(reader: Reader) -> bool:
     """Report whether a Loader's rows may depend on its past, such as its lanes or stages, and not only on its options."""
     request = reader.request
-    return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
+    return not request["OwnSampler"] and bool(
+        request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader)
+    )
 
 
 def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
     """Report whether a state has a Loader's order and seed, however the optimizer's batch was split."""
     now = position.state(reader)
-    return state["seed"] == now["seed"] and reader.parse_order(state["order"]).optimizer == reader.parse_order(now["order"]).optimizer
+    return (
+        state["seed"] == now["seed"]
+        and reader.parse_order(state["order"]).optimizer == reader.parse_order(now["order"]).optimizer
+    )
 
 
 def refusal(error: ValueError, file: str) -> ValueError:
@@ -107,7 +112,9 @@ class Count:
         state, length = saved["state"], reader.table["batches"]
         counted = self.epoch * length + min(self.skip, length)
         if self._holds(saved, position, reader):
-            epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
+            epoch, batch = (
+                divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
+            )
             if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
                 give_warning = warn if self.skip else resumes.warn_unless_loop_skips
                 give_warning(
@@ -140,8 +147,12 @@ class Count:
             same_run = is_of_run(state, position, reader) and state.get("tail") == now.get("tail")
             only_batch = same_run and state["global_batch"] != now["global_batch"]
             within_step = same_run and state["batch"] % reader.parse_order(state["order"]).accumulation > 0
-            if within_step or needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
+            if (
+                within_step or needs_state(reader) or (reader.table["sources"] and not only_batch)
+            ):  # programs may resume on other plain data
                 raise refusal(error, self._file) from None
-            warn(f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others")
+            warn(
+                f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others"
+            )
             return False
         return True

@@ -25,7 +25,9 @@ class Dealer:
         self._cause = cause
         self._early: deque[tuple[int, Step]] = deque()  # the tickets and steps of that guess
 
-    def results(self, steps: Iterator[Step], following: Iterator[Step] | None, distance: int) -> Generator[tuple[Step, Any], None, None]:
+    def results(
+        self, steps: Iterator[Step], following: Iterator[Step] | None, distance: int
+    ) -> Generator[tuple[Step, Any], None, None]:
         """Yield the result of each step in order, or raise its Failure. following has the steps of the next epoch.
 
         steps is read ahead by exactly distance, or if that is 0, as far as the depth needs.
@@ -87,7 +89,9 @@ class Dealer:
         pool = self.pool
         if not pool.wait([ticket]):
             if awaited := self._cause():
-                raise RuntimeError(f"the Loader timed out after {pool.timeout:g} s while it read files, waiting for {awaited}: raise timeout")
+                raise RuntimeError(
+                    f"the Loader timed out after {pool.timeout:g} s while it read files, waiting for {awaited}: raise timeout"
+                )
             raise RuntimeError(f"the Loader timed out after {pool.timeout:g} s: {pool.hanging(ticket)}")
         result = pool.take(ticket)
         pool.deliver(ticket)

@@ -33,7 +33,9 @@ def relabel(step: Step, batch: object, epoch: int) -> Step:
     return step._replace(epoch=epoch)
 
 
-def finish(collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object) -> object:
+def finish(
+    collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object
+) -> object:
     """Call the collate_fn of a Loader that reads files, and move the result to the device from Accelerate's prepare.
 
     Either may be None. The move comes last because collate_fn may need the CPU.

@@ -138,7 +138,9 @@ class Position:
         if claim.loads == self._loads or step is None or step.last:
             return
         state = {**claim.settings, **self._next()}
-        same_run = not self.changed and (state["order"] == claim.settings["order"] or claim.settings["order"] == OWN_SAMPLER)
+        same_run = not self.changed and (
+            state["order"] == claim.settings["order"] or claim.settings["order"] == OWN_SAMPLER
+        )
         if not (self._loaded and same_run and (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)):
             raise RuntimeError(OLD_ITERATOR)
         claim.loads = self._loads
@@ -201,7 +203,9 @@ class Position:
         """Check a state_dict, and make it the start of the next iteration. has_epoch says that the user's sampler has set_epoch."""
         loaded = self._load(state, reader)
         now = _settings(reader, reader.place)
-        self.changed = now["order"] != OWN_SAMPLER and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
+        self.changed = now["order"] != OWN_SAMPLER and any(
+            state.get(name, now[name]) != now[name] for name in ("order", "global_batch")
+        )
         self._history.clear()
         self._named = False
         self.has_skipped = False
@@ -247,10 +251,14 @@ class Position:
     def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
         """Do what skip does, for the user's sampler, whose epoch has length batches. It works only before an iteration."""
         if self.step is not None:
-            raise RuntimeError("skip can't move your own sampler within a loop: call next on the iterator, or call skip after load_state_dict")
+            raise RuntimeError(
+                "skip can't move your own sampler within a loop: call next on the iterator, or call skip after load_state_dict"
+            )
         epoch, batch, _ = self.start(reader)
         if length is not None and batch + batches > length:
-            raise ValueError(f"batches is {batches}, and your own sampler has {length - batch} left in epoch {epoch}: skip the others in the next")
+            raise ValueError(
+                f"batches is {batches}, and your own sampler has {length - batch} left in epoch {epoch}: skip the others in the next"
+            )
         self.move_to(epoch, batch + batches, reader)
 
     def is_named(self) -> bool:
@@ -285,7 +293,9 @@ class Position:
             if not self._copied:
                 raise
         again = _resume({**state, "batch": 0}, reader)
-        warn(f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again")
+        warn(
+            f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again"
+        )
         return again
 
     def _go_on(self, reader: Reader) -> tuple[int, int, str | None]:
@@ -301,7 +311,15 @@ class Position:
                 f"({error}): start the ranks before the first batch, or make another Loader"
             ) from None
 
-    def begin(self, owner: ActiveIteration, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> Claim:
+    def begin(
+        self,
+        owner: ActiveIteration,
+        reader: Reader,
+        epoch: int,
+        skip: int,
+        digest: str | None,
+        sampler_epoch: int | None,
+    ) -> Claim:
         """Make a new iteration the owner, and use up the loaded state."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
@@ -322,7 +340,11 @@ class Position:
         if has_streams(reader) and self.owner is None and not self._loaded:  # the copy chooses the lanes for its ranks
             other._go_to(self.epoch)
             return other
-        other._loaded = self.state(reader) if self.step else _with_bookmarks({"order": self.state(reader)["order"], **self._state}, reader)
+        other._loaded = (
+            self.state(reader)
+            if self.step
+            else _with_bookmarks({"order": self.state(reader)["order"], **self._state}, reader)
+        )
         other._loaded = _with_own_bookmarks(other._loaded)
         other._told = self._told
         other.has_skipped = self.has_skipped
@@ -333,7 +355,13 @@ class Position:
 
     def _load(self, state: Mapping[str, Any], reader: Reader) -> State:
         numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
-        numbers.update({name: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for name in ("global_batch", "seed") if name in state})
+        numbers.update(
+            {
+                name: integer(f"{name} of the state", state[name], 0, 2**64 - 1)
+                for name in ("global_batch", "seed")
+                if name in state
+            }
+        )
         loaded = {**state, **numbers}
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = _after_change(loaded, reader)
@@ -449,9 +477,15 @@ def _resume(state: State, reader: Reader, ranks_may_follow: bool = False) -> tup
 def _resume_in_go(then: State, reader: Reader) -> tuple[int, int]:
     """Ask Go for the epoch and batch at which a saved state goes on."""
     files = reader.source.files
-    if files and files.was_copied and not reader.parse_order(then["order"]).data:  # the state doesn't name the selection
+    if (
+        files and files.was_copied and not reader.parse_order(then["order"]).data
+    ):  # the state doesn't name the selection
         then["order"] = f"{then['order']}{reader.parse_order(reader.table['order']).data}"
-    cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
+    cursor = {
+        "global": then["global_batch"],
+        "step": then["batch"],
+        **{name: then[name] for name in ("epoch", "order", "seed", "tail")},
+    }
     if BOOKMARKS in then:
         cursor[BOOKMARKS] = then[BOOKMARKS]
     return reader.resume(cursor)
@@ -470,7 +504,9 @@ def _after_change(state: State, reader: Reader) -> State:
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
         steps = -(-reader.table["rows"] // reader.global_batch())
-        skip = max(reader.table["batches"], (steps - 1) * reader.accumulation() + 1)  # also after a step that drop_last omits
+        skip = max(
+            reader.table["batches"], (steps - 1) * reader.accumulation() + 1
+        )  # also after a step that drop_last omits
     return {**state, **_settings(reader, reader.place), "batch": skip}
 
 
@@ -481,7 +517,9 @@ def _resume_own(then: State, now: State, ranks_may_follow: bool) -> tuple[int, i
         then = {**then, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if then[name] != now[name]:
-            raise ValueError(f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}")
+            raise ValueError(
+                f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}"
+            )
     # A state without a note is from an earlier release, whose world_size counted the whole device mesh.
     before_meshes = note == SamplerNote() and then["world_size"] == group_size()
     if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:

@@ -63,7 +63,16 @@ class Reader:
 
     def __getstate__(self) -> dict[str, object]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
-        state = {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": ()}
+        state = {
+            **vars(self),
+            **copies,
+            "feed": None,
+            "_ahead": None,
+            "_read": False,
+            "_close": None,
+            "_layout": None,
+            "_in_loop": (),
+        }
         del state["lifetime"], state["thread_warning"]
         return state
 
@@ -117,7 +126,9 @@ class Reader:
         """Return the bookmarks of the streams for the state whose next batch is this one. It never fails."""
         if self._bookmarks is None:
             return ""
-        known = self._bookmarks.known(epoch, batch) if self._is_new else ""  # a new process lacks the counts of the last one
+        known = (
+            self._bookmarks.known(epoch, batch) if self._is_new else ""
+        )  # a new process lacks the counts of the last one
         return known or self._bookmarks.ask(self.feed, epoch, batch)
 
     def give(self, step: Step) -> None:
@@ -129,9 +140,16 @@ class Reader:
         """Prepare an iteration over Streams: tell Go where it starts, start the workers of the transforms, and learn their columns."""
         feed = self.ready()
         if self._bookmarks is not None and self._is_new and (known := self._bookmarks.for_new_process(epoch, skip)):
-            settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
+            settings = {
+                "global": self.global_batch(),
+                "order": self.table["order"],
+                "seed": self.request["Seed"],
+                "tail": self.request["Tail"],
+            }
             settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
-            with suppress(ValueError):  # bookmarks only save work, and an iteration may begin at a position that can't be resumed
+            with suppress(
+                ValueError
+            ):  # bookmarks only save work, and an iteration may begin at a position that can't be resumed
                 feed.calls().call({"Resume": {**settings, "bookmarks": known}})
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
@@ -156,7 +174,9 @@ class Reader:
         if not running:
             self._end_ahead()  # reading ahead has failed with the workers
         source = self.source
-        spec = TransformSpec(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
+        spec = TransformSpec(
+            source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset
+        )
         feed.workers = None
         try:
             if workers.are_wanted() and not self._in_loop:
@@ -165,7 +185,10 @@ class Reader:
             if earlier is not None:
                 earlier.close()
         if feed.workers is None:
-            self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed, self.thread_warning)]
+            self._in_loop = [
+                *(each for each in self._in_loop if each.is_needed()),
+                InLoop(source.transforms, feed, self.thread_warning),
+            ]
 
     @property
     def timeout(self) -> float:
@@ -226,7 +249,9 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
 
-    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue) -> tuple[object, tuple[int, ...], bool]:
+    def _take_of_streams(
+        self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
+    ) -> tuple[object, tuple[int, ...], bool]:
         """Do what feed.take does, for data with Streams. Also keep recent bookmarks, and explain a failed transform."""
         bookmarks.follow(feed, epoch, next(numbers))
         try:
@@ -322,10 +347,20 @@ class Reader:
 
     def _open(self) -> Feed:
         """Start a process for the current rank, and give it the lanes and stages that the last one had."""
-        self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
+        self.request = {
+            **self.request,
+            "Rank": self.place.rank,
+            "World": self.place.world_size,
+            "LocalRanks": local_ranks(),
+        }
         self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
         files = self.source.files
-        feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout, files.warned if files else None)
+        feed = Feed(
+            {**self.source.request(), **self.request},
+            files.folder if files else "",
+            self._timeout,
+            files.warned if files else None,
+        )
         if files:
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed, self.table, self._ahead = feed, feed.table, None

@@ -56,7 +56,13 @@ class Runner:
     _resumed_at = ""  # as in Reseeding
 
     def __init__(
-        self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], object] | None, persistent: bool
+        self,
+        workers: int | None,
+        ahead: int,
+        timeout: float,
+        method: str | None,
+        init: Callable[[int], object] | None,
+        persistent: bool,
     ) -> None:
         self._workers, self._ahead, self._timeout = workers, ahead, timeout
         self._method, self._init, self._persistent = method, init, persistent
@@ -73,11 +79,22 @@ class Runner:
         continues_workers = skip > 0 or (is_loaded and self._persistent and epoch > 0)
         self._resumed_at = f"{epoch} {skip}" if continues_workers else ""
 
-    def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
+    def batches(
+        self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
+    ) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
         native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
-        spec = BatchSpec(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, native, self.drops)
+        spec = BatchSpec(
+            source,
+            reader.table["samples"],
+            request["Seed"],
+            reader.place.rank,
+            request["OwnSampler"],
+            reader.tensors,
+            native,
+            self.drops,
+        )
         spec.notes_draws = bool(self.seed_warning)
         spec.notes_memory = self.drops or bool(source.files and source.files.streams())
         spec.origins = request.get("Origins", False)
@@ -147,7 +164,12 @@ class Runner:
     def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
         dealer = self._running[0] if self._running and self._running[1:] == (feed, spec.source) else None
         keep = False
-        if dealer is not None and dealer.pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
+        if (
+            dealer is not None
+            and dealer.pool.workers
+            and self._epochs is not None
+            and (changed := self._epochs.changed())
+        ):
             self._warn_once(epochs.WARNING, changed)
         try:
             if dealer is None or not dealer.pool.workers:
@@ -166,11 +188,16 @@ class Runner:
                 self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
             self._latest = weakref.ref(dealer.pool)
             # Planning a step of a Stream moves its lanes, so it can't be a guess.
-            following = reader.steps(spec.epoch + 1, 0, False) if self.overlaps and not reader.table["streams"] else None
+            following = (
+                reader.steps(spec.epoch + 1, 0, False) if self.overlaps and not reader.table["streams"] else None
+            )
             distance = pacer.settings.sampler_ahead() if spec.own_sampler else 0
             if pacer.settings.auto:
                 steps = _counted(steps, pacer)
-            with suppress(GeneratorExit), closing(dealer.results(steps, following, distance)) as results:  # a break keeps the workers
+            with (
+                suppress(GeneratorExit),
+                closing(dealer.results(steps, following, distance)) as results,
+            ):  # a break keeps the workers
                 for step, result in results:
                     yield step, dealer.again(_with_allowed(step)) if result is None else result
                     del result  # so that its memory is used again
@@ -186,7 +213,9 @@ class Runner:
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)
         grows = self.grows and (auto or not request["OwnSampler"])
-        settings = Settings(FIRST_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"])
+        settings = Settings(
+            FIRST_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"]
+        )
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
     def _new_dealer(self, spec: BatchSpec, feed: Feed, pacer: Pacer) -> Dealer | None:

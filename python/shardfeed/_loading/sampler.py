@@ -21,7 +21,14 @@ from .._data.bad_rows import ALL, Allowed
 from .._running.samplers import SampledRows, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # samplers within one another
-_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")  # of samplers that shard
+_RANK_ATTRIBUTES = (
+    "rank",
+    "_rank",
+    "global_rank",
+    "process_index",
+    "num_replicas",
+    "world_size",
+)  # of samplers that shard
 
 
 class OwnSampler:
@@ -104,7 +111,9 @@ class OwnSampler:
             pass
         if not skip or digest is None or (replayed and replayed.digest == digest):
             return epoch, skip, steps
-        if replayed and replayed.last and replayed.number == skip - 1:  # the state is from the epoch's end, and the sampler has the next order
+        if (
+            replayed and replayed.last and replayed.number == skip - 1
+        ):  # the state is from the epoch's end, and the sampler has the next order
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
             f"the sampler's first {skip} batches differ from those before the state was saved, in epoch {epoch}: seed the sampler "
@@ -124,7 +133,17 @@ class OwnSampler:
             if "..." in text:  # a long array prints only its ends
                 text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
             digest.update(text.encode())
-            yield Step(epoch, number, samples, 0, following is None, range(position, position + len(samples)), digest.hexdigest(), None, allowed)
+            yield Step(
+                epoch,
+                number,
+                samples,
+                0,
+                following is None,
+                range(position, position + len(samples)),
+                digest.hexdigest(),
+                None,
+                allowed,
+            )
             position += len(samples)
             samples = following
 
@@ -144,7 +163,9 @@ class OwnSampler:
         if self._size is None:
             for given in map(_plain, self._sampler):
                 if not isinstance(given, Iterable):
-                    raise TypeError(f"batch_sampler has yielded {given!r}: yield lists of indices, or pass it as sampler")
+                    raise TypeError(
+                        f"batch_sampler has yielded {given!r}: yield lists of indices, or pass it as sampler"
+                    )
                 yield list(map(_plain, given))
             return
         indices = map(_plain, self._sampler)

@@ -19,7 +19,9 @@ OWN_SAMPLER = "sampler"
 
 _POSITION = {"epoch", "batch"}  # the keys that even a state written by hand has
 _NUMBER = "([0-9]{1,20})"
-_NOTE = re.compile(f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?")
+_NOTE = re.compile(
+    f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
+)
 _NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")
 
 
@@ -68,7 +70,14 @@ def parse_note(order: object) -> SamplerNote | None:
     if found is None:
         return None
     epoch, repeat, rank, batch, indices, last = found.groups()
-    return SamplerNote(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None, int(repeat or 0))
+    return SamplerNote(
+        None if epoch is None else int(epoch),
+        int(rank or 0),
+        int(batch or 0),
+        indices,
+        last is not None,
+        int(repeat or 0),
+    )
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
@@ -105,8 +114,12 @@ def check_keys(state: Mapping[str, Any]) -> None:
         if isinstance(value, Mapping) and _POSITION <= value.keys():
             raise NoStateError(f"the state is a whole checkpoint: pass checkpoint[{name!r}]")
     if "version" in state and "position" in state:
-        raise NoStateError("the state is from a DataLoader: load it into a shardfeed.DataLoader, or start this Loader at an epoch with set_epoch")
-    raise NoStateError(f"the state has the keys {list(state)!s:.200}: pass what state_dict of a shardfeed.Loader returned")
+        raise NoStateError(
+            "the state is from a DataLoader: load it into a shardfeed.DataLoader, or start this Loader at an epoch with set_epoch"
+        )
+    raise NoStateError(
+        f"the state has the keys {list(state)!s:.200}: pass what state_dict of a shardfeed.Loader returned"
+    )
 
 
 def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
@@ -167,7 +180,10 @@ def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]
     """Return a Stream's state with the bookmarks of those other states that are from the same step."""
     if BOOKMARKS not in state:
         return state
-    return {**state, BOOKMARKS: _all_bookmarks([state, *(other for other in others if difference(state, other) is None)])}
+    return {
+        **state,
+        BOOKMARKS: _all_bookmarks([state, *(other for other in others if difference(state, other) is None)]),
+    }
 
 
 def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
@@ -177,7 +193,9 @@ def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
 
 def _checked(state: object) -> Mapping[str, Any]:
     if not isinstance(state, Mapping):
-        raise TypeError(f"the state is a {type(state).__name__}: use a result of state_dict, or a list with that of each rank")
+        raise TypeError(
+            f"the state is a {type(state).__name__}: use a result of state_dict, or a list with that of each rank"
+        )
     if not isinstance(state.get(BOOKMARKS, ""), str):
         raise TypeError(f"the state has bookmarks={state[BOOKMARKS]!r}: use the text that state_dict has returned")
     return state

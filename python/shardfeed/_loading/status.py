@@ -20,7 +20,11 @@ _PATIENCE = 5  # seconds
 def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
     """Yield the parts of a Loader's repr: its data, settings and position."""
     yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
-    yield "endless" if is_endless(reader) else counted(reader.table["rows"], "bucket" if reader.table["buckets"] else "row")
+    yield (
+        "endless"
+        if is_endless(reader)
+        else counted(reader.table["rows"], "bucket" if reader.table["buckets"] else "row")
+    )
     yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
     yield "at epoch {}, batch {}".format(*position.epoch_and_batch())
@@ -35,7 +39,12 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     calls.limit(_PATIENCE, lambda _: TimeoutError("the process that reads the data doesn't answer"), all_calls=True)
     with calls.socket:
         go = calls.call({"Stats": True})
-    setup = Setup(reader.table["cores"], "make epochs longer", reader.request.get("AutoWorkers", False), streams=has_streams(reader))
+    setup = Setup(
+        reader.table["cores"],
+        "make epochs longer",
+        reader.request.get("AutoWorkers", False),
+        streams=has_streams(reader),
+    )
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
     setup.collates_in_loop = times.collated > times.wait / 4
     if reader.request["OwnSampler"]:

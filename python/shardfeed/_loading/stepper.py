@@ -54,7 +54,9 @@ class Stepper:
             for step in steps:
                 for more in islice(steps, size() // self._reader.request["BatchSize"] - 1):
                     step.samples.extend(more.samples)
-                yield step._replace(positions=range(step.positions[0], step.positions[0] + len(step.samples)), sources=None)
+                yield step._replace(
+                    positions=range(step.positions[0], step.positions[0] + len(step.samples)), sources=None
+                )
 
     def _steps(self, span: range) -> Generator[Step, None, None]:
         """Yield the Loader's steps that have a range of rows, without the rows outside it. Go reads ahead for them."""
@@ -65,7 +67,9 @@ class Stepper:
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
-    def run(self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str) -> Generator[tuple[Step, Any], None, None]:
+    def run(
+        self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str
+    ) -> Generator[tuple[Step, Any], None, None]:
         """Yield what the collator makes of each step. Runner explains the other arguments."""
         self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning

@@ -39,7 +39,10 @@ _LARGEST = 1024  # side of an image
 
 def kind_of(dataset: UserDataset) -> str:
     """Return the name of the class whose __getitem__ a Dataset has or overrides, or ""."""
-    return next((name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))), "")
+    return next(
+        (name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))),
+        "",
+    )
 
 
 def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
@@ -48,7 +51,14 @@ def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
     _check_code(dataset, name)
     try:
         return _images(dataset.data, _KINDS[name], rows), _targets(dataset, name, rows)
-    except (AttributeError, IndexError, OverflowError, RuntimeError, TypeError, ValueError) as error:  # Python then reads the rows, and raises the same error
+    except (
+        AttributeError,
+        IndexError,
+        OverflowError,
+        RuntimeError,
+        TypeError,
+        ValueError,
+    ) as error:  # Python then reads the rows, and raises the same error
         raise Refusal(f"the data or the targets of {name} are unusual ({error})") from None
 
 

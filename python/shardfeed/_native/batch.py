@@ -34,7 +34,14 @@ class NativeBatch:
     With in_loop, results are copied out of shared memory. As in PyTorch, a batch without workers must not be shared with forks.
     """
 
-    def __init__(self, jobs: Sequence[SampleJob | None], rows: BatchArray | None, group: int, run: Callable[..., list[FileResult]], in_loop: bool) -> None:
+    def __init__(
+        self,
+        jobs: Sequence[SampleJob | None],
+        rows: BatchArray | None,
+        group: int,
+        run: Callable[..., list[FileResult]],
+        in_loop: bool,
+    ) -> None:
         self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
         self._in_loop = in_loop
         self._results: dict[int, FileResult] = {}  # of the last group, without errors
@@ -95,7 +102,12 @@ class NativeBatch:
         row = self.stacked[k]
         if type(value) not in (torch.Tensor, getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)):
             return False
-        if (value.dtype, value.shape, value.layout, value.device) != (row.dtype, row.shape, row.layout, row.device) or value.requires_grad:
+        if (value.dtype, value.shape, value.layout, value.device) != (
+            row.dtype,
+            row.shape,
+            row.layout,
+            row.device,
+        ) or value.requires_grad:
             return False
         row.copy_(value)
         return True
@@ -104,8 +116,13 @@ class NativeBatch:
         start = self._end
         self._end += self._group
         jobs = enumerate(self._jobs[start : self._end], start)
-        requests = [FileRequest(job.plan.spec, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None]
+        requests = [
+            FileRequest(job.plan.spec, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None
+        ]
         results = self._run(requests, self._rows) if requests else []
         self._results = {request.row: result for request, result in zip(requests, results) if not result.error}
-        if self._end < len(self._jobs) and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP:
+        if (
+            self._end < len(self._jobs)
+            and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP
+        ):
             self._group *= 4  # for small images, the calls would take longer than the work

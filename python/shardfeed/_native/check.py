@@ -38,15 +38,21 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
-    crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
+    crops = [
+        max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"
+    ]  # which must fit
     files = _files(max([_SIDE, *crops]))
     if plan.loader is not None:
         files = files[:1]
-    requests = [FileRequest(plan.spec, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
+    requests = [
+        FileRequest(plan.spec, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)
+    ]
     results = engine.run(requests)
     made = [(request, result) for request, result in zip(requests, results) if not result.error]
     if not made:
-        return Verdict(f"the transforms fail on all pictures of the comparison with Python: {results[0].error}", is_compared=False)
+        return Verdict(
+            f"the transforms fail on all pictures of the comparison with Python: {results[0].error}", is_compared=False
+        )
     before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
     with private_torch_generator() as generator:
         verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
@@ -86,7 +92,9 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
     with private_torch_generator() as generator:
         generator.manual_seed(_SEEDS[0])
         for k, picture in enumerate(pixels):
-            series = engine.series([(plan.spec["Ops"], ImageRows(pixels, "yxc", numpy.array([k])))], [0], plan.shape, plan.is_random)
+            series = engine.series(
+                [(plan.spec["Ops"], ImageRows(pixels, "yxc", numpy.array([k])))], [0], plan.shape, plan.is_random
+            )
             drawn, _ = engine.run_series(series, 0, generator)
             if not drawn:
                 skip_draws(1)
@@ -116,7 +124,10 @@ def _files(side: int) -> list[bytes]:
 
     colors = numpy.random.RandomState(0).randint(20, 236, (side // 6, side // 6, 3), "uint8")
     files = []
-    for size, options in ((side * 4 // 3, side), {"format": "JPEG"}), ((side, side * 8 // 7), {"format": "PNG", "compress_level": 0}):
+    for size, options in (
+        ((side * 4 // 3, side), {"format": "JPEG"}),
+        ((side, side * 8 // 7), {"format": "PNG", "compress_level": 0}),
+    ):
         file = io.BytesIO()
         Image.fromarray(colors).resize(size, getattr(Image, "Resampling", Image).BILINEAR).save(file, **options)
         files.append(file.getvalue())
@@ -132,7 +143,11 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     generator.manual_seed(request.seed)
     assert isinstance(request.file, bytes)
     try:
-        theirs: Sample = Image.open(io.BytesIO(request.file)).convert("RGB") if plan.loader is None else plan.loader.load(request.file)
+        theirs: Sample = (
+            Image.open(io.BytesIO(request.file)).convert("RGB")
+            if plan.loader is None
+            else plan.loader.load(request.file)
+        )
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:
@@ -146,7 +161,9 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
     if not mean <= _LIMIT:
         return Verdict(f"their pixels differ by {mean:.1f}/255 on average")
-    if mean and not any(op["Op"] == "GaussianBlur" for op in all_of(plan.ops)):  # whose sums have no fixed order in PyTorch
+    if mean and not any(
+        op["Op"] == "GaussianBlur" for op in all_of(plan.ops)
+    ):  # whose sums have no fixed order in PyTorch
         return _OTHER_BITS
     return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
 

@@ -124,7 +124,11 @@ def _refusal_of_part(dataset: UserDataset) -> str:
 
 def _refusal_of_folder(folder: UserDataset) -> str:
     module = sys.modules[_FOLDERS]  # stock.changed vouches for its functions
-    if folder.loader is not module.default_loader and folder.loader is not module.pil_loader and tensor_loader(folder.loader) is None:
+    if (
+        folder.loader is not module.default_loader
+        and folder.loader is not module.pil_loader
+        and tensor_loader(folder.loader) is None
+    ):
         return "the ImageFolder has its own loader"
     if type(folder.samples) not in _SEQUENCES:
         return f"the samples of the ImageFolder are a {type(folder.samples).__name__}"

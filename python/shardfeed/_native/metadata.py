@@ -13,10 +13,23 @@ from .._imaging.engine import File
 Info = dict[Any, Any]
 
 # These keys of the info only describe how a file is encoded.
-_ENCODING = frozenset((
-    "adobe", "adobe_transform", "background", "duration", "interlace", "jfif", "jfif_density", "jfif_unit",
-    "jfif_version", "loop", "progression", "progressive", "timestamp",
-))
+_ENCODING = frozenset(
+    (
+        "adobe",
+        "adobe_transform",
+        "background",
+        "duration",
+        "interlace",
+        "jfif",
+        "jfif_density",
+        "jfif_unit",
+        "jfif_version",
+        "loop",
+        "progression",
+        "progressive",
+        "timestamp",
+    )
+)
 
 
 def info_of(file: File) -> Info:

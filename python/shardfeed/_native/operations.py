@@ -17,8 +17,20 @@ _FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a
 KEPT, DROPPED, UNKNOWN = "kept", "dropped", "unknown"
 
 _POLICY = (
-    "Identity", "ShearX", "ShearY", "TranslateX", "TranslateY", "Rotate", "Brightness", "Color", "Contrast", "Sharpness",
-    "Posterize", "Solarize", "AutoContrast", "Equalize",
+    "Identity",
+    "ShearX",
+    "ShearY",
+    "TranslateX",
+    "TranslateY",
+    "Rotate",
+    "Brightness",
+    "Color",
+    "Contrast",
+    "Sharpness",
+    "Posterize",
+    "Solarize",
+    "AutoContrast",
+    "Equalize",
 )
 
 
@@ -50,7 +62,11 @@ def _resampling(transform: Transform, v2: bool, state: ImageState) -> Op:
 
 
 def _fill(transform: Transform, v2: bool, state: ImageState, takes_colors: bool = True) -> list[int]:
-    value = sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state)) if v2 else transform.fill
+    value = (
+        sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state))
+        if v2
+        else transform.fill
+    )
     if not takes_colors and isinstance(value, (list, tuple)):
         raise unsupported("fill", value)
     return arguments.fill(value, state.channels, state.form == PICTURE)
@@ -178,7 +194,9 @@ def _grayscale(transform: Transform, v2: bool, state: ImageState) -> Translated:
     channels = integer("num_output_channels", transform.num_output_channels)
     if channels not in (1, 3):
         raise unsupported("num_output_channels", channels)
-    return {"Op": "Grayscale", "Channels": channels}, state.with_info(DROPPED if channels == 3 else UNKNOWN)._replace(channels=channels)
+    return {"Op": "Grayscale", "Channels": channels}, state.with_info(DROPPED if channels == 3 else UNKNOWN)._replace(
+        channels=channels
+    )
 
 
 def _random_grayscale(transform: Transform, v2: bool, state: ImageState) -> Translated:
@@ -189,12 +207,23 @@ def _gaussian_blur(transform: Transform, v2: bool, state: ImageState) -> Transla
     if state.exact:
         raise Refusal("Go's values may differ from its by 1")
     width, height = arguments.size("kernel_size", transform.kernel_size)
-    op = {"Op": "GaussianBlur", "KernelWidth": width, "KernelHeight": height, "Sigma": interval("sigma", transform.sigma), "V2": v2}
+    op = {
+        "Op": "GaussianBlur",
+        "KernelWidth": width,
+        "KernelHeight": height,
+        "Sigma": interval("sigma", transform.sigma),
+        "V2": v2,
+    }
     return op, state.with_info(DROPPED)
 
 
 def _random_solarize(transform: Transform, v2: bool, state: ImageState) -> Translated:
-    return {"Op": "RandomSolarize", "Threshold": number("threshold", transform.threshold), "P": number("p", transform.p), "V2": v2}, state
+    return {
+        "Op": "RandomSolarize",
+        "Threshold": number("threshold", transform.threshold),
+        "P": number("p", transform.p),
+        "V2": v2,
+    }, state
 
 
 def _needs(state: ImageState, *forms: str) -> None:
@@ -261,7 +290,9 @@ def _random_erasing(transform: Transform, v2: bool, state: ImageState) -> Transl
         raise Refusal("Go's noise has torch's last bits only with AVX2")
     if not v2 and isinstance(value, (int, float)):
         value = [value]
-    values = [] if is_noise else [number("value", part) for part in arguments.sequence("value", value, 1, state.channels)]
+    values = (
+        [] if is_noise else [number("value", part) for part in arguments.sequence("value", value, 1, state.channels)]
+    )
     op = {
         "Op": "RandomErasing",
         "P": number("p", transform.p),

@@ -13,7 +13,9 @@ from .._random.threads import owns_generators, private_generator
 from .loaders import TensorLoader
 from .transforms import Translation
 
-_FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
+_FIXED = frozenset(
+    {"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"}
+)  # they draw nothing
 
 
 class Plan:
@@ -22,7 +24,9 @@ class Plan:
     options are more fields of Go's images.Recipe.
     """
 
-    def __init__(self, translation: Translation, count: int, shape: Shape, options: Json, loader: TensorLoader | None) -> None:
+    def __init__(
+        self, translation: Translation, count: int, shape: Shape, options: Json, loader: TensorLoader | None
+    ) -> None:
         self.loader = loader  # None for Pillow
         self.shape = shape
         self.input_shape = translation.input_shape

@@ -49,7 +49,9 @@ class Planner:
             options.update(OnlyJPEG=True, OnlyRGB=loader.keeps_gray)
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform, not upright, input_shape, loader is not None), options, loader)
+                plan, reason = self._divide(
+                    translate(transform, not upright, input_shape, loader is not None), options, loader
+                )
             except (Unavailable, Ended) as error:
                 reason = self.runner.give_up(error)
         self.runner.note(reason)
@@ -109,7 +111,13 @@ class Planner:
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
-        plan = Plan(translation, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0}, loader)
+        plan = Plan(
+            translation,
+            count,
+            shape,
+            {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0},
+            loader,
+        )
         key = f"{[type(each) for each in plan.native]} {plan.spec['Ops']} {loader and loader.name}"
         verdict = self.runner.verdict(key, lambda: check.compare(plan, self._engine))
         plan.interleaves = verdict.interleaves
@@ -154,7 +162,11 @@ class Planner:
             file, why = refused[0]
             why = why.removeprefix("images: ")
             report.refused = f"{file}: {why}" if isinstance(file, str) else why
-        shapes = {Shape.of(request.form, result.array) for request, result in zip(requests, results) if result.array is not None}
+        shapes = {
+            Shape.of(request.form, result.array)
+            for request, result in zip(requests, results)
+            if result.array is not None
+        }
         if shapes:
             self._last_shape = shapes.pop() if len(shapes) == 1 else None
         return results

@@ -79,7 +79,9 @@ def _names_in_pillow(op: Json) -> list[str]:
 
 def _holds(runner: NativeRunner, name: str, test: Callable[[], bool]) -> bool:
     """Return the result of a test, which runs once."""
-    return not runner.verdict(f"the rounding of {name}", lambda: Verdict("" if test() else name, is_compared=False)).difference
+    return not runner.verdict(
+        f"the rounding of {name}", lambda: Verdict("" if test() else name, is_compared=False)
+    ).difference
 
 
 def _gives(engine: Engine, ops: list[Json], tensor: Sample) -> bool:

@@ -25,7 +25,14 @@ _libraries: dict[type, str] = {}
 class Translation:
     """A transform as a flat list of transforms, with Go's operations for the leading ones."""
 
-    def __init__(self, transforms: list[Transform], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
+    def __init__(
+        self,
+        transforms: list[Transform],
+        ops: list[Op],
+        states: list[ImageState],
+        reason: str,
+        input_shape: Shape | None,
+    ) -> None:
         self.input_shape = input_shape  # None for files
         self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
@@ -50,7 +57,9 @@ class Translation:
         if state.form != PICTURE:
             tensor = sys.modules["torch"].from_numpy(array if array.flags.writeable else array.copy())
             return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.wrapped else tensor
-        image = sys.modules["PIL.Image"].frombytes("RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array)
+        image = sys.modules["PIL.Image"].frombytes(
+            "RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array
+        )
         if file is not None and state.info == KEPT and self._info_is_seen(n):
             image.info = metadata.info_of(file)
         return image
@@ -61,7 +70,9 @@ class Translation:
         return self._shows_info[n]
 
 
-def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None, is_tensor: bool = False) -> Translation:
+def translate(
+    transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None, is_tensor: bool = False
+) -> Translation:
     """Translate a transform as it is now. None means no transforms. Without keeps_info, the input may lack its file's info.
 
     input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
@@ -71,7 +82,11 @@ def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape 
     ops: list[Op] = []
     states = [ImageState(BYTES, info=DROPPED) if is_tensor else ImageState(info=KEPT if keeps_info else UNKNOWN)]
     if input_shape is not None:
-        states = [ImageState(channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True)]
+        states = [
+            ImageState(
+                channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True
+            )
+        ]
     reason = ""
     # Flatten only up to the program's first own transform, which may change the later ones for each sample.
     while len(ops) < len(transforms):
@@ -104,7 +119,9 @@ def _library(cls: type) -> str:
     module = cls.__module__
     if not module.startswith(("torchvision.transforms.", "torch.nn.modules.")) or not originals.is_defined(cls):
         return ""
-    _libraries[cls] = _TORCH if module.startswith("torch.") else _V2 if module.startswith("torchvision.transforms.v2.") else _V1
+    _libraries[cls] = (
+        _TORCH if module.startswith("torch.") else _V2 if module.startswith("torchvision.transforms.v2.") else _V1
+    )
     return _libraries[cls]
 
 
@@ -121,7 +138,11 @@ def _members(transforms: Transform) -> list[Transform]:
 
 def _has_plain_order(items: Any) -> bool:
     """Report whether a sequence has the __iter__ of Python or OmegaConf. One of the user's might shuffle."""
-    return getattr(type(items).__iter__, "__module__", "builtins") in ("builtins", "collections.abc", "omegaconf.listconfig")
+    return getattr(type(items).__iter__, "__module__", "builtins") in (
+        "builtins",
+        "collections.abc",
+        "omegaconf.listconfig",
+    )
 
 
 def _parts(transform: Transform) -> list[Transform]:
@@ -175,7 +196,9 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
         raise Refusal(f"it is a subclass of {base.__name__}" if base else "it is not one of torchvision's transforms")
     if patch := stock.patched(transform):
         raise Refusal(patch)
-    if name == "Identity" or (name == "Compose" and library == _V1 and type(transform.transforms) is list):  # which is empty
+    if name == "Identity" or (
+        name == "Compose" and library == _V1 and type(transform.transforms) is list
+    ):  # which is empty
         return {"Op": "Identity"}, state
     translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:

@@ -150,7 +150,9 @@ def check_shorthand(options: Mapping[str, object]) -> None:
     """Refuse two settings for the same columns."""
     for name in SHORTHAND:
         if options.get(name) and isinstance(options.get("images"), Images):
-            raise ValueError(f"images and {name} are both set: write Images({name.removeprefix('image_')}=...), and leave out {name}")
+            raise ValueError(
+                f"images and {name} are both set: write Images({name.removeprefix('image_')}=...), and leave out {name}"
+            )
 
 
 def of(options: Mapping[str, Any], column: str) -> dict[str, Any]:
@@ -164,15 +166,29 @@ def is_random(options: Mapping[str, Any]) -> bool:
     """Report whether the pixels depend on the epoch."""
     images = options.get("images") or {}
     each = map(_fields, images.values() if isinstance(images, Mapping) else [images])
-    return any(f["Flip"] or f.get("Crop") == "random" for f in each) or bool(options.get("image_flip")) or options.get("image_crop") == "random"
+    return (
+        any(f["Flip"] or f.get("Crop") == "random" for f in each)
+        or bool(options.get("image_flip"))
+        or options.get("image_crop") == "random"
+    )
 
 
-def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: object, has_code: bool, tensors: bool) -> None:
+def check_code(
+    options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: object, has_code: bool, tensors: bool
+) -> None:
     """Refuse options that don't suit the user's code, or the library of the arrays."""
     images = options.get("images")
-    for name in images if isinstance(images, Mapping) else [column["name"] for column in columns if column["kind"] in ("image", "value")]:
+    for name in (
+        images
+        if isinstance(images, Mapping)
+        else [column["name"] for column in columns if column["kind"] in ("image", "value")]
+    ):
         fields = of(options, name)
-        transformed = not {name, name.split(".")[0]}.isdisjoint(transform) if isinstance(transform, Mapping) else transform is not None
+        transformed = (
+            not {name, name.split(".")[0]}.isdisjoint(transform)
+            if isinstance(transform, Mapping)
+            else transform is not None
+        )
         if transformed and ("Mean" in fields or "Std" in fields):
             raise ValueError(
                 f"mean and std would normalize column {name!r} before the transform: normalize at the end of the transform, "
@@ -180,7 +196,9 @@ def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]],
             )
         if fields.get("Type") == "bfloat16" and not tensors:
             if has_code:
-                raise ValueError('dtype is "bfloat16", which rows have only as tensors: use as_="torch", or another dtype')
+                raise ValueError(
+                    'dtype is "bfloat16", which rows have only as tensors: use as_="torch", or another dtype'
+                )
             bfloat16(numpy.zeros(0, "int16"), tensors)
 
 

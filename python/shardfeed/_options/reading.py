@@ -59,7 +59,12 @@ def _csv(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
     given = {name: value for name, value in settings.items() if value is not None or name == "header"}
-    return {"CSV": {name: str(sorted(map(str, value)) if is_sequence(value) or isinstance(value, set) else value) for name, value in given.items()}}
+    return {
+        "CSV": {
+            name: str(sorted(map(str, value)) if is_sequence(value) or isinstance(value, set) else value)
+            for name, value in given.items()
+        }
+    }
 
 
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
@@ -69,7 +74,9 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "columns": _columns,
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
     "fill": _fill,
-    "pad": lambda v: {"Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}},
+    "pad": lambda v: {
+        "Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}
+    },
     "pad_multiple": lambda v: {"PadMultiple": integer("pad_multiple", v, 1, 2**24)},
     "max_length": lambda v: {"MaxLength": integer("max_length", v, 1)},
     "images": image_options.config,
@@ -121,7 +128,11 @@ _DEFAULTS = {"image_crop": "center", "image_flip": False, "skip_bad": 0, "docume
 
 def without_defaults(options: Mapping[str, object]) -> dict[str, Any]:
     """Return the options that differ from their defaults."""
-    return {name: value for name, value in options.items() if value is not None and (name not in _DEFAULTS or value != _DEFAULTS[name])}
+    return {
+        name: value
+        for name, value in options.items()
+        if value is not None and (name not in _DEFAULTS or value != _DEFAULTS[name])
+    }
 
 
 def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
@@ -135,7 +146,9 @@ def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str
     merged = {name: value for name, value in options.items() if name not in replaced}
     merged.update(without_defaults(given))
     images = merged.get("images")
-    fields = {name.removeprefix("image_"): given[name] for name in image_options.SHORTHAND if given.get(name) is not None}
+    fields = {
+        name.removeprefix("image_"): given[name] for name in image_options.SHORTHAND if given.get(name) is not None
+    }
     if "images" in given or not fields:
         return merged
     if isinstance(images, Images):

@@ -107,14 +107,23 @@ def cure(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return f"the queue is deep, but each loop begins with an empty one: {setup.for_gaps}, or make the slowest samples faster"
     if cause in (SLOW_SAMPLES, BURSTS):
         return f"set prefetch_factor={4 * max(2, math.ceil(report.prefetch / report.workers))}, if the memory allows it"
-    if cause == WAITING and stage == "gather" and not setup.streams and report.workers * report.batch_rows >= _MANY_ROWS:
+    if (
+        cause == WAITING
+        and stage == "gather"
+        and not setup.streams
+        and report.workers * report.batch_rows >= _MANY_ROWS
+    ):
         return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
     if cause in (WAITING, UNKNOWN):
         may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
         if stage == "user code" and may_read_ahead:
             return _for_waiting_dataset(report, setup)
         return _for_waiting(report, setup)
-    more = f"set num_workers={int(setup.cores)}" if report.workers < int(setup.cores) else "use more cores, and as many num_workers"
+    more = (
+        f"set num_workers={int(setup.cores)}"
+        if report.workers < int(setup.cores)
+        else "use more cores, and as many num_workers"
+    )
     less = {"user code": "store the result of the steps that aren't random", "decode": "run shardfeed convert once"}
     return f"{more}, or {setup.for_images or less.get(stage, 'read fewer columns in larger batches')}"
 

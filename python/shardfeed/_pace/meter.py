@@ -42,7 +42,9 @@ class Sums:
     def has_bursts(self, workers: int) -> bool:
         """Report whether the loop's steps vary more than the times of the batches."""
         steps = max(1, self.steps)
-        return self.work_squares - self.work**2 / steps > max(1e-6, workers**2 * (self.need_squares - self.need**2 / steps))
+        return self.work_squares - self.work**2 / steps > max(
+            1e-6, workers**2 * (self.need_squares - self.need**2 / steps)
+        )
 
     def has_idled(self) -> bool:
         """Report whether the time that the workers had to spare would have covered half of the wait for them."""

@@ -85,9 +85,13 @@ class Stopwatch:
         """Return the demand of this process, and that of the feed."""
         ran = time.process_time()  # this also makes Linux update its figure for this thread
         ended = os.times()
-        self._reading_threads = {str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD}
+        self._reading_threads = {
+            str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD
+        }
         running, queued = _demand(os.getpid(), self._reading_threads)
-        return numpy.array([((running or ran) + ended.children_user + ended.children_system, queued), _demand(self._feed)])
+        return numpy.array(
+            [((running or ran) + ended.children_user + ended.children_system, queued), _demand(self._feed)]
+        )
 
 
 def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:
@@ -167,12 +171,16 @@ def _peak_and_faults() -> tuple[int, int]:
 
 def free_bytes() -> int:
     """Return the memory that this process may still take, within the limits of its container or job."""
-    free = 1024 * _field("/proc/meminfo", "MemAvailable") or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+    free = (
+        1024 * _field("/proc/meminfo", "MemAvailable") or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
+    )
     for folder in _groups("memory"):
         for name in "max", "high", "limit_in_bytes":
             limit = _text(f"{folder}/memory.{name}")
             if limit.strip().isdigit():
-                kinds = ("total_rss", "total_shmem") if name == "limit_in_bytes" else ("anon", "shmem")  # the page cache gives way
+                kinds = (
+                    ("total_rss", "total_shmem") if name == "limit_in_bytes" else ("anon", "shmem")
+                )  # the page cache gives way
                 free = min(free, int(limit) - sum(_field(f"{folder}/memory.stat", kind) for kind in kinds))
     return max(0, free)
 
@@ -181,7 +189,9 @@ def cpu_quota() -> float:
     """Return how many cores this process's container or job may use, or infinity."""
     cores = math.inf
     for folder in _groups("cpu"):
-        words = (_text(f"{folder}/cpu.max") or _text(f"{folder}/cpu.cfs_quota_us") + _text(f"{folder}/cpu.cfs_period_us")).split()
+        words = (
+            _text(f"{folder}/cpu.max") or _text(f"{folder}/cpu.cfs_quota_us") + _text(f"{folder}/cpu.cfs_period_us")
+        ).split()
         if len(words) == 2 and words[0].isdigit():
             cores = min(cores, int(words[0]) / int(words[1]))
     return cores

@@ -42,7 +42,9 @@ def sample_seed() -> int:
     _uses += 1
     seed = _current.get()
     if seed is None:
-        raise RuntimeError("no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs")
+        raise RuntimeError(
+            "no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs"
+        )
     return seed
 
 

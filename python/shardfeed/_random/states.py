@@ -44,7 +44,11 @@ class States(NamedTuple):
 def get_states() -> States:
     """Return the states of the global generators."""
     torch = sys.modules.get("torch")
-    return States(_get_random(), _get_numpy(), None if torch is None else torch_state(private_generator() or torch.default_generator))
+    return States(
+        _get_random(),
+        _get_numpy(),
+        None if torch is None else torch_state(private_generator() or torch.default_generator),
+    )
 
 
 def set_states(states: States) -> None:
@@ -72,7 +76,13 @@ def keep_states() -> Callable[[], None]:
     of_random = _memory_of_random()
     bit_generator = _NUMPY._bit_generator
     of_numpy = _memory_of_numpy(bit_generator)
-    if torch is None or of_random is None or of_numpy is None or not owns_generators() or private_generator() is not None:
+    if (
+        torch is None
+        or of_random is None
+        or of_numpy is None
+        or not owns_generators()
+        or private_generator() is not None
+    ):
         return functools.partial(set_states, get_states())
     random_data, random_normal = of_random.raw, _RANDOM.gauss_next
     numpy_data, numpy_normal = _get_numpy()
@@ -211,7 +221,10 @@ def _random_as_bytes() -> bytes:
 
 @functools.cache
 def _memory_of_random() -> ctypes.Array[ctypes.c_char] | None:
-    if sys.implementation.name != "cpython" or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size:
+    if (
+        sys.implementation.name != "cpython"
+        or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size
+    ):
         return None
     return _memory_with(_random_as_bytes(), id(_RANDOM) + object.__basicsize__)
 

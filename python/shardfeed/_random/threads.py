@@ -110,9 +110,19 @@ def _redirection() -> Any:
     from torch.overrides import TorchFunctionMode
 
     class Redirection(TorchFunctionMode):
-        def __torch_function__(self, function: Callable[..., object], types: object, args: Sequence[object] = (), kwargs: dict[str, object] | None = None) -> object:
+        def __torch_function__(
+            self,
+            function: Callable[..., object],
+            types: object,
+            args: Sequence[object] = (),
+            kwargs: dict[str, object] | None = None,
+        ) -> object:
             kwargs = kwargs or {}
-            if getattr(function, "__name__", "") in _DRAWING and kwargs.get("generator") is None and _is_on_cpu(args, kwargs):
+            if (
+                getattr(function, "__name__", "") in _DRAWING
+                and kwargs.get("generator") is None
+                and _is_on_cpu(args, kwargs)
+            ):
                 kwargs = {**kwargs, "generator": _thread.generator}
             return function(*args, **kwargs)
 

@@ -34,7 +34,9 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
         return {0: value}
     group = dist.group.WORLD if group is None else group
     if dist.get_rank(group) < 0:
-        raise ValueError(f"rank {dist.get_rank()} isn't in the group that gathers the loader's states: give it a group of its own")
+        raise ValueError(
+            f"rank {dist.get_rank()} isn't in the group that gathers the loader's states: give it a group of its own"
+        )
     ranks = dist.get_process_group_ranks(group)
     if len(ranks) == 1:
         return {ranks[0]: value}
@@ -66,7 +68,9 @@ def _call_the_roll(store: Any, number: int, rank: int, ranks: list[int], timeout
             store.set(verdict, json.dumps(missing))
         return list(json.loads(store.get(verdict)))
     except RuntimeError as error:
-        raise RuntimeError(f"the ranks can't gather the loader's states, since rank 0 or the launcher may have ended ({error})") from None
+        raise RuntimeError(
+            f"the ranks can't gather the loader's states, since rank 0 or the launcher may have ended ({error})"
+        ) from None
 
 
 def _appears(store: Any, key: str, timeout: float) -> bool:

@@ -35,7 +35,9 @@ class _Ending(NamedTuple):
 class Lifetime:
     """The resources of a loader, and the threads that use them now. name is the loader's class."""
 
-    _kept: list[tuple[object, _Ending]]  # the resources from close to their release, so that no finalizer runs on another thread meanwhile
+    _kept: list[
+        tuple[object, _Ending]
+    ]  # the resources from close to their release, so that no finalizer runs on another thread meanwhile
 
     def __init__(self, name: str) -> None:
         self.closed = False
@@ -92,7 +94,11 @@ class Lifetime:
 
     def _resources(self) -> list[tuple[object, _Ending]]:
         resources = [reference() for reference in self._owned.keyrefs()]  # a copy, since other threads may add some
-        return [(resource, ending) for resource in resources if resource is not None and (ending := self._owned.get(resource))]
+        return [
+            (resource, ending)
+            for resource in resources
+            if resource is not None and (ending := self._owned.get(resource))
+        ]
 
     def _release_if_idle(self) -> None:
         if self._busy or not self._releasing.acquire(blocking=False):
@@ -113,7 +119,9 @@ class Lifetime:
         self._released = threading.Event()
 
     def _error(self) -> RuntimeError:
-        return RuntimeError(f"the {self._name} is closed: make another one, and give it this one's state_dict() to go on from here")
+        return RuntimeError(
+            f"the {self._name} is closed: make another one, and give it this one's state_dict() to go on from here"
+        )
 
 
 class Loop(Generator[Any, None, None]):
@@ -127,7 +135,9 @@ class Loop(Generator[Any, None, None]):
     def __next__(self) -> Any:
         profiler = sys.modules.get("torch.autograd.profiler")
         if profiler is not None and getattr(profiler, "_is_profiler_enabled", False):
-            with profiler.record_function("enumerate(DataLoader)#shardfeed.Loader.__next__"):  # viewers look for this prefix
+            with profiler.record_function(
+                "enumerate(DataLoader)#shardfeed.Loader.__next__"
+            ):  # viewers look for this prefix
                 return self._lifetime.run(self._batches.__next__)
         return self._lifetime.run(self._batches.__next__)
 

@@ -19,7 +19,9 @@ def place_in(mesh: Any) -> tuple[int, int]:
     """Return the number of this process in a mesh, counted along its last dimension first, and the size of the mesh."""
     is_mesh = isinstance(mesh, getattr(sys.modules.get("torch.distributed.device_mesh"), "DeviceMesh", ()))
     if not is_mesh:
-        raise TypeError(f'mesh is a {type(mesh).__name__}: use the data-parallel part of a DeviceMesh, such as mesh["dp"]')
+        raise TypeError(
+            f'mesh is a {type(mesh).__name__}: use the data-parallel part of a DeviceMesh, such as mesh["dp"]'
+        )
     for name, size in zip(mesh.mesh_dim_names or (), mesh.shape):
         if size > 1 and _words(name) & _MODEL_WORDS:
             raise ValueError(

@@ -54,7 +54,9 @@ class Ranks:
         """Return the rank and world size that this process has now."""
         if self._process is not None and _of_torch() not in (None, self._process):
             raise ValueError(
-                "the Loader has its rank from the mesh of rank {} of {}, and this is another process: ".format(*self._process)
+                "the Loader has its rank from the mesh of rank {} of {}, and this is another process: ".format(
+                    *self._process
+                )
                 + "make a Loader on each rank, and give it the saved one's state_dict"
             )
         rank, size = self._rank, self._world_size
@@ -141,7 +143,9 @@ def _gpus() -> int:
     """Return the number of GPUs, or 0 if counting them would start CUDA, which the program's forks then couldn't use."""
     torch = sys.modules["torch"]
     # device_count asks the driver's management library first, and CUDA only if that fails.
-    without_cuda = getattr(torch.cuda, "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml", lambda: -1)
+    without_cuda = getattr(
+        torch.cuda, "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml", lambda: -1
+    )
     return int(torch.cuda.device_count()) if torch.cuda.is_initialized() or without_cuda() >= 0 else 0
 
 
@@ -175,7 +179,9 @@ def _launcher_cores(local: int) -> int:
             cores = len(os.sched_getaffinity(pid))
             if of_ranks.isdisjoint(Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")):
                 break
-            pid = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])  # it was a script that starts this rank
+            pid = int(
+                Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1]
+            )  # it was a script that starts this rank
     return cores
 
 
@@ -228,7 +234,9 @@ def _of_torchrun() -> tuple[int, int] | None:
     try:
         return int(rank), int(size)
     except ValueError:
-        raise ValueError(f"RANK is {rank!r} and WORLD_SIZE is {size!r}: set both variables to integers, or unset them") from None
+        raise ValueError(
+            f"RANK is {rank!r} and WORLD_SIZE is {size!r}: set both variables to integers, or unset them"
+        ) from None
 
 
 def _slurm_tasks() -> int:

@@ -24,7 +24,9 @@ from .._data.bad_rows import ALL, as_set, set_of
 _PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
 
 
-def nested_samplers(outer: object, wrapped_by: Callable[[Any], Iterable[object]], limit: int | None = None) -> list[Any]:
+def nested_samplers(
+    outer: object, wrapped_by: Callable[[Any], Iterable[object]], limit: int | None = None
+) -> list[Any]:
     """Return a sampler and those that it wraps at any depth, each once, from the outside in.
 
     wrapped_by returns the samplers that one sampler wraps directly, and may include None. Loader and DataLoader have different
@@ -50,7 +52,11 @@ def known_rows(sampler: Any, rows: int) -> bytes | None:
     if _is(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
         return as_set(numpy.asarray(weights) > 0, rows)
-    for name, attribute in ("RandomSampler", "data_source"), ("SequentialSampler", "data_source"), ("DistributedSampler", "dataset"):
+    for name, attribute in (
+        ("RandomSampler", "data_source"),
+        ("SequentialSampler", "data_source"),
+        ("DistributedSampler", "dataset"),
+    ):
         if _is(sampler, name):
             length = len(getattr(sampler, attribute))
             return ALL if length >= rows else as_set(numpy.ones(length, bool), rows)

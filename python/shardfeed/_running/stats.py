@@ -158,7 +158,12 @@ class Times:
             report.start += go["opening"]
             report.batch_rows = go.get("batch_rows", 0)
             if not self.runs_code:  # Go's workers make the batches
-                report = replace(report, **{name: go[name] for name in ("workers", "prefetch", "blocked", "shortfall", "fetch", "computing")})
+                report = replace(
+                    report,
+                    **{
+                        name: go[name] for name in ("workers", "prefetch", "blocked", "shortfall", "fetch", "computing")
+                    },
+                )
             if setup.streams and sum(stages.values()) > self.user + self.collated:  # all wait for the lanes
                 report = replace(report, blocked=report.wait, computing=go["computing"])
             stages["user_code"] += self.user + self.collated
@@ -174,9 +179,21 @@ class Times:
         if cause:
             advice += ": " + cure(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
             advice += f". Batches need their time mostly for {stage}"
-        totals = {"batches": self.batches, "wait_share": wait / (wait + self.work or 1), "workers": report.workers, "prefetch": report.prefetch}
+        totals = {
+            "batches": self.batches,
+            "wait_share": wait / (wait + self.work or 1),
+            "workers": report.workers,
+            "prefetch": report.prefetch,
+        }
         totals.update(recent_wait_share=report.wait, replacements=self.pacer.memory.replacements)
-        return Stats(totals, **stages, bottleneck=stage if cause else "none", advice=f"{advice}.", native=native, read_ahead=self.read_ahead.summary())
+        return Stats(
+            totals,
+            **stages,
+            bottleneck=stage if cause else "none",
+            advice=f"{advice}.",
+            native=native,
+            read_ahead=self.read_ahead.summary(),
+        )
 
     def _stall(self) -> Sums:
         """Return the wait of a loop that is stalled now. Its workers can't report yet, so watch for a moment whether they compute."""
@@ -187,20 +204,30 @@ class Times:
         stopwatch.start()
         time.sleep(_STALL / 5)
         waited = perf_counter() - asked
-        return Sums(wait=waited, blocked=waited, need=waited, shortfall=waited, computing=waited * min(1, stopwatch.stop().computing))
+        return Sums(
+            wait=waited,
+            blocked=waited,
+            need=waited,
+            shortfall=waited,
+            computing=waited * min(1, stopwatch.stop().computing),
+        )
 
     def _report(self, stall: Sums) -> Report:
         pacer, meter = self.pacer, self.pacer.meter
         start = meter.start or Sums()
         recent = meter.recent() + pacer.latest + stall
-        report = Report(pacer.workers, pacer.depth(), start.wait, (meter.gaps + meter.others + pacer.latest).share(meter.gaps.wait))
+        report = Report(
+            pacer.workers, pacer.depth(), start.wait, (meter.gaps + meter.others + pacer.latest).share(meter.gaps.wait)
+        )
         recent.shortfall += meter.shortfall(pacer.latest)
         firsts = meter.gaps if meter.gaps.steps else start
         if not recent.wait and (not self.runs_code or firsts.need * max(1, pacer.workers) > firsts.wait / 2):
             recent += firsts  # each iteration has had one batch, which took longer than starting the workers
             recent.shortfall = recent.blocked = recent.wait
             report.gaps = 0
-        report.is_short = self.runs_code and self.batches < _FEW_BATCHES and not stall.wait  # Go measures its own stages
+        report.is_short = (
+            self.runs_code and self.batches < _FEW_BATCHES and not stall.wait
+        )  # Go measures its own stages
         report.sampling = recent.share(recent.sampling) + report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
         report.ended = round(recent.ended / max(1, recent.steps))
         report.has_bursts = self.runs_code and recent.has_bursts(pacer.workers)
@@ -228,7 +255,9 @@ class Times:
         """Return a cure for a stage if it has worked on images, or else ""."""
         native = self.native.summary()
         if stage == "decode":
-            return (go["for_images"] if go else "") or ("store smaller images" if go is None or self.decode > go["decode"] else "")
+            return (go["for_images"] if go else "") or (
+                "store smaller images" if go is None or self.decode > go["decode"] else ""
+            )
         if stage != "user code" or native is None or not (self.native.total and self.native.total.has_images):
             return ""
         if native["reason"]:
@@ -258,4 +287,6 @@ class Times:
                     self.show(loader, after, stats)
 
         self._after_a_minute = weakref.ref(report)  # stats may refer to the workers, which must end with owner
-        multiprocessing.util.Finalize(None, weakref.finalize(owner, report, "its last batch"), exitpriority=0)  # a forked rank runs only these
+        multiprocessing.util.Finalize(
+            None, weakref.finalize(owner, report, "its last batch"), exitpriority=0
+        )  # a forked rank runs only these

@@ -31,7 +31,15 @@ from .._imaging.report import Report, Settings
 from .._imaging.runner import NativeRunner
 from .._random.seeds import seed_loader_worker, seeder, torch_seeder
 from .._random.states import get_states
-from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, expect_many_rows, prepare_worker, row_in_status
+from .._workers.context import (
+    CURRENT_ROW,
+    MUST_EXIT,
+    NO_ROW,
+    WorkerContext,
+    expect_many_rows,
+    prepare_worker,
+    row_in_status,
+)
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
@@ -75,7 +83,9 @@ class BatchSpec:
         generators = GeneratorWatch(code, in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
         to_reseed = self.reseeding.generators_of(self.init, [*code, self.source.dataset])
-        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, to_reseed=to_reseed)
+        prepare_worker(
+            context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, to_reseed=to_reseed
+        )
         builder = BatchBuilder(self, context, generators)
         return builder.build if to_reseed is None else partial(self._build_with_reseeding, builder, to_reseed)
 
@@ -133,7 +143,9 @@ class BatchBuilder:
         self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)
         self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.drops)
-        self._native = NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
+        self._native = (
+            NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
+        )
         transform = self._source.transform
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
         known = getattr(self._source.collator, "_known", passing.NOTHING) if spec.drops else passing.NOTHING
@@ -183,7 +195,9 @@ class BatchBuilder:
         except BaseException as raised:
             error = as_exception(raised)
             # The numbers of a stream's samples would tell the user nothing.
-            raise Failure(error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()) from None
+            raise Failure(
+                error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()
+            ) from None
         finally:
             read_ahead = self._read_ahead.end_batch()
             self._status[CURRENT_ROW] = NO_ROW
@@ -198,8 +212,19 @@ class BatchBuilder:
         unseeded, finding = self._generators.unseeded, self._watch.end_batch()
         drops = drops_of(step.samples, step.padded, self._dropped) if self._dropped else None
         return Result(
-            batch, self._skipped, replaced, user, self._decoded, unseeded, self._drew, warned, report, finding, origins,
-            read_ahead, drops=drops,
+            batch,
+            self._skipped,
+            replaced,
+            user,
+            self._decoded,
+            unseeded,
+            self._drew,
+            warned,
+            report,
+            finding,
+            origins,
+            read_ahead,
+            drops=drops,
         )
 
     def _origins(self, rows: list[Index]) -> Origins | None:
@@ -258,7 +283,9 @@ class BatchBuilder:
             except Failure:
                 raise
             except BaseException as error:
-                own = step._replace(number=step.number + first // CALL_ROWS, samples=step.samples[part.start : part.stop])
+                own = step._replace(
+                    number=step.number + first // CALL_ROWS, samples=step.samples[part.start : part.stop]
+                )
                 raise Failure(as_exception(error), own.describe()) from None
         return results
 
@@ -287,7 +314,9 @@ class BatchBuilder:
             together = self._read_together(step, rows) if self._in_batches or data is None or self._holds else None
         if self._in_batches and transform is None:
             return together  # the result of __getitems__ may have a form that only the collator understands
-        if self._holds and transform is None and type(together) is list and not self._lost:  # nothing is left to do for a row
+        if (
+            self._holds and transform is None and type(together) is list and not self._lost
+        ):  # nothing is left to do for a row
             return together
         seed = seeder(*key)
         runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
@@ -404,7 +433,9 @@ class BatchBuilder:
         files = HeldFiles(partial(self._calls.exchange, {"HeldFiles": True}))
         self._files = weakref.ref(files)
         if type(step.samples) is HeldRows:
-            return _source_rows(self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names, files)
+            return _source_rows(
+                self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names, files
+            )
         return _source_rows(self._payload(step, rows), None, files)
 
     def _keep_files(self) -> None:
@@ -420,7 +451,9 @@ class BatchBuilder:
             raise OSError("its shard was lost while it was read")
         return self._item(samples, 0)
 
-    def _read_natively(self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]) -> Sequence[Sample]:
+    def _read_natively(
+        self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
+    ) -> Sequence[Sample]:
         """Return the rows of files, and let Go transform the images that it can."""
         payload = self._payload(step, rows, native.plan())
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
@@ -503,7 +536,9 @@ class BatchBuilder:
         return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
 
 
-def _transformed(transform: Transform, row: Sample, drops: bool = False, known: passing.Known = passing.NOTHING) -> Sample:
+def _transformed(
+    transform: Transform, row: Sample, drops: bool = False, known: passing.Known = passing.NOTHING
+) -> Sample:
     if callable(transform):
         try:
             row = passing.call(transform, row, known)
@@ -514,7 +549,9 @@ def _transformed(transform: Transform, row: Sample, drops: bool = False, known: 
             raise TypeError("transform has returned None: return the row")
         return row
     if not isinstance(row, Mapping):
-        raise TypeError(f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample")
+        raise TypeError(
+            f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample"
+        )
     return passing.call_by_column(transform, row, known)
 
 

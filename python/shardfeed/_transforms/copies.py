@@ -34,7 +34,9 @@ from .passing import is_integer_scalar
 from .snapshots import Snapshots, can_change
 
 _Row = dict[Any, Sample]
-_Watched = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]  # a key, some rows, their values and the snapshots of these
+_Watched = tuple[
+    str, Sequence[int], Sequence[Sample], Sequence[Hashable]
+]  # a key, some rows, their values and the snapshots of these
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 _TIMES = frozenset({datetime, time, timedelta})  # which may lack the nanoseconds of the source
@@ -84,7 +86,10 @@ class MarkedColumns:
 
     def as_rows(self) -> list[Sample]:
         """Return the same as a list of marked rows."""
-        marked = [[value if row is None else Copy(name, row, value) for row, value in zip(*each)] for name, each in self.columns.items()]
+        marked = [
+            [value if row is None else Copy(name, row, value) for row, value in zip(*each)]
+            for name, each in self.columns.items()
+        ]
         return [dict(zip(self.columns, values)) for values in zip(*marked)]
 
 
@@ -109,7 +114,9 @@ class Tracking:
         given = _Given(self, touched)
         return given.marked(function(given.add(row)), row)
 
-    def call_batched(self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]) -> list[Sample] | MarkedColumns:
+    def call_batched(
+        self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
+    ) -> list[Sample] | MarkedColumns:
         """Call a transform for a list of rows, and return copies of its results."""
         given = _Given(self, None)
         results = function(given.add_all(rows))
@@ -166,7 +173,9 @@ class _Given:
             if changing := set(filter(can_change, set(map(type, values)))):
                 are_watched = list(map(changing.__contains__, map(type, values)))
                 watched = list(compress(values, are_watched))
-                self._watched.append((name, list(compress(numbers, are_watched)), watched, self._snapshotter().of_each(watched)))
+                self._watched.append(
+                    (name, list(compress(numbers, are_watched)), watched, self._snapshotter().of_each(watched))
+                )
                 by_id = compress(by_id, map(not_, are_watched))
             self._unchanged[name].update(by_id)
         plain = list(map(dict, rows))
@@ -226,7 +235,10 @@ class _Given:
             rows = list(map(self._unchanged[name].get, map(id, values)))
             if None in rows and set(map(type, values)) != {str}:
                 each = zip(rows, values, self.origins(results))
-                values = [self._other(name, value, results[0], origin) if row is None else value for row, value, origin in each]
+                values = [
+                    self._other(name, value, results[0], origin) if row is None else value
+                    for row, value, origin in each
+                ]
             marked[name] = MarkedValues(rows, values)
         return MarkedColumns(marked, len(results))
 
@@ -250,7 +262,12 @@ class _Given:
             code = self._as_code(str(name), value)
             if code is not None:
                 return code
-        if kind in _TIMES and len(self._rows) == 1 and self._unchanged.get(name) and repr(value) == repr(self._rows[0][name]):
+        if (
+            kind in _TIMES
+            and len(self._rows) == 1
+            and self._unchanged.get(name)
+            and repr(value) == repr(self._rows[0][name])
+        ):
             return Copy(str(name), self._rows[0].number, value)  # as after deepcopy
         if kind is bool or (kind is int and value in _SHARED):
             return self._renamed(name, value, names, origin) or value
@@ -268,7 +285,12 @@ class _Given:
             gone.insert(0, list(self._rows[0])[list(names).index(name)])
         for column in gone:
             row = self._unchanged[column].get(id(value))
-            if row is not None and column in self._tracking.small and column not in names and (origin is None or origin.get(column) is value):
+            if (
+                row is not None
+                and column in self._tracking.small
+                and column not in names
+                and (origin is None or origin.get(column) is value)
+            ):
                 return Copy(column, row, value)
         return None
 
@@ -293,7 +315,9 @@ class _Given:
                 for row, given, before in zip(rows, values, snapshots):
                     self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
         equal = self._by_snapshot.get(snapshot, ())
-        may_be_renamed = name not in self._rows[0] and _size(value)[0] is object  # a new list or dict may be equal by chance
+        may_be_renamed = (
+            name not in self._rows[0] and _size(value)[0] is object
+        )  # a new list or dict may be equal by chance
         return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
 
 

@@ -81,7 +81,9 @@ class ImageDecoder:
     def _decode(self, contents: list[Content]) -> None:
         if error := self._try([content for content in contents if content.pixels is None]):
             # skip_bad never covers a ConnectionError.
-            raise ConnectionError(f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it")
+            raise ConnectionError(
+                f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it"
+            )
 
     def _try(self, contents: list[Content]) -> str:
         """Decode some images. Return the first error, or ""."""
@@ -99,7 +101,9 @@ class ImageDecoder:
 class _ReadAhead(Sequence[Sample]):
     """Rows that are asked for in order. At the first that has an image, all later rows are read too, so that one call decodes all images."""
 
-    def __init__(self, payload_rows: Sequence[Sample], new: list[Content], decode: Callable[[list[Content]], None]) -> None:
+    def __init__(
+        self, payload_rows: Sequence[Sample], new: list[Content], decode: Callable[[list[Content]], None]
+    ) -> None:
         self._rows = payload_rows
         self._new = new
         self._decode = decode

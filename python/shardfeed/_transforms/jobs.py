@@ -83,7 +83,9 @@ class TransformSpec:
     def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         expect_many_rows()
-        transformer = Transformer(self.transforms, context.status, False, partial(self._prepare_trial, context.number, context.workers))
+        transformer = Transformer(
+            self.transforms, context.status, False, partial(self._prepare_trial, context.number, context.workers)
+        )
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
@@ -139,7 +141,13 @@ class Transformer:
     A spawned TrialProcess gets no copy of it, but makes its own. anew does that, if the process needs more than the transforms.
     """
 
-    def __init__(self, transforms: Sequence[StreamTransform], status: Status, in_loop: bool, anew: Callable[[], Transformer] | None = None) -> None:
+    def __init__(
+        self,
+        transforms: Sequence[StreamTransform],
+        status: Status,
+        in_loop: bool,
+        anew: Callable[[], Transformer] | None = None,
+    ) -> None:
         self._anew = anew or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
         self._has_done_trials = False  # itself, in place of a TrialProcess
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
@@ -155,7 +163,9 @@ class Transformer:
         self._rows = [0] * len(transforms)  # how many each transform has got
         self._trials = StreamTrials(transforms)
         watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
-        self._watches = [watches[id(transform.function)] for transform in transforms]  # the sources of a mixture often share one
+        self._watches = [
+            watches[id(transform.function)] for transform in transforms
+        ]  # the sources of a mixture often share one
 
     def __reduce__(self) -> tuple[object, ...]:
         return self._anew, ()
@@ -187,14 +197,18 @@ class Transformer:
             description["Keys"] = keys  # for StreamTrials
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.left_out
-        if not attempt.has_failed() and not job.is_trial:  # a trial leaves out empty documents before the first with tokens
+        if (
+            not attempt.has_failed() and not job.is_trial
+        ):  # a trial leaves out empty documents before the first with tokens
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
         if watch.finding.is_certain and not was_certain:
             advice = _MEMORY_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
-            description["Remembers"] = watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
+            description["Remembers"] = (
+                watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
+            )
         return description, columns
 
     def _defers(self, job: jobs.Job) -> bool:
@@ -208,12 +222,22 @@ class Transformer:
         If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
         That happens at most once in a process. A transform that is known to remember rows would lose them, so it is always seeded.
         """
-        transform, draws, watch = self._transforms[job.transform], self._draws[job.transform], self._watches[job.transform]
+        transform, draws, watch = (
+            self._transforms[job.transform],
+            self._draws[job.transform],
+            self._watches[job.transform],
+        )
         draws.seen = draws.seen or watch.finding.is_certain
         is_seeded = transform.batched or not draws.are_ruled_out()
-        output = Tokens(job.per_token, job.tokens, self._keys[job.transform], job.keep, job.optional, job.is_trial) if job.packed else PickledRows()
+        output = (
+            Tokens(job.per_token, job.tokens, self._keys[job.transform], job.keep, job.optional, job.is_trial)
+            if job.packed
+            else PickledRows()
+        )
         if not job.packed:
-            transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
+            transform = transform._replace(
+                function=partial(passing.call_batched if transform.batched else passing.call, transform.function)
+            )
         attempt = _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], watch)
         watch.begin_batch(len(job.seeds))
         if transform.batched:
@@ -242,12 +266,20 @@ class _TransformAttempt:
     """One attempt at a job. It collects the transform's rows in output, and the rows that have failed in bad."""
 
     def __init__(
-        self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder, watch: StateWatch
+        self,
+        transform: StreamTransform,
+        job: jobs.Job,
+        output: Output,
+        status: Status,
+        decoder: ImageDecoder,
+        watch: StateWatch,
     ) -> None:
         self.output = output
         self.inputs: list[int] = []  # the row that has made each of the output's
         self._decoder, self._watch = decoder, watch
-        self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
+        self.bad: list[
+            tuple[int, Exception, bool]
+        ] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
         self._transform, self._job, self._status = transform, job, status
 
     def has_failed(self) -> bool:

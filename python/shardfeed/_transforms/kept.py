@@ -44,14 +44,18 @@ class Kept:
             dtype, array = "int64", _by_token(dtype, array)
         first_type, first_shape = self._item = self._item or (dtype, array.shape[1:])
         if array.shape[1:] != first_shape and self._name == _POSITIONS:
-            raise ValueError(f"column {_POSITIONS!r} has another number of axes than in other documents: give all the same")
+            raise ValueError(
+                f"column {_POSITIONS!r} has another number of axes than in other documents: give all the same"
+            )
         if array.shape[1:] != first_shape:
             raise ValueError(
                 f"column {self._name!r} has the shape {list(array.shape[1:])} after its first axis, and {list(first_shape)} in other "
                 "documents: only the first axis of a kept column may differ, so resize, pad or flatten the others"
             )
         if dtype != first_type:
-            raise ValueError(f"column {self._name!r} has the type {dtype}, and {first_type} in other documents: give all the same")
+            raise ValueError(
+                f"column {self._name!r} has the type {dtype}, and {first_type} in other documents: give all the same"
+            )
         self._data += numpy.ascontiguousarray(array).reshape(-1).view("uint8").data
         return len(array)
 
@@ -67,11 +71,15 @@ class Kept:
                 value = value.numpy(force=True)
             array = numpy.atleast_1d(value)
         except (ValueError, RuntimeError) as error:
-            raise ValueError(f"column {self._name!r} has parts that differ in shape, and keep needs one array: resize or pad them") from error
+            raise ValueError(
+                f"column {self._name!r} has parts that differ in shape, and keep needs one array: resize or pad them"
+            ) from error
         if array.dtype.name == "bfloat16":
             return "bfloat16", array.view("int16")
         if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
-            raise TypeError(f"column {self._name!r} is {value!r:.60}, and keep takes only numbers and arrays: convert it, or leave it out")
+            raise TypeError(
+                f"column {self._name!r} is {value!r:.60}, and keep takes only numbers and arrays: convert it, or leave it out"
+            )
         array = array.astype("uint8" if array.dtype == bool else array.dtype.newbyteorder("="), copy=False)
         return array.dtype.name, array
 

@@ -100,7 +100,9 @@ class NativeColumns:
         if not native.has(k):
             return False
         if seeded is not None and native.drawn(k) and seeded != _torch_state():
-            self._runner.note(f"a function draws from torch's generator before column {name!r}, which isn't the first in transform")
+            self._runner.note(
+                f"a function draws from torch's generator before column {name!r}, which isn't the first in transform"
+            )
             self._discarded += 1
             return False
         return True

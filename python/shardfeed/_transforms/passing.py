@@ -47,7 +47,9 @@ def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
     """Call a transform that takes a list of rows."""
-    if not (known.types or known.classes or any(type(row) is dict and StoredList in map(type, row.values()) for row in rows)):
+    if not (
+        known.types or known.classes or any(type(row) is dict and StoredList in map(type, row.values()) for row in rows)
+    ):
         return function(rows)
     given = _Given(known, is_one_row=len(rows) == 1)
     result = function([given.plain(row) if type(row) is dict else row for row in rows])
@@ -129,7 +131,11 @@ class _Given:
 def is_integer_scalar(value: Sample) -> bool:
     """Report whether a value is a single integer of numpy or torch."""
     is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
-    return is_known and getattr(value, "ndim", None) == 0 and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
+    return (
+        is_known
+        and getattr(value, "ndim", None) == 0
+        and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
+    )
 
 
 def _key(values: list[Sample]) -> object:

@@ -37,7 +37,9 @@ class PickledRows:
         except Failure as failure:
             raise failure.error from None
         except Exception as error:
-            raise TypeError(f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays") from error
+            raise TypeError(
+                f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays"
+            ) from error
         self._digests.append(digest(row))
 
     def add_all(self, rows: list[Sample]) -> None:
@@ -49,7 +51,9 @@ class PickledRows:
         """Return the pickles and the digests."""
         ends = numpy.array([0, *accumulate(map(len, self._pickles))])
         if ends[-1] >= 2**31:
-            raise ValueError(f"the transform has made {ends[-1]} bytes of a few rows, and the limit is 2 GiB: return fewer or smaller rows")
+            raise ValueError(
+                f"the transform has made {ends[-1]} bytes of a few rows, and the limit is 2 GiB: return fewer or smaller rows"
+            )
         digests = numpy.array(self._digests, "<u4")
         return [
             Column("row", "uint8", ends.astype("int32"), b"".join(self._pickles)),
@@ -77,7 +81,10 @@ def digest(value: Sample, depth: int = _MOST_DEPTH) -> int:
         return _of_array(value)
     if isinstance(value, Mapping):  # in any order
         items = value.items() if depth else ()
-        return sum(crc32(digest(item, depth - 1).to_bytes(4, "little"), digest(key, depth - 1)) for key, item in items) & 0xFFFFFFFF
+        return (
+            sum(crc32(digest(item, depth - 1).to_bytes(4, "little"), digest(key, depth - 1)) for key, item in items)
+            & 0xFFFFFFFF
+        )
     if is_dense(value):
         is_whole = not (value.is_floating_point() or value.is_complex())
         return _of_array(value.numpy(force=True)) if is_whole else _of_shape(value.shape)

@@ -18,7 +18,9 @@ from .._base.hints import Sample
 from .._feed import originals
 
 # The modules whose objects a source's rows can have, and whose pickles are quick and complete.
-_KNOWN = frozenset({"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"})
+_KNOWN = frozenset(
+    {"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"}
+)
 _SMALL = 4096  # bytes of a pickle
 
 

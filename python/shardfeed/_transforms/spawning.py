@@ -41,12 +41,19 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
     if pickled is None:
         return None
     flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # such as -O
-    command = [multiprocessing.spawn.get_executable(), *flags, "-c", _PROGRAM.format(main.__module__, main.__name__, list(descriptors))]
+    command = [
+        multiprocessing.spawn.get_executable(),
+        *flags,
+        "-c",
+        _PROGRAM.format(main.__module__, main.__name__, list(descriptors)),
+    ]
     with open(memory_file("shardfeed-trial"), "w+b") as file:
         file.writelines([pickle.dumps(settings["sys_path"]), pickle.dumps(settings), pickled])
         file.seek(0)
         with starting_child, signals.held_back("subprocess"):
-            return subprocess.Popen(command, stdin=file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, pass_fds=descriptors)
+            return subprocess.Popen(
+                command, stdin=file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, pass_fds=descriptors
+            )
 
 
 def receive() -> Any:
@@ -70,7 +77,9 @@ def _by_value(code: object) -> bytes:
     """Return a pickle that needs none of the user's modules. By itself, cloudpickle does that only for the main module."""
     cloudpickle = importlib.import_module("cloudpickle")
     registered = cloudpickle.list_registry_pickle_by_value()
-    modules = [module for name, module in list(sys.modules.items()) if name not in registered and _is_users_file(name, module)]
+    modules = [
+        module for name, module in list(sys.modules.items()) if name not in registered and _is_users_file(name, module)
+    ]
     try:
         for module in modules:
             cloudpickle.register_pickle_by_value(module)
@@ -81,4 +90,9 @@ def _by_value(code: object) -> bytes:
 
 
 def _is_users_file(name: str, module: object) -> bool:
-    return type(module) is ModuleType and module.__name__ == name and bool(vars(module).get("__file__")) and is_users(module)
+    return (
+        type(module) is ModuleType
+        and module.__name__ == name
+        and bool(vars(module).get("__file__"))
+        and is_users(module)
+    )

@@ -24,7 +24,15 @@ from collections import UserDict, UserList, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from types import BuiltinMethodType, FunctionType, GeneratorType, MemberDescriptorType, MethodWrapperType, ModuleType, SimpleNamespace
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    GeneratorType,
+    MemberDescriptorType,
+    MethodWrapperType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -47,7 +55,9 @@ _CONTAINERS = (dict, list, set, deque, tuple)
 _RECORDS = (SimpleNamespace, Namespace, UserDict, UserList)  # they hold only what the user has put there
 
 _Variables = Iterable[tuple[str, Any]]  # names and values
-_Marks = dict[tuple[str, int, str], Any]  # by the name of a variable, the id of its owner or container, and what was read
+_Marks = dict[
+    tuple[str, int, str], Any
+]  # by the name of a variable, the id of its owner or container, and what was read
 
 
 class Finding(NamedTuple):
@@ -55,7 +65,9 @@ class Finding(NamedTuple):
 
     is_certain: bool = False  # a variable has changed twice
     is_cleared: bool = False  # the calls have shown nothing but set-up
-    variable: str = ""  # that has changed twice, or else a container or number that the only call has changed, which may be set-up
+    variable: str = (
+        ""  # that has changed twice, or else a container or number that the only call has changed, which may be set-up
+    )
 
     def warning(self, transform: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
@@ -113,7 +125,11 @@ class StateWatch:
         most_gain, self._unseen = min(self._unseen, _MOST_GAIN), 0
         self._marks_left -= len(now) + 4  # a look takes time even if there are no variables
         changed = [key for key, mark in now.items() if before.get(key, mark) != mark]
-        again = [key for key in changed if key in self._changed or (key[2] == "start" and 1 < now[key][0] - before[key][0] <= most_gain)]
+        again = [
+            key
+            for key in changed
+            if key in self._changed or (key[2] == "start" and 1 < now[key][0] - before[key][0] <= most_gain)
+        ]
         suspects = [key for key in changed if not isinstance(before[key], (bool, type(None)))]
         if again:
             self.finding = Finding(is_certain=True, variable=again[0][0])
@@ -133,7 +149,9 @@ class _OwnVariables:
         self._names = set(names_in([transform]))
         # A library's object may hold the user's, as a Compose does.
         owners = [value for value in reachable([transform]) if type(value) is partial or is_users(value)]
-        self._owners = sorted(owners, key=lambda owner: not callable(owner))[: _MOST_VALUES // 4]  # code comes before data
+        self._owners = sorted(owners, key=lambda owner: not callable(owner))[
+            : _MOST_VALUES // 4
+        ]  # code comes before data
 
     def marks(self, is_deep: bool) -> _Marks:
         """Return values that change when the variables do."""
@@ -154,7 +172,9 @@ class _OwnVariables:
                     continue
                 name = name or type(value).__name__
                 marks[name, id(value), "start"] = contents[:2]
-                waiting.extend((name, item) for item in contents.objects[-_SAMPLED_ITEMS if contents.length > _FEW_ITEMS else 0 :])
+                waiting.extend(
+                    (name, item) for item in contents.objects[-_SAMPLED_ITEMS if contents.length > _FEW_ITEMS else 0 :]
+                )
                 most = min(contents.length, items_left // 2)
                 if most > _FEW_ITEMS and (deep := _contents(value, most)):
                     marks[name, id(value), "deep"] = deep[:2]
@@ -181,7 +201,12 @@ class _OwnVariables:
         if issubclass(kind, ModuleType):
             return _prefixed(value.__name__, self._named(vars(value)))
         if issubclass(kind, type):
-            return [variable for base in value.__mro__ if is_users(base) for variable in _prefixed(base.__name__, vars(base))]
+            return [
+                variable
+                for base in value.__mro__
+                if is_users(base)
+                for variable in _prefixed(base.__name__, vars(base))
+            ]
         attributes = _attributes_of(value)
         return _prefixed(kind.__name__, self._named(attributes) if _extends_library(kind) else attributes)
 
@@ -229,7 +254,10 @@ def _attributes_of(value: object) -> dict[str, Any]:
 
 def _extends_library(kind: type) -> bool:
     """Report whether a library's base class, such as that of a tokenizer, gives the objects of a class attributes of its own."""
-    return any(type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS for base in kind.__mro__)
+    return any(
+        type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS
+        for base in kind.__mro__
+    )
 
 
 class _Contents(NamedTuple):
@@ -244,7 +272,9 @@ def _contents(value: Any, most: int) -> _Contents | None:
     """Read at most so many items of a container, an array or a counter. Return None for any other value."""
     kind = type(value)
     if issubclass(kind, _CONTAINERS):
-        base: Any = next(base for base in _CONTAINERS if issubclass(kind, base))  # a subclass may have methods of the user's
+        base: Any = next(
+            base for base in _CONTAINERS if issubclass(kind, base)
+        )  # a subclass may have methods of the user's
         items = list(itertools.islice(base.__iter__(value), most))
         if base is dict:
             items += itertools.islice(dict.values(value), most)

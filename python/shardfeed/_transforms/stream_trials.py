@@ -51,7 +51,9 @@ class StreamTrials:
             self._unknown.discard(job.transform)
             return _result_without_call()
         answer: _Answer | None = None
-        if not has_shared_queue([self._transforms[job.transform].function]):  # what a TrialProcess puts there would fill it, and never arrive
+        if not has_shared_queue(
+            [self._transforms[job.transform].function]
+        ):  # what a TrialProcess puts there would fill it, and never arrive
             self._trial = self._trial or TrialProcess(partial(_in_trial, do))
             answer = self._trial.call(job._replace(payload=bytearray(job.payload)))
         if answer is None or (answer.has_bad_rows and not answer.has_rows):

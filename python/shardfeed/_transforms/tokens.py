@@ -32,7 +32,13 @@ class Tokens:
     """
 
     def __init__(
-        self, names: Sequence[str] | None, tokens: str, keys: set[object], keep: Sequence[str] = (), optional: Sequence[str] = (), is_trial: bool = False
+        self,
+        names: Sequence[str] | None,
+        tokens: str,
+        keys: set[object],
+        keep: Sequence[str] = (),
+        optional: Sequence[str] = (),
+        is_trial: bool = False,
     ) -> None:
         self.left_out: list[str] = []  # the keys with arrays that pack doesn't take, if names is known
         self._names, self._tokens, self._keys = names, tokens, keys
@@ -105,7 +111,9 @@ class Tokens:
     def _check(self, row: Sample) -> None:
         """Check the keys of a row. The first row with tokens decides the columns."""
         if not isinstance(row, Mapping):
-            raise TypeError(f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}')
+            raise TypeError(
+                f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}'
+            )
         if not self._keys:
             self._keys.update(row)
         if self._keys.symmetric_difference(row).difference(self._optional):
@@ -115,27 +123,37 @@ class Tokens:
             )
         if self._names is not None:
             known = {*self._names, *self._undecided, *self.left_out}
-            self._undecided += [name for name in dict.fromkeys([*row, *self._keys]) if isinstance(name, str) and name not in known]
+            self._undecided += [
+                name for name in dict.fromkeys([*row, *self._keys]) if isinstance(name, str) and name not in known
+            ]
         if self._columns:
             return
         tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
-        names = self._names or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))]
+        names = self._names or [
+            name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))
+        ]
         if self._names is None and _length(row.get(tokens)) == 0:
             return  # an empty document doesn't tell which columns have a number for each token
         if not names and any(_length(value) == 0 for value in row.values()):
             return
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
-            raise TypeError(f'pack needs a list of tokens, and the transform has returned a row with {kinds}: return {{"input_ids": ids}}')
+            raise TypeError(
+                f'pack needs a list of tokens, and the transform has returned a row with {kinds}: return {{"input_ids": ids}}'
+            )
         for name in [*names, *filter(None, [tokens])]:
             if name not in row and name not in self._optional:
-                raise ValueError(f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}")
+                raise ValueError(
+                    f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}"
+                )
         self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
         if self._names is None and tokens:
             for column in self._columns:
                 column.is_needed = _length(row[column.name]) == _length(row[tokens])
         if self._is_trial:
-            self._columns += [_Numbers(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names]
+            self._columns += [
+                _Numbers(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names
+            ]
 
 
 class _Numbers:
@@ -158,7 +176,11 @@ class _Numbers:
 
     def continues_with(self, values: list[Sample]) -> bool:
         """Report whether all values are arrays of one dimension, with the type of the last run."""
-        return set(map(type, values)) == {ndarray} and set(map(_DTYPE, values)) == {self.dtype} and set(map(_NDIM, values)) == {1}
+        return (
+            set(map(type, values)) == {ndarray}
+            and set(map(_DTYPE, values)) == {self.dtype}
+            and set(map(_NDIM, values)) == {1}
+        )
 
     def joined(self) -> Column:
         """Return all rows with one type: int32 if they are integers that fit."""
@@ -168,7 +190,11 @@ class _Numbers:
             runs.append(numpy.frombuffer(b"".join(parts), dtype))
         runs = [run for run in runs if run.size] or [numpy.empty(0, _INT32)]
         common = _common_type(runs)
-        values = runs[0].astype(common, copy=False) if len(runs) == 1 else numpy.concatenate(runs, dtype=common, casting="unsafe")
+        values = (
+            runs[0].astype(common, copy=False)
+            if len(runs) == 1
+            else numpy.concatenate(runs, dtype=common, casting="unsafe")
+        )
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
     def _of_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
@@ -176,7 +202,11 @@ class _Numbers:
         if not self.is_needed and not _length(value):
             return _INT32, b""
         numbers = _array(value)
-        if numbers is None or numbers.ndim != 1 or (numbers.size and numbers.dtype.kind not in ("iu" if self._is_tokens else "biuf")):
+        if (
+            numbers is None
+            or numbers.ndim != 1
+            or (numbers.size and numbers.dtype.kind not in ("iu" if self._is_tokens else "biuf"))
+        ):
             self._refuse(value, numbers)
         if not numbers.size:
             return _INT32, b""
@@ -193,7 +223,11 @@ class _Numbers:
         if isinstance(value, (str, bytes)) or (numbers is not None and numbers.dtype.kind in "SU"):
             raise TypeError(f"{column} has text, and pack needs numbers: return the ids of the tokens")
         if numbers is not None and numbers.ndim > 1:
-            advice = ": leave out return_tensors, or take [0] of it" if len(numbers) == 1 else ": return a list of rows for several documents"
+            advice = (
+                ": leave out return_tensors, or take [0] of it"
+                if len(numbers) == 1
+                else ": return a list of rows for several documents"
+            )
             raise ValueError(f"{column} has the shape {list(numbers.shape)}, and pack needs one dimension{advice}")
         if _has_huge_integer(value) or (numbers is not None and numbers.ndim == 1 and numbers.dtype.kind == "u"):
             raise ValueError(f"{column} has an integer beyond the range of int64")
@@ -232,7 +266,9 @@ def _length(value: Sample) -> int | None:
 
 
 def _has_huge_integer(value: Sample) -> bool:
-    return isinstance(value, (list, tuple)) and any(isinstance(number, int) and not -(2**63) <= number < 2**63 for number in value)
+    return isinstance(value, (list, tuple)) and any(
+        isinstance(number, int) and not -(2**63) <= number < 2**63 for number in value
+    )
 
 
 def _common_type(runs: Sequence[Array]) -> str:
@@ -240,4 +276,8 @@ def _common_type(runs: Sequence[Array]) -> str:
     if floats:
         return "float32" if max(floats) <= 4 and len(floats) == len(runs) else "float64"
     wide = [run for run in runs if not numpy.can_cast(run.dtype, _INT32)]
-    return "int32" if all(run.max() < 2**31 and (run.dtype.kind == "u" or run.min() >= -(2**31)) for run in wide) else "int64"
+    return (
+        "int32"
+        if all(run.max() < 2**31 and (run.dtype.kind == "u" or run.min() >= -(2**31)) for run in wide)
+        else "int64"
+    )

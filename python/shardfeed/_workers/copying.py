@@ -57,12 +57,18 @@ def _of_other(value: Sample) -> Sample:
         return bytes(value)
     if isinstance(value, (list, bytearray)) or type(value).__module__ == "array":
         return copy.deepcopy(value)
-    if isinstance(value, dict) or (isinstance(value, MutableMapping) and isinstance(getattr(value, "data", None), dict)):  # such as a UserDict
+    if isinstance(value, dict) or (
+        isinstance(value, MutableMapping) and isinstance(getattr(value, "data", None), dict)
+    ):  # such as a UserDict
         other = copy.copy(value)
         for name, item in value.items():
             other[name] = copy_row(item)
         return other
-    if (is_dataclass(value) or isinstance(value, SimpleNamespace)) and hasattr(value, "__dict__") and not isinstance(value, type):
+    if (
+        (is_dataclass(value) or isinstance(value, SimpleNamespace))
+        and hasattr(value, "__dict__")
+        and not isinstance(value, type)
+    ):
         record = copy.copy(value)
         vars(record).update(copy_row(vars(value)))
         return record

@@ -25,7 +25,9 @@ class Failure(Exception):
     def note(self) -> str:
         """Say where it happened. A debugger quits at once in a worker, which has no input."""
         was_debugger = bool(self.trace) and type(self.error).__name__ == "BdbQuit"
-        return f"It happened in {self.where}." + (" To use a debugger there, set num_workers=0." if was_debugger else "")
+        return f"It happened in {self.where}." + (
+            " To use a debugger there, set num_workers=0." if was_debugger else ""
+        )
 
     def explained(self, advice: str = "") -> BaseException:
         """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
@@ -60,7 +62,9 @@ class _Text(str):
         return str(self)
 
 
-def _rebuild(whole: bytes, types: list[tuple[str, int]], text: str, attributes: dict[str, bytes], where: str, trace: str) -> Failure:
+def _rebuild(
+    whole: bytes, types: list[tuple[str, int]], text: str, attributes: dict[str, bytes], where: str, trace: str
+) -> Failure:
     """Unpickle a Failure. If the exception doesn't survive pickling, make one of its class, or of the nearest base that is known here."""
     with suppress(Exception):
         error = pickle.loads(whole)

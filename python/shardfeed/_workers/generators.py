@@ -22,7 +22,9 @@ WARNING = (
     "transform.set_random_state(sample_seed()). For albumentations, call "
     "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))."
 )
-_NEAR = 1 << 22  # bytes. A generator whose next output lies within so many of its earlier state has advanced, and wasn't seeded.
+_NEAR = (
+    1 << 22
+)  # bytes. A generator whose next output lies within so many of its earlier state has advanced, and wasn't seeded.
 
 
 class GeneratorWatch:
@@ -35,7 +37,9 @@ class GeneratorWatch:
     def __init__(self, code: list[object], in_loop: bool) -> None:
         self.unseeded = ""  # the type of a generator that has advanced from its earlier state, or ""
         self._code, self._in_loop = code, in_loop
-        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []  # generators, each with a copy of its earlier state
+        self._watched: list[
+            tuple[RandomGenerator, RandomGenerator]
+        ] = []  # generators, each with a copy of its earlier state
         self._known: dict[int, RandomGenerator] = {}  # all that were found, by their ids
         self._suspects: set[int] = set()
         self._batches = 0
@@ -103,7 +107,11 @@ def is_own(value: Any) -> bool:
         return value is not torch.default_generator and value.device.type == "cpu"
     if kind is numpy.random.Generator:
         return value.bit_generator is not numpy.random.mtrand._rand._bit_generator
-    return kind in (random.Random, numpy.random.RandomState) and value is not vars(random)["_inst"] and value is not numpy.random.mtrand._rand
+    return (
+        kind in (random.Random, numpy.random.RandomState)
+        and value is not vars(random)["_inst"]
+        and value is not numpy.random.mtrand._rand
+    )
 
 
 def copy_of(generator: RandomGenerator) -> RandomGenerator:
@@ -130,4 +138,6 @@ def has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
         if now is not None:
             return bool(now == then)
     following = _output(generator, 16)
-    return any(following in _output(before, size) for size in (_NEAR >> 8, _NEAR))  # the first is faster, and mostly enough
+    return any(
+        following in _output(before, size) for size in (_NEAR >> 8, _NEAR)
+    )  # the first is faster, and mostly enough

@@ -29,7 +29,9 @@ WARNING = (
     'it reproducible, run with num_workers="auto", or seed those generators for each sample from shardfeed.sample_seed().'
 )
 _WORDS = 624  # in the state of random.Random. Its position among them follows.
-_MOST_OBJECTS = 100_000  # to search. A Dataset that caches its samples has many objects nearer to it than its transforms.
+_MOST_OBJECTS = (
+    100_000  # to search. A Dataset that caches its samples has many objects nearer to it than its transforms.
+)
 
 
 class Reseeding(NamedTuple):
@@ -50,7 +52,9 @@ class InitGenerators:
     def __init__(self, code: list[object], reseeding: Reseeding) -> None:
         self._code, self._reseeding = code, reseeding
         self._generators: dict[int, RandomGenerator] = {}  # by their numbers among all generators of the code
-        self._unused: list[tuple[RandomGenerator, RandomGenerator]] = []  # reseeded for a resume, each with a copy from then
+        self._unused: list[
+            tuple[RandomGenerator, RandomGenerator]
+        ] = []  # reseeded for a resume, each with a copy from then
         self._batches = 0
 
     @contextmanager
@@ -94,13 +98,17 @@ class InitGenerators:
             if isinstance(generator, numpy.random.Generator):
                 generator.bit_generator.state = type(generator.bit_generator)(seed).state
             elif _is_legacy_with_another_algorithm(generator):  # its method seed refuses to work
-                generator.set_state(numpy.random.RandomState(type(generator._bit_generator)(seed)).get_state(legacy=False))
+                generator.set_state(
+                    numpy.random.RandomState(type(generator._bit_generator)(seed)).get_state(legacy=False)
+                )
             else:
                 getattr(generator, "manual_seed", generator.seed)(seed)
 
 
 def _is_legacy_with_another_algorithm(generator: Any) -> bool:
-    return isinstance(generator, numpy.random.RandomState) and not isinstance(generator._bit_generator, numpy.random.MT19937)
+    return isinstance(generator, numpy.random.RandomState) and not isinstance(
+        generator._bit_generator, numpy.random.MT19937
+    )
 
 
 def _mark(generator: Any) -> object:
@@ -116,7 +124,9 @@ def _mark(generator: Any) -> object:
             generator.set_state(state)
     elif isinstance(generator, random.Random):
         version, words_and_position, next_normal = generator.getstate()
-        if words_and_position[_WORDS] == _WORDS:  # the next call computes new words and starts at the first, so do that now
+        if (
+            words_and_position[_WORDS] == _WORDS
+        ):  # the next call computes new words and starts at the first, so do that now
             generator.getrandbits(32)
             generator.setstate((version, (*generator.getstate()[1][:_WORDS], 0), next_normal))
     return _marked_part(generator)

@@ -37,4 +37,8 @@ def end_with(lifeline: Connection) -> None:
         fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
     else:
         null = subprocess.DEVNULL
-        _watchers.append(subprocess.Popen(["/bin/sh", "-c", _WATCH], stdin=lifeline.fileno(), stdout=null, stderr=null, cwd="/", env={}))
+        _watchers.append(
+            subprocess.Popen(
+                ["/bin/sh", "-c", _WATCH], stdin=lifeline.fileno(), stdout=null, stderr=null, cwd="/", env={}
+            )
+        )

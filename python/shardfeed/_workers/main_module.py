@@ -50,7 +50,9 @@ def _is_unguarded(file: str) -> bool:
     except (SyntaxError, ValueError):  # the file has changed
         return False
     guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
-    return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
+    return bool(tree.body) and not any(
+        guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines
+    )
 
 
 def checked(spec: WorkerSpec) -> Any:
@@ -73,5 +75,7 @@ class _WithoutMain:
 class _Pickler(ForkingPickler):
     def reducer_override(self, value: object) -> Any:
         if isinstance(value, (type, FunctionType)) and value.__module__ == "__main__":
-            raise pickle.PicklingError(f"{value.__qualname__} is defined in __main__, which other processes can't import here")
+            raise pickle.PicklingError(
+                f"{value.__qualname__} is defined in __main__, which other processes can't import here"
+            )
         return NotImplemented

@@ -51,7 +51,9 @@ def is_users(value: Any) -> bool:
     if issubclass(kind, ModuleType):
         return origin_of(value) == "user"
     name = str((value if issubclass(kind, type) else kind).__module__)
-    return name == "__main__" or origin_of(sys.modules.get(name)) == "user"  # an executor's worker has another __main__ than the driver
+    return (
+        name == "__main__" or origin_of(sys.modules.get(name)) == "user"
+    )  # an executor's worker has another __main__ than the driver
 
 
 def has_custom_dataset(data: object) -> bool:

@@ -21,9 +21,13 @@ BOOLEANS_WARNING = (
     "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
     'To store the booleans, name their column, as in names=["keep"]'
 )
-_GETS_ROWS = 'With batched=True, the transform gets a list of rows, and not a dict of columns: use [row["text"] for row in rows]'
+_GETS_ROWS = (
+    'With batched=True, the transform gets a list of rows, and not a dict of columns: use [row["text"] for row in rows]'
+)
 _GETS_ROW = "The transform gets a whole row, which is a dict."
-_LIST_AS_DICT = re.compile("list indices must be integers or slices, not str|'list' object has no attribute '(keys|items|values|get)'|mapping, not list")
+_LIST_AS_DICT = re.compile(
+    "list indices must be integers or slices, not str|'list' object has no attribute '(keys|items|values|get)'|mapping, not list"
+)
 _DICT_AS_IMAGE = re.compile("<class 'dict'>|'dict' object has no attribute")
 _INPUT_KEY = "__input__"
 _UNKNOWN_INPUT = -1  # as in Go's Rows.SetInputs
@@ -62,7 +66,9 @@ def rows_of(result: Sample) -> list[Sample]:
     if not isinstance(result, list):
         return [] if result is None else [result]
     if any(isinstance(row, (int, numpy.integer)) for row in result):
-        raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
+        raise TypeError(
+            'the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}'
+        )
     return [row for row in result if row is not None]
 
 
@@ -74,14 +80,18 @@ def rows_of_batch(result: Sample) -> list[Sample]:
             'return one dict for each row, as in [{"input_ids": ids} for ids in result["input_ids"]]'
         )
     if not isinstance(result, (list, tuple)):
-        raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
+        raise TypeError(
+            f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}"
+        )
     return [row for row in result if row is not None]
 
 
 def is_boolean(result: Sample) -> bool:
     """Report whether a result, or the first of its rows, is what a predicate returns."""
     row = result[0] if type(result) is list and result else result
-    return type(row) is bool or (str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0)
+    return type(row) is bool or (
+        str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0
+    )
 
 
 def without_input(row: Sample) -> Sample:
@@ -108,7 +118,10 @@ def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int
             if set(map(type, indices)) == {int} and min(indices) >= 0:
                 return [given[index] for index in indices]
     try:
-        return [given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown for row in rows]
+        return [
+            given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown
+            for row in rows
+        ]
     except (TypeError, ValueError):
         if strict:
             raise
@@ -116,7 +129,9 @@ def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int
 
 
 def _index(value: Sample, count: int) -> int:
-    advice = f"give the index of the row that it was made of, from 0 to {count - 1}, in the list that the transform has got"
+    advice = (
+        f"give the index of the row that it was made of, from 0 to {count - 1}, in the list that the transform has got"
+    )
     if isinstance(value, bool) or not hasattr(value, "__index__"):
         raise TypeError(f"a row has {value!r:.60} as {_INPUT_KEY!r}: {advice}")
     index = operator.index(value)
@@ -167,7 +182,10 @@ class WriteTransform(NamedTuple):
 def _is_numeric(item: object) -> bool:
     """Report whether an item of a list may be part of a tensor. Only types decide, so that all results of a transform mean the same."""
     if isinstance(item, tuple):
-        return all(map(_is_numeric, item)) and len({isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item}) <= 1
+        return (
+            all(map(_is_numeric, item))
+            and len({isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item}) <= 1
+        )
     return not (item is None or isinstance(item, (Mapping, str, bytes)))
 
 

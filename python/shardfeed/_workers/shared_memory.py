@@ -72,11 +72,17 @@ class Outbox(_Files):
         self._is_cold = True  # whether the last segment that was allocated has no pages
         self._end = 0  # of the segments in the last file
         self._batches = self._loans = 0
-        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)  # free segments by size, each with the batch that freed it
+        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(
+            deque
+        )  # free segments by size, each with the batch that freed it
         self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
-        self._fresh: dict[int, tuple[weakref.ref[object], Segment]] = {}  # allocated for this batch and not lent yet, by address
+        self._fresh: dict[
+            int, tuple[weakref.ref[object], Segment]
+        ] = {}  # allocated for this batch and not lent yet, by address
         self._lent: dict[int, object] = {}
-        self._reserved: dict[Segment, int] | None = None if is_linux() else {}  # the bytes of each that have room on the disk
+        self._reserved: dict[Segment, int] | None = (
+            None if is_linux() else {}
+        )  # the bytes of each that have room on the disk
 
     def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
@@ -219,7 +225,9 @@ class Inbox(_Files):
         if self._closed:  # by another thread, which may have freed their pages
             raise RuntimeError("another loop has ended the workers of this one: start it again")
         whole = data or buffers.pop()
-        if len(buffers) > 1:  # kept labels would keep a file of each worker open, and workers may be new in each iteration
+        if (
+            len(buffers) > 1
+        ):  # kept labels would keep a file of each worker open, and workers may be new in each iteration
             largest = max(map(len, buffers))
             buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
         return pickle.loads(whole, buffers=buffers)

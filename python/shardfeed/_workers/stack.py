@@ -68,7 +68,11 @@ class Stacker:
                 return partial.whole
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
-        if _is_plain(first) and first.nbytes >= LARGE and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
+        if (
+            _is_plain(first)
+            and first.nbytes >= LARGE
+            and all(type(v) is type(first) and v.dtype == first.dtype for v in values)
+        ):
             return library.stack(values, out=self.empty(len(values), first))
         return library.stack(values)  # for small rows, another copy costs less than these checks
 

@@ -20,7 +20,9 @@ def explain_numpy(error: RuntimeError) -> bool:
     """Report whether torch has failed because it was built for another version of numpy. If so, add the cure to the error."""
     if str(error) != "Numpy is not available":
         return False
-    error.args = (f"{error}: this torch can't use the numpy that is installed: pip install 'numpy<2', or upgrade torch to 2.3 or later",)
+    error.args = (
+        f"{error}: this torch can't use the numpy that is installed: pip install 'numpy<2', or upgrade torch to 2.3 or later",
+    )
     return True
 
 
@@ -54,7 +56,9 @@ class _Pickler(pickle.Pickler):
         return _tensor, (array, order, dtype, subclass, vars(value))
 
 
-def _tensor(array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]) -> torch.Tensor:
+def _tensor(
+    array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]
+) -> torch.Tensor:
     import torch
 
     tensor = torch.from_numpy(array)

@@ -27,11 +27,15 @@ IMPORTS_AGAIN = (
 class Worker:
     """The loop's side of one worker: its process, its socket and its shared memory. tasks are the open ones of its Pool."""
 
-    def __init__(self, number: int, end: socket.socket, lifeline: Connection, method: str, tasks: dict[int, Task]) -> None:
+    def __init__(
+        self, number: int, end: socket.socket, lifeline: Connection, method: str, tasks: dict[int, Task]
+    ) -> None:
         self.method = method  # the start method
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end, blocks=False), lifeline, Inbox()
         self.process: Any = None
-        self.watched: Connection | None = None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
+        self.watched: Connection | None = (
+            None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
+        )
         self.status: Status | None = None  # from the worker's first message
         self._tasks = tasks
 
@@ -50,7 +54,9 @@ class Worker:
 
     def has_ended(self) -> bool:
         code = self.process.exitcode
-        if code == 255 and self.method == "forkserver":  # also if only the server has ended, as by a scheduler's SIGTERM
+        if (
+            code == 255 and self.method == "forkserver"
+        ):  # also if only the server has ended, as by a scheduler's SIGTERM
             return not exists(self.process.pid)
         return code is not None
 

@@ -65,7 +65,11 @@ class ArrowSource:
             table = table.set_column(i, field if field.type == column.type else field.with_type(column.type), column)
         table = table.combine_chunks().replace_schema_metadata(self._metadata)
         stream = _stream(table.schema, [table])
-        return json.dumps({"arrow": {"Rows": len(rows), "Bytes": len(stream), "All": names is None}}).encode() + b"\n" + stream
+        return (
+            json.dumps({"arrow": {"Rows": len(rows), "Bytes": len(stream), "All": names is None}}).encode()
+            + b"\n"
+            + stream
+        )
 
     def _table(self, rows: range, names: Sequence[str] | None) -> Any:
         table = self._data[rows.start : rows.stop]
@@ -118,7 +122,9 @@ def row_of(table: Any, row: int) -> dict[str, Any]:
 def taken(data: Any, rows: range) -> Any:
     """Return a copy of some rows of a table or an array. The pickle of a slice would have all rows."""
     if isinstance(data, pyarrow.Table):
-        plain = pyarrow.schema([field.with_type(_without_views(field.type)) for field in data.schema], data.schema.metadata)
+        plain = pyarrow.schema(
+            [field.with_type(_without_views(field.type)) for field in data.schema], data.schema.metadata
+        )
     else:
         plain = _without_views(data.type)
     return data[rows.start : rows.stop].cast(plain).take(numpy.arange(len(rows)))
@@ -150,7 +156,10 @@ def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
             features[field.name] = {"_type": "Image"}
     if gives_dicts:
         features = json.loads(json.dumps(features), object_hook=_undecoded)
-    return {"huggingface": json.dumps({"info": {"features": features}}), "pandas": stored.get(b"pandas", b"{}").decode()}
+    return {
+        "huggingface": json.dumps({"info": {"features": features}}),
+        "pandas": stored.get(b"pandas", b"{}").decode(),
+    }
 
 
 def _undecoded(feature: dict[str, Any]) -> dict[str, Any]:
@@ -160,13 +169,17 @@ def _undecoded(feature: dict[str, Any]) -> dict[str, Any]:
 
 def _without_meaning(field: Any) -> Any:
     """Return a field without the metadata in which shards record what its values stand for, such as JSON stored as text."""
-    return field.with_metadata({key: value for key, value in (field.metadata or {}).items() if key != b"shardfeed:kind"})
+    return field.with_metadata(
+        {key: value for key, value in (field.metadata or {}).items() if key != b"shardfeed:kind"}
+    )
 
 
 def _without_encoding(column: Any) -> Any:
     """Return a column without dictionary encoding or views. A slice of those would carry the values of all other rows."""
     if types.is_dictionary(column.type):
-        return pyarrow.chunked_array([_without_encoding(chunk.dictionary).take(chunk.indices) for chunk in column.chunks])
+        return pyarrow.chunked_array(
+            [_without_encoding(chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
+        )
     plain = _without_views(column.type)
     return column if plain == column.type else column.cast(plain)
 
@@ -177,7 +190,11 @@ def _without_views(kind: Any) -> Any:
         return pyarrow.struct([field.with_type(_without_views(field.type)) for field in kind])
     if types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
         item = kind.value_field.with_type(_without_views(kind.value_type))
-        return pyarrow.large_list(item) if types.is_large_list(kind) else pyarrow.list_(item, getattr(kind, "list_size", -1))
+        return (
+            pyarrow.large_list(item)
+            if types.is_large_list(kind)
+            else pyarrow.list_(item, getattr(kind, "list_size", -1))
+        )
     return {"string_view": pyarrow.large_string(), "binary_view": pyarrow.large_binary()}.get(str(kind), kind)
 
 
@@ -193,7 +210,9 @@ def _lacks_files(array: Any) -> bool:
     """
     if _is_file(array.type):
         fields = dict(zip((field.name for field in array.type), array.flatten()))
-        return bool(fields["bytes"].null_count > array.null_count or [field.name for field in array.type] != ["bytes", "path"])
+        return bool(
+            fields["bytes"].null_count > array.null_count or [field.name for field in array.type] != ["bytes", "path"]
+        )
     if types.is_struct(array.type):
         return any(map(_lacks_files, array.flatten()))
     is_list = types.is_list(array.type) or types.is_large_list(array.type) or types.is_fixed_size_list(array.type)

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
     """Return the integer type of each ClassLabel column, as in {"label": "int64"}."""
     features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
-    labels = [name for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"]
+    labels = [
+        name for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"
+    ]
     return {field.name: str(field.type) for field in schema if field.name in labels and "int" in str(field.type)}
 
 
@@ -33,7 +35,9 @@ def decodes_sounds(feature: object) -> bool:
     """Report whether a feature has audio that datasets decodes into arrays, as it does before version 4."""
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
-    return not hasattr(datasets, "List") and any(isinstance(leaf, datasets.Audio) and leaf.decode for leaf in leaves(feature))
+    return not hasattr(datasets, "List") and any(
+        isinstance(leaf, datasets.Audio) and leaf.decode for leaf in leaves(feature)
+    )
 
 
 class DatasetRows:
@@ -59,7 +63,9 @@ class DatasetRows:
 
 def remembering(features: datasets.Features) -> datasets.Features:
     """Return equal features whose images remember their files."""
-    return type(features)({name: _with_leaves(feature, partial(_remembering, f"column {name!r}")) for name, feature in features.items()})
+    return type(features)(
+        {name: _with_leaves(feature, partial(_remembering, f"column {name!r}")) for name, feature in features.items()}
+    )
 
 
 def _remembering(where: str, feature: Any) -> Any:
@@ -128,7 +134,12 @@ def _with_image(where: str, value: Any, feature: Any) -> Any:
     return image_of(value, feature, where) if _is_decoded_image(feature) else value
 
 
-def image_of(value: dict[str, Any], feature: datasets.Image, where: str, image_in: Callable[[bytes, str], Any] = originals.as_in_datasets) -> object:
+def image_of(
+    value: dict[str, Any],
+    feature: datasets.Image,
+    where: str,
+    image_in: Callable[[bytes, str], Any] = originals.as_in_datasets,
+) -> object:
     """Return the image that the feature would decode. image_in makes the image of a file."""
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):

@@ -29,9 +29,16 @@ class Block(NamedTuple):
 
 def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:
     """Return a block that has no dropped rows. source is the message with the Arrow data that its columns refer to."""
-    described = [{"name": c.name, "cells": c.cells is not None, "pieces": [piece.description for piece in c.pieces]} for c in columns]
+    described = [
+        {"name": c.name, "cells": c.cells is not None, "pieces": [piece.description for piece in c.pieces]}
+        for c in columns
+    ]
     parts: list[Any] = [source, json.dumps({**header, "columns": described}).encode(), b"\n"]
     for column in columns:
         arrays = [column.cells, *(array for piece in column.pieces for array in piece.arrays)]
-        parts += [array if type(array) is bytes else numpy.ravel(array).view(numpy.uint8) for array in arrays if array is not None]
+        parts += [
+            array if type(array) is bytes else numpy.ravel(array).view(numpy.uint8)
+            for array in arrays
+            if array is not None
+        ]
     return Block(header["rows"], header["rows"], numpy.frombuffer(b"".join(parts), numpy.uint8), len(source))

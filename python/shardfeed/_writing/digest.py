@@ -16,7 +16,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from itertools import chain, islice
-from types import CellType, CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
+from types import (
+    CellType,
+    CodeType,
+    FunctionType,
+    GeneratorType,
+    MemberDescriptorType,
+    MethodType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import TYPE_CHECKING, Any
 
 import numpy
@@ -33,7 +42,17 @@ _MAX_BYTES = 1 << 30
 
 _PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
 # Python or torch calls these methods implicitly, so they count even if the user's code never names them.
-_IMPLICIT = {"__call__", "__getitem__", "__getitems__", "__getattr__", "__iter__", "__next__", "__len__", "__init__", "forward"}
+_IMPLICIT = {
+    "__call__",
+    "__getitem__",
+    "__getitems__",
+    "__getattr__",
+    "__iter__",
+    "__next__",
+    "__len__",
+    "__init__",
+    "forward",
+}
 # Objects of these modules, such as locks and loggers, differ between runs of one program, so they aren't hashed.
 _VOLATILE = re.compile(
     r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
@@ -72,7 +91,9 @@ class DataDigest:
         kind = type(value)
         if isinstance(value, (str, bytes, bytearray)):
             self._add(kind.__name__, len(value))
-            self._add_bytes(numpy.frombuffer(value.encode(errors="surrogatepass") if isinstance(value, str) else value, numpy.uint8))
+            self._add_bytes(
+                numpy.frombuffer(value.encode(errors="surrogatepass") if isinstance(value, str) else value, numpy.uint8)
+            )
         elif kind in _PLAIN or kind is range or isinstance(value, os.PathLike):
             self._add(os.fspath(value) if isinstance(value, os.PathLike) else value)
         elif isinstance(value, (list, tuple, deque)):
@@ -167,7 +188,9 @@ class CodeDigest(DataDigest):
         self._functions: set[bytes] = set()
         self._seen: dict[int, object] = {}
         self._names = set(_IMPLICIT)
-        self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # each with the names that were hashed so far
+        self._namespaces: list[
+            tuple[Mapping[str, object], set[str]]
+        ] = []  # each with the names that were hashed so far
         super().__init__(root)
         while attributes := self._new_attributes():
             self._walk(attributes)
@@ -200,7 +223,13 @@ class CodeDigest(DataDigest):
             cells = [_content(cell) for cell in value.__closure__ or ()]
             if origin(value.__code__.co_filename) != "user":
                 return [value.__qualname__, value.__defaults__, *cells]
-            return [value.__defaults__, value.__kwdefaults__, vars(value), *cells, *self._code(value.__code__, value.__globals__)]
+            return [
+                value.__defaults__,
+                value.__kwdefaults__,
+                vars(value),
+                *cells,
+                *self._code(value.__code__, value.__globals__),
+            ]
         if isinstance(value, GeneratorType) and value.gi_frame is not None:
             return [dict(value.gi_frame.f_locals), *self._code(value.gi_code, value.gi_frame.f_globals)]
         if isinstance(value, MethodType):
@@ -234,7 +263,11 @@ class CodeDigest(DataDigest):
         hash.
         """
         if isinstance(value, type):
-            self._namespaces += [(vars(base), set()) for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) != "standard"]
+            self._namespaces += [
+                (vars(base), set())
+                for base in value.__mro__
+                if origin_of(sys.modules.get(base.__module__)) != "standard"
+            ]
         elif origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
             self._namespaces.append((vars(value), set()))
         return [value.__name__.replace("__mp_main__", "__main__")]
@@ -250,9 +283,19 @@ class CodeDigest(DataDigest):
         attributes = dict(getattr(value, "__dict__", None) or {})
         for base in kind.__mro__:
             if "__slots__" in vars(base):
-                attributes.update({name: getattr(value, name, None) for name, slot in vars(base).items() if isinstance(slot, MemberDescriptorType)})
+                attributes.update(
+                    {
+                        name: getattr(value, name, None)
+                        for name, slot in vars(base).items()
+                        if isinstance(slot, MemberDescriptorType)
+                    }
+                )
         if isinstance(value, sys.modules["shardfeed"].Dataset):
-            return [kind, value._table["version"], {name: item for name, item in attributes.items() if not name.startswith("_")}]
+            return [
+                kind,
+                value._table["version"],
+                {name: item for name, item in attributes.items() if not name.startswith("_")},
+            ]
         if kind.__name__ == "DataFrame":
             return [{str(name): value[name] for name in value.columns}]
         if attributes or origin_of(sys.modules.get(module)) == "user":

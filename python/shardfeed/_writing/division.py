@@ -82,10 +82,19 @@ class Division:
     types then apply. Otherwise counted is None, and the first rows of the first path decide the columns.
     """
 
-    def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: object, request: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        paths: list[Files],
+        listings: list[dict[str, Any]],
+        counted: Dataset | None,
+        transform: object,
+        request: dict[str, Any],
+    ) -> None:
         self.length = None if counted is None else len(counted)
         self.may_skip = sum(files.options.get("skip_bad", 0) for files in paths)
-        self.version = fingerprint.of_data([" ".join(listing["Version"] for listing in listings[k : k + 64]) for k in range(0, len(paths), 64)])
+        self.version = fingerprint.of_data(
+            [" ".join(listing["Version"] for listing in listings[k : k + 64]) for k in range(0, len(paths), 64)]
+        )
         self.stamp = fingerprint.of_data([listing["Stamp"] for listing in listings])
         self.options = [dict(files.options) for files in paths]
         self._request = request
@@ -112,14 +121,20 @@ class Division:
         if columns is None or number == 0 or is_divided:
             request = {**self._request, "Scan": {}}
             with advising():
-                files, feed = (files, open_files(files, request)) if columns is None else open_like(files, request, columns, open_files)
+                files, feed = (
+                    (files, open_files(files, request))
+                    if columns is None
+                    else open_like(files, request, columns, open_files)
+                )
             feed.close()
             self._paths[number] = files
             self._declared[number] = feed.table.get("declared")
             columns = columns or Columns.of(feed.table, f"those of {files.shown_path()}", False)
         if is_divided:
             self._known[number] = feed.table["known"]
-            self._inputs += [_Input(number, k, file["Bytes"], file["Name"]) for k, file in enumerate(feed.table["files"])]
+            self._inputs += [
+                _Input(number, k, file["Bytes"], file["Name"]) for k, file in enumerate(feed.table["files"])
+            ]
         else:
             self._inputs.append(_Input(number, None, listing["Bytes"], files.shown_path()))
         return columns
@@ -143,8 +158,14 @@ class Division:
         groups = []
         for number, inputs in groupby(self._inputs[span.start : span.stop], lambda each: each.path):
             numbers = [each.file for each in inputs if each.file is not None]
-            groups.append(FileGroup(self._paths[number], number, self._known.get(number), numbers or None, self._declared.get(number)))
-        return FileShare(groups, self.columns, self._request, max(options.get("skip_bad", 0) for options in self.options))
+            groups.append(
+                FileGroup(
+                    self._paths[number], number, self._known.get(number), numbers or None, self._declared.get(number)
+                )
+            )
+        return FileShare(
+            groups, self.columns, self._request, max(options.get("skip_bad", 0) for options in self.options)
+        )
 
     def name(self, number: int) -> str:
         """Name an input for messages."""
@@ -164,5 +185,7 @@ def _with_types(files: Files, counted: Dataset) -> Files:
     """
     types = dict(files.options.get("types", {}))
     types.update({column: counted.categories[column] for column in types if column in counted.categories})
-    types.update({column: kind for column, kind in Columns.of(counted._table, "", True).types().items() if kind == "float64"})
+    types.update(
+        {column: kind for column, kind in Columns.of(counted._table, "", True).types().items() if kind == "float64"}
+    )
     return files.changed(types=types) if types else files

@@ -42,8 +42,18 @@ _Task = TypeVar("_Task", bound=WriteTask)
 
 
 def write(
-    path: str, data: object, names: Sequence[str] | None, rows_per_shard: int, workers: int, transform: object, resume: bool, seed: int | None, executor: Executor, tasks: int | None,
-    image_format: ImageFormat, job_version: int,
+    path: str,
+    data: object,
+    names: Sequence[str] | None,
+    rows_per_shard: int,
+    workers: int,
+    transform: object,
+    resume: bool,
+    seed: int | None,
+    executor: Executor,
+    tasks: int | None,
+    image_format: ImageFormat,
+    job_version: int,
 ) -> int:
     """Write to a path that target.check has returned, and return the number of rows."""
     division = None
@@ -51,7 +61,18 @@ def write(
         division = divide(data, transform, seed, job_version == target.RELEASED_VERSION)
     if isinstance(data, Iterator):
         raise _indivisible(data)
-    with closing(Rows(data if division is None else division, names, transform, 0, seed, True, image_format=image_format, job_version=job_version)) as rows:
+    with closing(
+        Rows(
+            data if division is None else division,
+            names,
+            transform,
+            0,
+            seed,
+            True,
+            image_format=image_format,
+            job_version=job_version,
+        )
+    ) as rows:
         if rows.is_sequential and division is None:
             raise _indivisible(data)
         if rows.is_table_copy:  # sending the table to workers would take longer than writing it here
@@ -62,7 +83,20 @@ def write(
         parts = earlier.parts or _count(rows, division, rows_per_shard, tasks)
         if not earlier.parts or TOKEN in earlier.plan:
             rows.plan[TOKEN] = earlier.plan.get(TOKEN) or f"given (write {uuid.uuid4().hex})"
-        settings = Settings(path, parts, rows_per_shard, names, transform, workers, seed, rows.identity(), process(), __version__, image_format, job_version)
+        settings = Settings(
+            path,
+            parts,
+            rows_per_shard,
+            names,
+            transform,
+            workers,
+            seed,
+            rows.identity(),
+            process(),
+            __version__,
+            image_format,
+            job_version,
+        )
         target.begin(path, job.describe(rows, rows_per_shard, parts, resume))
         driver = _Driver(settings, rows, division, TaskRunner(executor), watch)
         try:
@@ -95,13 +129,17 @@ def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: in
     most = -(-rows.length // BLOCK) if rows.is_batched else rows.length
     if tasks is not None:
         return min(most, tasks)
-    return min(most, -(-rows.length // (rows_per_shard or BLOCK)), _MOST_TASKS, max(_USUAL_TASKS, rows.length // _TASK_ROWS))
+    return min(
+        most, -(-rows.length // (rows_per_shard or BLOCK)), _MOST_TASKS, max(_USUAL_TASKS, rows.length // _TASK_ROWS)
+    )
 
 
 class _Driver:
     """Runs the tasks of a job that has begun."""
 
-    def __init__(self, settings: Settings, rows: Rows, division: Division | None, runner: TaskRunner, watch: target.StatusWatcher) -> None:
+    def __init__(
+        self, settings: Settings, rows: Rows, division: Division | None, runner: TaskRunner, watch: target.StatusWatcher
+    ) -> None:
         self._settings, self._rows, self._division, self._runner, self._watch = settings, rows, division, runner, watch
         self._spans = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
@@ -159,7 +197,11 @@ class _Driver:
         Different rows are an error. Equal ones still give a warning, since the executor may have chosen the same worker
         again. For a part that _check_changed has seen, the worker that checked it counts, and not the one that wrote it.
         """
-        workers = {number: ProbeRecord(part.probe).workers for number, part in parts.items() if self._checked.get(number) != part.probe}
+        workers = {
+            number: ProbeRecord(part.probe).workers
+            for number, part in parts.items()
+            if self._checked.get(number) != part.probe
+        }
         numbers = sorted(number for number in workers if workers[number])
         one_of_each = {worker: number for number in numbers for worker in workers[number]}
         if not numbers or len(self._checkers.union(one_of_each)) < 2:
@@ -171,9 +213,17 @@ class _Driver:
         try:
             outcomes = list(self._runner.outcomes(checks, lambda: None))
         except ValueError as error:
-            raise ValueError(f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}") from error
-        verdict = "Some rows were compared, and are equal" if any(outcome.checker for outcome in outcomes) else "Their rows couldn't be compared"
-        warn(f"{_WORKERS_DIFFER}. {verdict}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers")
+            raise ValueError(
+                f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}"
+            ) from error
+        verdict = (
+            "Some rows were compared, and are equal"
+            if any(outcome.checker for outcome in outcomes)
+            else "Their rows couldn't be compared"
+        )
+        warn(
+            f"{_WORKERS_DIFFER}. {verdict}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers"
+        )
 
     def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
         checks = [self._task(Check, number) for number in numbers]
@@ -186,7 +236,9 @@ class _Driver:
         settings = self._settings
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)
-            return kind(settings, number, self._rows.excerpt(span), span, f"task {number}, which begins with row {span.start}")
+            return kind(
+                settings, number, self._rows.excerpt(span), span, f"task {number}, which begins with row {span.start}"
+            )
         span = self._spans[number]
         name = f"task {number}, whose row 0 is the first of {self._division.name(span.start)}"
         return kind(settings, number, self._division.share(span), range(NO_END), name)

@@ -88,7 +88,9 @@ class Encoder:
             else:
                 continued += range(count, count + result.count - 1)
                 count += result.count
-        return self._block({"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, notes, put)
+        return self._block(
+            {"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, notes, put
+        )
 
     def _block(self, header: dict[str, Any], columns: list[Column], notes: ImageNotes, put: Put | None) -> Block:
         """Encode columns as a Block. With put, the bytes go to Go now, and the Block has only their number there."""
@@ -97,7 +99,9 @@ class Encoder:
         block = encode(header, columns, source)._replace(used=used, images=notes)
         return block if put is None else block._replace(data=None, held=put(block.data))
 
-    def _column(self, key: object, values: Sequence[Any], notes: ImageNotes, copied: Sequence[int | None] = ()) -> Column:
+    def _column(
+        self, key: object, values: Sequence[Any], notes: ImageNotes, copied: Sequence[int | None] = ()
+    ) -> Column:
         name = str(key)
         return column_of(name, values, partial(self.image_format.file_of, name, notes=notes), key in self.mixed, copied)
 
@@ -107,7 +111,9 @@ class Encoder:
         If they refer to rows 640 to 703 of the source, only those are sent, and the references become 0 to 63.
         """
         assert self.arrow is not None
-        copies = [(column, number, piece) for column in columns for number, piece in enumerate(column.pieces) if piece.rows]
+        copies = [
+            (column, number, piece) for column in columns for number, piece in enumerate(column.pieces) if piece.rows
+        ]
         if not copies:
             return b""
         first = min(min(piece.rows or ()) for _, _, piece in copies)
@@ -123,7 +129,10 @@ class Encoder:
         step = BLOCK
         in_arrow = () if self.arrow is None else self.arrow.names
         if all(hasattr(values, "dtype") or key in in_arrow for key, values in data.items()):
-            size = sum(8 if key in in_arrow else values.dtype.itemsize * int(numpy.prod(values.shape[1:])) for key, values in data.items())
+            size = sum(
+                8 if key in in_arrow else values.dtype.itemsize * int(numpy.prod(values.shape[1:]))
+                for key, values in data.items()
+            )
             step = max(1, min(1 << 16 if self.arrow is None else self.arrow.step, _ARRAY_BYTES // max(size, 1)))
         for first in span[::step]:
             rows = range(first, min(first + step, span.stop))
@@ -132,7 +141,9 @@ class Encoder:
                 columns = [self._of_slice(key, values, rows, key in in_arrow, notes) for key, values in data.items()]
             except RowError as error:
                 raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
-            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))._replace(images=notes)
+            yield encode(
+                {"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow))
+            )._replace(images=notes)
 
     def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool, notes: ImageNotes) -> Column:
         if is_arrow:
@@ -160,7 +171,9 @@ def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, 
         if not values:
             raise RowError(number, "it has no columns: a transform returns None to drop a row")
         if are_tuples and dicts and values.keys() != dicts[0].keys():
-            raise RowError(number, f"its columns are {list(values)}, and {list(dicts[0])} before: give all rows the same columns")
+            raise RowError(
+                number, f"its columns are {list(values)}, and {list(dicts[0])} before: give all rows the same columns"
+            )
         dicts.append(values)
     keys = {key: None for values in dicts for key in values}
     return {key: [values.get(key) for values in dicts] for key in keys}, are_tuples

@@ -17,7 +17,11 @@ from typing import Any
 
 from .._base.forks import after_fork
 
-_EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")  # a Dask worker's event loop draws for heartbeats, sizes and compression
+_EXECUTOR_PACKAGES = (
+    "dask",
+    "distributed",
+    "tornado",
+)  # a Dask worker's event loop draws for heartbeats, sizes and compression
 
 _task_lock = threading.RLock()
 

@@ -66,7 +66,9 @@ class TaskRunner:
                 pending.clear()
             raise
         finally:
-            for future in reversed(pending.values()):  # the last ones first, or the executor would start them as the first ones are cancelled
+            for future in reversed(
+                pending.values()
+            ):  # the last ones first, or the executor would start them as the first ones are cancelled
                 with suppress(Exception):  # the future may have no cancel method, or the executor may have shut down
                     future.cancel()
 
@@ -109,7 +111,9 @@ def unsendable(lost: TaskLost, data: object) -> Exception:
     )
     cause = f"{type(lost.__cause__).__name__} {lost.__cause__}".lower()
     if "pickl" in cause or "serializ" in cause or isinstance(lost.__cause__, (AttributeError, ImportError, TypeError)):
-        return TypeError(f"the executor can't pickle {code}, or its workers can't unpickle that ({_summary(lost)}): {advice}")
+        return TypeError(
+            f"the executor can't pickle {code}, or its workers can't unpickle that ({_summary(lost)}): {advice}"
+        )
     return RuntimeError(
         f"the executor has failed to run a first task ({_summary(lost)}). If a worker has died, call write again with resume=True "
         f"and a working executor. If it can't unpickle {code}, {advice}"

@@ -69,7 +69,9 @@ class UncountedFiles(WriteSource):
         if division is not None:
             self.options = {"the division of the source": "by file"}
             for number, reading in enumerate(division.options):
-                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in reading.items()})
+                self.options.update(
+                    {f"source {number}'s option {name}": repr(value) for name, value in reading.items()}
+                )
 
     def sample(self) -> object:
         return self._division and self._division.version

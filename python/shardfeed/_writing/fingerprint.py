@@ -36,7 +36,9 @@ class _Walk:
     def hash(self, root: object) -> str:
         queue = [root]
         for value in queue:  # breadth first, so that one large value doesn't hide the others
-            with suppress(Exception):  # skip the contents of a value that can't be read, such as a tensor that numpy can't hold
+            with suppress(
+                Exception
+            ):  # skip the contents of a value that can't be read, such as a tensor that numpy can't hold
                 queue += islice(self._visit(value), _BUDGET - len(queue))
         return self._sum.hexdigest()
 
@@ -45,7 +47,9 @@ class _Walk:
 
     def _visit(self, value: Any) -> Iterable[object]:
         """Hash a value without its children, and return the children to visit."""
-        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)  # see copy_row
+        kind = (
+            getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)
+        )  # see copy_row
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
             self._add(len(value), value[:_SAMPLE])

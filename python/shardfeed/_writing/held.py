@@ -74,7 +74,9 @@ class FeedProgram(Conversation):
         if kind is not None and not issubclass(kind, ConnectionError):
             return
         if self._ended is None:
-            raise OSError("the shardfeed process that writes the shards has ended: the machine may be out of memory") from None
+            raise OSError(
+                "the shardfeed process that writes the shards has ended: the machine may be out of memory"
+            ) from None
         if self._ended["error"]:
             raise EXCEPTIONS.get(self._ended["exception"], OSError)(self._ended["error"]) from None
 
@@ -133,7 +135,9 @@ class HeldScan:
             for block in blocks:
                 yield HeldRows.of(block["number"], group.number, block["first"], block["rows"], block["file"], names)
         if self._next < span.start:
-            raise ValueError(f"the source has {self._next} rows, and should have at least {span.start}: use the same source as before")
+            raise ValueError(
+                f"the source has {self._next} rows, and should have at least {span.start}: use the same source as before"
+            )
 
     def _open(self, calls: Calls) -> bool:
         """Open the next group of files, unless one is open. Return False if no group is left."""

@@ -14,7 +14,9 @@ _JPEG, _PNG = b"\xff\xd8", b"\x89PNG"
 # Matches a JPEG marker that ends the image, or that begins a segment with a length.
 _MARKER = re.compile(rb"\xff[^\x00\x01\xd0-\xd8\xff]")
 _END = b"\xff\xd9"
-_RARE_FRAMES = b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"  # lossless, hierarchical and arithmetic coding, which Go doesn't decode
+_RARE_FRAMES = (
+    b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"  # lossless, hierarchical and arithmetic coding, which Go doesn't decode
+)
 _SEGMENT_BYTES = 65533  # the most data that a JPEG segment holds
 _PROFILE_BYTES = _SEGMENT_BYTES - 14  # each segment of a color profile begins with its name, its number and the count
 # The marker of each kind of metadata, and how its segments begin.
@@ -40,7 +42,11 @@ def is_readable(file: bytes) -> bool:
         return _END in markers and not any(marker[1] in _RARE_FRAMES for marker in markers)
     if file.startswith(_PNG):
         chunks = [memoryview(file)[start + 4 : end] for _, start, end in png_chunks(file)]
-        return bool(chunks) and bytes(chunks[-1][:4]) == b"IEND" and all(zlib.crc32(chunk[:-4]) == int.from_bytes(chunk[-4:], "big") for chunk in chunks)
+        return (
+            bool(chunks)
+            and bytes(chunks[-1][:4]) == b"IEND"
+            and all(zlib.crc32(chunk[:-4]) == int.from_bytes(chunk[-4:], "big") for chunk in chunks)
+        )
     return True
 
 
@@ -48,7 +54,9 @@ def with_metadata(file: bytes, changes: Info) -> bytes | None:
     """Return a copy of a file with changed metadata, or None if its format can't hold that. A value of None removes its entry."""
     if changes.get("photoshop"):  # Pillow has parsed this entry, so a changed one can only be removed
         changes = {**changes, "photoshop": None}
-    entries = {key: as_bytes(value.tobytes() if hasattr(value, "tobytes") else value or b"") for key, value in changes.items()}
+    entries = {
+        key: as_bytes(value.tobytes() if hasattr(value, "tobytes") else value or b"") for key, value in changes.items()
+    }
     if "exif" in entries:
         entries["exif"] = entries["exif"].removeprefix(EXIF_PREFIX)
     if file.startswith(_JPEG):
@@ -77,7 +85,11 @@ def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     """
     names = {*entries, "more images", *(["more xmp"] if "xmp" in entries else [])}
     replaced = [_SEGMENTS[name] for name in names if name in _SEGMENTS]
-    kept = [old for old in _segments(file) if not any(old.startswith(marker) and old.startswith(prefix, 4) for marker, prefix in replaced)]
+    kept = [
+        old
+        for old in _segments(file)
+        if not any(old.startswith(marker) and old.startswith(prefix, 4) for marker, prefix in replaced)
+    ]
     added = []
     for name, (marker, prefix) in _SEGMENTS.items():
         data = entries.get(name, b"")
@@ -145,5 +157,8 @@ def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
         if entries.get(name):
             chunks.insert(0 if name == "icc_profile" else len(chunks), (kind, entries[name]))
             header[0] |= flag
-    body = b"".join(kind + struct.pack("<I", len(data)) + data + bytes(len(data) % 2) for kind, data in [(b"VP8X", bytes(header)), *chunks])
+    body = b"".join(
+        kind + struct.pack("<I", len(data)) + data + bytes(len(data) % 2)
+        for kind, data in [(b"VP8X", bytes(header)), *chunks]
+    )
     return b"RIFF" + struct.pack("<I", 4 + len(body)) + b"WEBP" + body

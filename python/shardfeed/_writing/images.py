@@ -66,12 +66,18 @@ class ImageFormat(NamedTuple):
         for column in qualities:
             if not any(codec.quality for key, codec in codecs.items() if column in (None, key)):
                 subject = "image_quality" if column is None else f"image_quality[{column!r}]"
-                raise ValueError(f'{subject} has no effect on PNG, which loses nothing: leave it out, or set image_format to "jpeg" or "webp"')
+                raise ValueError(
+                    f'{subject} has no effect on PNG, which loses nothing: leave it out, or set image_format to "jpeg" or "webp"'
+                )
         return cls(codecs[None], {column: codec for column, codec in codecs.items() if column is not None})
 
     def plan(self) -> dict[str, str]:
         """Return the entries for the write's plan, so that a resume with another format or quality is refused."""
-        plan = {"image_format": self.default.name, "image_quality": str(self.default.quality)} if self.default.quality else {}
+        plan = (
+            {"image_format": self.default.name, "image_quality": str(self.default.quality)}
+            if self.default.quality
+            else {}
+        )
         for column, codec in sorted(self.columns.items()):
             if codec != self.default:
                 plan[f"image_format and image_quality of column {column!r}"] = f"{codec.name} {codec.quality}"
@@ -80,7 +86,10 @@ class ImageFormat(NamedTuple):
     def warnings_for(self, columns: Collection[str]) -> list[str]:
         """Return a warning for each column that the options name, but that isn't among the written columns."""
         unknown = [name for name in self.columns if name not in columns]
-        return [f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name" for name in unknown]
+        return [
+            f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name"
+            for name in unknown
+        ]
 
     def file_of(self, column: str, image: Image, notes: ImageNotes | None = None) -> bytes:
         """Return the file to store for an image of a column."""
@@ -133,7 +142,9 @@ def _original_of(image: Image) -> Original | None:
 
 def _kept_file(image: Image, original: Original) -> bytes | None:
     """Return the original file, updated with the image's metadata. Return None if a Dataset would read another image from it."""
-    if not original.has_pixels_of(image, is_its_file=originals.original_of(image) is None) or not image_files.is_readable(original.file):
+    if not original.has_pixels_of(
+        image, is_its_file=originals.original_of(image) is None
+    ) or not image_files.is_readable(original.file):
         return None
     header = original.header()
     changes = original.changes_in(image)
@@ -141,7 +152,10 @@ def _kept_file(image: Image, original: Original) -> bytes | None:
     if reads_back and not changes:
         return original.file
     if changes.keys() & {"exif", "xmp"} or not reads_back:
-        changes = {**changes, **image_info.oriented({**image_info.metadata(header.info), **changes}, header.orientation)}
+        changes = {
+            **changes,
+            **image_info.oriented({**image_info.metadata(header.info), **changes}, header.orientation),
+        }
     file = image_files.with_metadata(original.file, changes)
     return file if file is not None and originals.reads_back(file, header) else None
 
@@ -151,7 +165,11 @@ def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
     info = originals.info_of(image)
     inherited = originals.inherited_by(image) if original is None else original.header().info
     changed = image_info.changes(inherited, info)
-    entries = {key: value for key, value in {"comment": info.get("comment"), "icc_profile": info.get("icc_profile"), **changed}.items() if value}
+    entries = {
+        key: value
+        for key, value in {"comment": info.get("comment"), "icc_profile": info.get("icc_profile"), **changed}.items()
+        if value
+    }
     if "icc_profile" not in changed and not image_info.profile_fits(entries.get("icc_profile"), image.mode):
         del entries["icc_profile"]
     if entries.keys() & {"exif", "xmp"}:
@@ -191,13 +209,20 @@ def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
     options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data
     file = io.BytesIO()
     if image.mode in _LOSSY_MODES.get(codec.name, ()) and "transparency" not in image.info:
-        image.save(file, codec.name, quality=codec.quality, **(options or {"icc_profile": image.info.get("icc_profile") or b""}))
+        image.save(
+            file,
+            codec.name,
+            quality=codec.quality,
+            **(options or {"icc_profile": image.info.get("icc_profile") or b""}),
+        )
     elif image.mode in _PNG_MODES:
         image.save(file, "PNG", **options)
     elif image.mode in _TIFF_MODES:
         image.copy().save(file, "TIFF", **options)  # the copy lacks the tags of a TIFF file, such as its compression
     else:
-        raise ValueError(f"no file holds an image of mode {image.mode}: convert it with .convert('RGB'), or return numpy.asarray(image)")
+        raise ValueError(
+            f"no file holds an image of mode {image.mode}: convert it with .convert('RGB'), or return numpy.asarray(image)"
+        )
     return file.getvalue()
 
 

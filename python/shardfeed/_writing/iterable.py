@@ -39,14 +39,18 @@ class SequentialRows:
     def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
         """Yield some rows at a time, with their numbers."""
         first = span.start
-        if first < self._next - len(self._last):  # only a write in parts goes back this far, and its data can be iterated again
+        if first < self._next - len(
+            self._last
+        ):  # only a write in parts goes back this far, and its data can be iterated again
             self._rows, self._next = self._read(), 0
         elif first < self._next:
             self._rows, self._next = chain(self._last[first - self._next :], self._rows), first
         self._last = []
         self._next += sum(1 for _ in islice(self._rows, first - self._next))
         if self._next < first:
-            raise ValueError(f"the source has {self._next} rows, and should have at least {first}: use the same source as before")
+            raise ValueError(
+                f"the source has {self._next} rows, and should have at least {first}: use the same source as before"
+            )
         while rows := list(islice(self._rows, min(BLOCK, span.stop - self._next))):
             positions = range(self._next, self._next + len(rows))
             self._next, self._last = positions.stop, rows
@@ -68,7 +72,9 @@ class SequentialRows:
             count += 1
             yield copy_row(row)
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
-            raise RuntimeError(f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default")
+            raise RuntimeError(
+                f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default"
+            )
         if self._length is not None and count < self._length:
             warn(
                 f"the data ended after {count} rows, and its len() is {self._length}: check that its code raises no StopIteration or "

@@ -22,7 +22,16 @@ from .target import StatusWatcher, is_url
 _PROBE_SECONDS = 0.5  # with large blocks, new probes are sent to Go at most this often
 
 
-def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
+def run(
+    path: str,
+    rows: Rows,
+    rows_per_shard: int,
+    part: object,
+    resume: bool,
+    *,
+    span: range | None = None,
+    driven: bool = False,
+) -> int:
     """Write one part, and return its number of rows. path is a result of target.check.
 
     span, if given, is the range of source rows to write, instead of the range that follows from part. driven says that
@@ -36,14 +45,26 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, 
         job: dict[str, Any] | None = None  # without one, Go keeps no progress
         if rows.keeps_progress:
             rows.identify()
-            job = {**describe(rows, rows_per_shard, parts, resume), "Part": number, "First": span.start, "Driven": driven}
+            job = {
+                **describe(rows, rows_per_shard, parts, resume),
+                "Part": number,
+                "First": span.start,
+                "Driven": driven,
+            }
         return _Attempt(path, rows, rows_per_shard, span, resume, driven).finish(job)
 
 
 def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
     """Return the fields of Go's writing.Job that are the same for all parts. Call rows.identify first."""
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
-    return {"Version": rows.job_version, "Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, **rows.job_fields}
+    return {
+        "Version": rows.job_version,
+        "Parts": parts,
+        "Resume": resume,
+        "Plan": plan,
+        "Checks": rows.checks,
+        **rows.job_fields,
+    }
 
 
 class _Attempt:
@@ -71,7 +92,9 @@ class _Attempt:
                     return status.progress[job["Part"]].rows
                 job = {**job, "Resume": True}
             except BaseException as error:
-                kept = isinstance(error, OSError) and "the written files are kept" in str(error)  # Go's atomicdir.ErrKept
+                kept = isinstance(error, OSError) and "the written files are kept" in str(
+                    error
+                )  # Go's atomicdir.ErrKept
                 if self._begun and job is not None and not self._resume and not kept and not is_url(self._path):
                     with suppress(OSError, ValueError), Program(self._path, self._rows_per_shard) as program:
                         # Remove the failed part's files, by starting its job again and sending no rows.
@@ -96,7 +119,12 @@ class _Attempt:
                     with closing(ProgressLine(len(self._expected), stored.used, self._driven)) as progress:
                         if arrow is not None:
                             shard = self._rows_per_shard if is_url(self._path) else None
-                            arrow.send(self._expected[stored.used :], shard, program.input, lambda sent: progress.show(stored.used + sent))
+                            arrow.send(
+                                self._expected[stored.used :],
+                                shard,
+                                program.input,
+                                lambda sent: progress.show(stored.used + sent),
+                            )
                             return len(self._expected)
                         self._send_blocks(stored, progress)
                     stored.send_probes()
@@ -147,7 +175,9 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
         if parts > 1:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
         return range(NO_END)
-    multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
+    multiple = (
+        rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
+    )  # whole shards, if each part gets one
     if rows.is_batched:  # a batched transform must get the same lists of rows, however many parts there are
         multiple = BLOCK
     first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
@@ -193,7 +223,9 @@ class _StoredPart:
 
     def add(self, first: int, block: Block) -> None:
         """Send a block to Go, and record it as a probe if one is due. first is the block's first source row."""
-        if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows), self._source):
+        if self._record is not None and self._record.add(
+            first, block, bool(block.rows and not self.rows), self._source
+        ):
             self._has_new_probes = True
             if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # large blocks come quickly
                 self.send_probes()

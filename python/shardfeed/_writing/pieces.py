@@ -53,7 +53,9 @@ class Column(NamedTuple):
 _Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its values has among the given ones
 
 
-def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool, copied: Sequence[int | None]) -> Column:
+def column_of(
+    name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool, copied: Sequence[int | None]
+) -> Column:
     """Return the column for the values of a key, or raise RowError.
 
     image_file returns the file to store for an image. is_mixed says that this key has values of any type in the source,
@@ -77,7 +79,9 @@ def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], byte
                 divided = list(_Divider(image_file, is_mixed).groups(kind, same_type))
             except RowError as error:
                 raise RowError(rows[error.row], error.problem) from None
-            groups += [(piece, rows if len(indices) == len(rows) else [rows[i] for i in indices]) for piece, indices in divided]
+            groups += [
+                (piece, rows if len(indices) == len(rows) else [rows[i] for i in indices]) for piece, indices in divided
+            ]
     except RowError as error:
         raise RowError(error.row, f"column {name!r}: {error.problem}") from None
     if len(groups) == 1:
@@ -167,7 +171,9 @@ class _Divider(NamedTuple):
             yield from self._tagged(values, range(len(values)))
         elif issubclass(kind, (list, tuple)):
             yield from self._lists(values)
-        elif is_sequence(values[0]) and any(isinstance(item, (str, Mapping)) for value in values for item in islice(value, 1)):
+        elif is_sequence(values[0]) and any(
+            isinstance(item, (str, Mapping)) for value in values for item in islice(value, 1)
+        ):
             yield from self._lists(list(map(list, values)))  # one of numbers becomes an array below
         elif is_image(values[0]):
             yield _of_bytes("image", _each(self.image_file, values))
@@ -175,7 +181,11 @@ class _Divider(NamedTuple):
             yield of_array(stacked, array=True), range(len(values))
         elif kind is not type(None):
             arrays = _each(numbers, values)
-            yield from _of_arrays(arrays, [_Numbers(a.dtype, a.shape[1:] if a.ndim else None, False, True) for a in arrays], range(len(values)))
+            yield from _of_arrays(
+                arrays,
+                [_Numbers(a.dtype, a.shape[1:] if a.ndim else None, False, True) for a in arrays],
+                range(len(values)),
+            )
 
     def _codes(self, codes: Sequence[Code]) -> Iterator[_Group]:
         """Yield pieces for class labels. Each keeps the integer type that it was stored with or converted to."""

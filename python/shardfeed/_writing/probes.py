@@ -43,7 +43,9 @@ class ProbeRecord:
 
     def __init__(self, stored: dict[str, Any] | None) -> None:
         stored = stored or {}
-        self.fingerprints: dict[str, str] = stored.get("fingerprints", {})  # the records of an earlier release have none
+        self.fingerprints: dict[str, str] = stored.get(
+            "fingerprints", {}
+        )  # the records of an earlier release have none
         # main is the first block that has rows. The others are spread over the part, at least gap rows apart.
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
@@ -55,7 +57,13 @@ class ProbeRecord:
 
     def stored(self) -> dict[str, Any]:
         assert self.main is not None
-        stored = {**self.main._asdict(), "code": "", "fingerprints": self.fingerprints, "others": self.others, "gap": self.gap}
+        stored = {
+            **self.main._asdict(),
+            "code": "",
+            "fingerprints": self.fingerprints,
+            "others": self.others,
+            "gap": self.gap,
+        }
         return {**stored, "workers": self.workers} if self.workers else stored
 
     def truncate(self, end: int) -> None:
@@ -158,7 +166,9 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
 
 
-def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False) -> bool:
+def _compare(
+    rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False
+) -> bool:
     """Compute probes again, and raise ValueError unless they have their stored hashes.
 
     Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
@@ -213,7 +223,10 @@ def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
     elif "state" in doubts and memory.finding.variable:
-        what = memory.finding.warning("the transform") + " It gives other rows when it is called again, and a resume has lost its memory, so"
+        what = (
+            memory.finding.warning("the transform")
+            + " It gives other rows when it is called again, and a resume has lost its memory, so"
+        )
     elif "state" in doubts:
         what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
     else:
@@ -230,7 +243,10 @@ class _Computed(NamedTuple):
 
 def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
     """Compute a probe several times in one process, so that a transform that remembers rows sees them again."""
-    return [_Computed(block.rows, rows.digest(block, drop=True)) for block in rows.blocks_again([probe.span] * times, in_one_process=True)]
+    return [
+        _Computed(block.rows, rows.digest(block, drop=True))
+        for block in rows.blocks_again([probe.span] * times, in_one_process=True)
+    ]
 
 
 def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:

@@ -25,7 +25,9 @@ class Overtaken(OSError):
     """Another attempt at the same part has stored its rows first."""
 
 
-EXCEPTIONS: dict[str, type[Exception]] = {kind.__name__: kind for kind in (Overtaken, FileExistsError, PermissionError, ValueError)}
+EXCEPTIONS: dict[str, type[Exception]] = {
+    kind.__name__: kind for kind in (Overtaken, FileExistsError, PermissionError, ValueError)
+}
 
 
 class Conversation(ABC):
@@ -57,7 +59,11 @@ class Conversation(ABC):
                 return answer
             if not self._told:
                 self._told = True
-                print(f"shardfeed.write: waiting, since {answer['waiting'].partition(': wait ')[0]}", file=sys.stderr, flush=True)
+                print(
+                    f"shardfeed.write: waiting, since {answer['waiting'].partition(': wait ')[0]}",
+                    file=sys.stderr,
+                    flush=True,
+                )
             self.line({})
 
     def _next_answer(self) -> Any:
@@ -89,7 +95,12 @@ class Program(Conversation):
     def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
         super().__init__()
         warnings = _copy_of_stderr() if "://" in path else ()  # Go warns of the store's outages there
-        flags = [f"--action={action}", f"--rows={rows_per_shard}", f"--reached={was_reached}", *(f"--warnings={copy}" for copy in warnings)]
+        flags = [
+            f"--action={action}",
+            f"--rows={rows_per_shard}",
+            f"--reached={was_reached}",
+            *(f"--warnings={copy}" for copy in warnings),
+        ]
         try:
             with starting_child:
                 self.process = subprocess.Popen(
@@ -133,7 +144,9 @@ class Program(Conversation):
             name, _newline, rest = message.partition("\n")
             if name in EXCEPTIONS:
                 raise EXCEPTIONS[name](rest.removeprefix("shardfeed: ")) from None
-            raise OSError(message or f"the program that writes the shards ended with status {self.process.returncode}") from None
+            raise OSError(
+                message or f"the program that writes the shards ended with status {self.process.returncode}"
+            ) from None
 
 
 def _copy_of_stderr() -> tuple[int, ...]:

@@ -71,8 +71,16 @@ class Rows:
     is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
-        self, data: object, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None,
-        image_format: ImageFormat = LOSSLESS, job_version: int = VERSION,
+        self,
+        data: object,
+        names: Sequence[str] | None,
+        transform: Any,
+        workers: int | None,
+        seed: int | None,
+        keep: bool,
+        identity: Identity | None = None,
+        image_format: ImageFormat = LOSSLESS,
+        job_version: int = VERSION,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
@@ -134,7 +142,11 @@ class Rows:
         A map-style Dataset in a program that uses torch is probably made for workers, so it still gets them. So does a
         write that keeps its progress.
         """
-        if self._workers is None and not self.keeps_progress and (isinstance(self._source.data, Iterable) or "torch" not in sys.modules):
+        if (
+            self._workers is None
+            and not self.keeps_progress
+            and (isinstance(self._source.data, Iterable) or "torch" not in sys.modules)
+        ):
             self._workers = 0
 
     @property
@@ -148,7 +160,9 @@ class Rows:
             return
         source = self._source
         whole = DataDigest(source.data if source.in_memory else None)
-        program = CodeDigest([users_code(self._transform), whole.objects if source.in_memory or source.is_files else source.data])
+        program = CodeDigest(
+            [users_code(self._transform), whole.objects if source.in_memory or source.is_files else source.data]
+        )
         # If the plan or a check differs, the job is refused. If a fingerprint does, more rows are compared.
         self.checks = {"the source's data": whole.hash}
         self.fingerprints = {"code": program.code, "settings": program.hash}
@@ -158,7 +172,9 @@ class Rows:
             "names": repr(list(self._names)) if self._names else "",
             "transform": "" if self._transform is None else "given",
             "the source's number of rows": str(self.length),
-            "the hash of the source's " + ("files and selection" if source.is_files else "data"): fingerprint.of_data(source.sample()),
+            "the hash of the source's " + ("files and selection" if source.is_files else "data"): fingerprint.of_data(
+                source.sample()
+            ),
             **source.options,
             **self._encoder.image_format.plan(),
             **({"seed": str(self._seed)} if self._seed else {}),
@@ -185,10 +201,24 @@ class Rows:
     @cached_property
     def _loader(self) -> Loader:
         source = self._source
-        options: dict[str, Any] = {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}  # a Dataset has its own
+        options: dict[str, Any] = (
+            {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}
+        )  # a Dataset has its own
         return Loader(
-            source.indexed, BLOCK, shuffle=False, seed=self._seed or 0, rank=0, world_size=1, as_="numpy", transform=self._transform,
-            collate_rows=self._collator, num_workers=self._workers, prefetch_factor=4, worker_init_fn=_one_thread, persistent_workers=False, **options,
+            source.indexed,
+            BLOCK,
+            shuffle=False,
+            seed=self._seed or 0,
+            rank=0,
+            world_size=1,
+            as_="numpy",
+            transform=self._transform,
+            collate_rows=self._collator,
+            num_workers=self._workers,
+            prefetch_factor=4,
+            worker_init_fn=_one_thread,
+            persistent_workers=False,
+            **options,
         )
 
     @cached_property
@@ -217,18 +247,24 @@ class Rows:
             self.memory.image_warnings.add(message)
             warn(message)
 
-    def _blocks(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> Generator[Block, None, None]:
+    def _blocks(
+        self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]
+    ) -> Generator[Block, None, None]:
         """Yield the rows of some ranges as blocks. If the source is files, size() limits the rows of the next block."""
         source = self._source
         if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if source.arrays is not None:
             for span in spans:
-                yield from self._encoder.of_arrays(source.arrays, range(span.start - source.first, span.stop - source.first), source.first)
+                yield from self._encoder.of_arrays(
+                    source.arrays, range(span.start - source.first, span.stop - source.first), source.first
+                )
             return
         if source.arrow is not None and source.copied is not None:
             for span in spans:
-                yield from source.copied.blocks(range(span.start - source.first, span.stop - source.first), source.first)
+                yield from source.copied.blocks(
+                    range(span.start - source.first, span.stop - source.first), source.first
+                )
             return
         with closing(self._encoded(spans, in_one_process, size)) as blocks:
             while True:
@@ -263,14 +299,19 @@ class Rows:
         """
         stepper = self._stepper
         seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
-        with closing(self._steps(spans, size)) as steps, closing(stepper.run(steps, in_one_process, seed_warning)) as blocks:
+        with (
+            closing(self._steps(spans, size)) as steps,
+            closing(stepper.run(steps, in_one_process, seed_warning)) as blocks,
+        ):
             try:
                 for step, block in blocks:
                     self.memory.finding = max(self.memory.finding, stepper.finding)
                     yield self._source.numbers(step), block
             except RuntimeError as error:
                 if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row
-                    raise RuntimeError(f"your code has raised StopIteration, as next() does without a default: {error.__cause__}") from error.__cause__
+                    raise RuntimeError(
+                        f"your code has raised StopIteration, as next() does without a default: {error.__cause__}"
+                    ) from error.__cause__
                 raise
 
     def _steps(self, spans: Sequence[range], size: Callable[[], int]) -> Generator[Step, None, None]:

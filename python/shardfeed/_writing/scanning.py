@@ -87,7 +87,12 @@ class FileShare:
     def request_of(self, group: FileGroup) -> dict[str, Any]:
         """Return the fields of the request for a group's rows."""
         scan = {"Rows": True, "Known": group.known, "Files": group.numbers}
-        return {**self.request, "Seed": (self.request["Seed"] + group.number) % 2**64, "Scan": scan, "Declared": group.declared}
+        return {
+            **self.request,
+            "Seed": (self.request["Seed"] + group.number) % 2**64,
+            "Scan": scan,
+            "Declared": group.declared,
+        }
 
 
 def open_files(files: Files, request: RequestFields) -> Table:
@@ -95,7 +100,9 @@ def open_files(files: Files, request: RequestFields) -> Table:
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_like(files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]) -> tuple[Files, _Feed]:
+def open_like(
+    files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]
+) -> tuple[Files, _Feed]:
     """Open files, and raise ValueError unless their first rows have the wanted columns.
 
     First rows can mislead: a column of floats may begin with integers. So if the wanted types come from all rows, the
@@ -106,7 +113,9 @@ def open_like(files: Files, request: RequestFields, wanted: Columns, open_files:
     if differing and wanted.are_counted:
         feed.close()
         types = wanted.types()
-        declared = {name: types[name] for name in differing if types.get(name) in (*_DECLARABLE, "bool", "string", "json")}
+        declared = {
+            name: types[name] for name in differing if types.get(name) in (*_DECLARABLE, "bool", "string", "json")
+        }
         files = files.changed(types={**files.options.get("types", {}), **declared})
         feed = open_files(files, request)
         differing = _differing(feed, wanted)
@@ -134,6 +143,8 @@ def advising() -> Iterator[None]:
         yield
     except (ValueError, OSError) as error:
         text = str(error)
-        if len(error.args) == 1 and any(word in text for word in (" in types", " in columns", " in categories", "stream the index")):
+        if len(error.args) == 1 and any(
+            word in text for word in (" in types", " in columns", " in categories", "stream the index")
+        ):
             error.args = (text + _ADVICE,)
         raise

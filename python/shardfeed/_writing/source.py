@@ -17,11 +17,9 @@ from .program import BLOCK
 from .target import RELEASED_VERSION
 
 if TYPE_CHECKING:
-
     from .arrow import ArrowSource
 
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
-
 
 
 class SourceOptions(NamedTuple):
@@ -82,7 +80,11 @@ class WriteSource:
 
     def tracking(self) -> Tracking:
         """Return the facts that workers need to recognize the values that a transform leaves unchanged."""
-        types = {column["name"]: column["type"] for column in self.stored if column["kind"] == "number" and not column.get("shape")}
+        types = {
+            column["name"]: column["type"]
+            for column in self.stored
+            if column["kind"] == "number" and not column.get("shape")
+        }
         classes = {name: types[name] for name in self.classes if name in types}
         if self.copied is not None:
             return Tracking(classes, _small(self.copied.types), set(self.copied.names), self.changes_images)

@@ -33,7 +33,9 @@ if TYPE_CHECKING:
     import datasets
     from typing_extensions import TypeGuard
 
-_TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
+_TABLE_FILE = re.compile(
+    r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE
+)
 
 
 def source_of(data: object, options: SourceOptions) -> WriteSource:
@@ -62,12 +64,16 @@ def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[s
 
 def _is_stored_sequence(data: object) -> TypeGuard[Sequence[object]]:
     """Report whether the data is a sequence whose items can be looked at without running a Dataset of the user's."""
-    return isinstance(data, (list, tuple)) or (is_sequence(data) and type(data).__module__ in ("collections", "omegaconf.listconfig"))
+    return isinstance(data, (list, tuple)) or (
+        is_sequence(data) and type(data).__module__ in ("collections", "omegaconf.listconfig")
+    )
 
 
 def _are_data_paths(items: Sequence[object]) -> bool:
     """Report whether the items are paths of data files, such as "a.csv". Other strings, such as "cat.jpg", are rows."""
-    if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
+    if not all(
+        isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items
+    ):
         return False
     return any(not isinstance(item, str) or "://" in item or os.path.exists(item) or glob.glob(item) for item in items)
 
@@ -80,7 +86,9 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
     if isinstance(data, Stream):
-        return divide(data, options.transform, options.seed, options.is_released) or Dataset(Dataset._of(files_of_stream(data), {}))
+        return divide(data, options.transform, options.seed, options.is_released) or Dataset(
+            Dataset._of(files_of_stream(data), {})
+        )
     if lists_paths(data, options.transform, options.names):
         return concat(data) if len(data) > 1 else Dataset(data[0])
     if type(data).__name__ == "TensorDataset":
@@ -108,7 +116,10 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
     if isinstance(data, (list, tuple, range)):
         return Listed(data)
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
-    iterables = (Loader, *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")))
+    iterables = (
+        Loader,
+        *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")),
+    )
     if length is not None and not isinstance(data, iterables) and (options.keeps_progress or not _has_own_iter(data)):
         if _has_getitem(data):
             return MapStyle(data, data if options.is_released else image_sources.map_style(data), length)
@@ -118,7 +129,9 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
         return HuggingFaceStream(data)
     if isinstance(data, Iterable):
         return Iterated(data if options.is_released else image_sources.iterable(data), data, length)
-    raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
+    raise TypeError(
+        f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table"
+    )
 
 
 class Arrays(WriteSource):
@@ -130,7 +143,9 @@ class Arrays(WriteSource):
         columns = data if isinstance(data, dict) else dict(enumerate(data if isinstance(data, tuple) else [data]))
         for name, values in columns.items():
             if isinstance(values, (str, bytes)) or not isinstance(values, Sized):
-                raise TypeError(f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path")
+                raise TypeError(
+                    f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path"
+                )
         lengths = {name: len(values) for name, values in columns.items()}
         if len(set(lengths.values())) > 1:
             raise ValueError(f"the columns differ in length: {lengths}")
@@ -142,12 +157,16 @@ class Arrays(WriteSource):
         by_row = columns
         if not options.is_released:
             by_row, columns = series.by_row(columns), series.plain(columns)
-        self.indexed = Indexed(partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length)
+        self.indexed = Indexed(
+            partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length
+        )
         # With a wrong number of names, the data is read row by row, so that the first row reports the mistake.
         if options.transform is None and not (options.names and len(options.names) != len(columns)):
             names = options.names or (columns if options.is_released else map(str, columns))
             self.arrays = columns = dict(zip(names, columns.values()))
-        in_arrow = {name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)}
+        in_arrow = {
+            name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)
+        }
         if in_arrow and not options.is_released:
             import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
@@ -227,7 +246,9 @@ class HuggingFace(_ArrowRows):
             self.arrow = None
             rows = arrow_rows.DatasetRows(formatted(data).with_format(None))
             self.indexed = Indexed(partial(_tracked_row, rows), len(data), is_fresh=True)
-            self.copied.names = [name for name in self.copied.names if not arrow_rows.decodes_sounds(data.features[name])]
+            self.copied.names = [
+                name for name in self.copied.names if not arrow_rows.decodes_sounds(data.features[name])
+            ]
             self._set_class_columns(arrow_rows.classes_of(data.features.arrow_schema))
 
     def sample(self) -> object:

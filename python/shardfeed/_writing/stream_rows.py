@@ -31,8 +31,12 @@ class StreamRows(ArrowSource):
 
     def __init__(self, features: datasets.Features) -> None:
         schema = features.arrow_schema
-        super().__init__(pyarrow.Table.from_batches([], pyarrow.schema(map(_with_whole_lists, schema), schema.metadata)))
-        self.names = [name for name in self.names if not has_images(features[name]) and not decodes_sounds(features[name])]
+        super().__init__(
+            pyarrow.Table.from_batches([], pyarrow.schema(map(_with_whole_lists, schema), schema.metadata))
+        )
+        self.names = [
+            name for name in self.names if not has_images(features[name]) and not decodes_sounds(features[name])
+        ]
         self._features = features
         self._rows: dict[int, dict[str, Any]] = {}  # by number
 

@@ -113,13 +113,17 @@ def each_to_plain(values: Sequence[Any]) -> Sequence[Any]:
 def count_of(value: date | time | timedelta) -> int:
     """Return the days of a date since 1970, or the microseconds of another time."""
     if isinstance(value, datetime):
-        return ((value if value.utcoffset() is not None else value.replace(tzinfo=timezone.utc)) - _EPOCH) // _MICROSECOND
+        return (
+            (value if value.utcoffset() is not None else value.replace(tzinfo=timezone.utc)) - _EPOCH
+        ) // _MICROSECOND
     if isinstance(value, date):
         return (value - _EPOCH.date()).days
     if isinstance(value, timedelta):
         return value // _MICROSECOND
     if value.tzinfo is not None:
-        raise TypeError("it has a time of day with a zone: remove the zone with .replace(tzinfo=None), or use a datetime")
+        raise TypeError(
+            "it has a time of day with a zone: remove the zone with .replace(tzinfo=None), or use a datetime"
+        )
     return ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
 
 
@@ -128,7 +132,9 @@ def _time(value: date | time | timedelta) -> dict[str, object]:
     if value != value:  # noqa: PLR0124
         raise TypeError("it has pandas' NaT: use None")
     count, unit = stored_times.find(value) or (count_of(value), 1000)
-    nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)  # only the times of pandas have these
+    nanoseconds = getattr(value, "nanosecond", 0) or getattr(
+        value, "nanoseconds", 0
+    )  # only the times of pandas have these
     if nanoseconds:
         count, unit = count * 1000 + nanoseconds, 1
     if isinstance(value, datetime):
@@ -156,4 +162,6 @@ def _array(value: Any) -> object:
         if array.dtype.kind in "biuf" and array.dtype.itemsize <= 8:
             data = array.astype(array.dtype.newbyteorder("=")).tobytes()
             return tag("tensor", array.dtype.name, to_plain(data), *array.shape) if array.ndim else array.item()
-    raise TypeError(f"it has a {type(value).__name__}, which no column holds: convert it to numbers, text, bytes, a list or a dict")
+    raise TypeError(
+        f"it has a {type(value).__name__}, which no column holds: convert it to numbers, text, bytes, a list or a dict"
+    )

@@ -76,7 +76,15 @@ class WriteTask:
         while True:
             rows = self._rows()
             with suppress(Overtaken):  # a task of an earlier driver has stored rows first, so resume after them
-                job.run(settings.path, rows, settings.rows_per_shard, (self.number, settings.parts), True, span=self.span, driven=True)
+                job.run(
+                    settings.path,
+                    rows,
+                    settings.rows_per_shard,
+                    (self.number, settings.parts),
+                    True,
+                    span=self.span,
+                    driven=True,
+                )
                 outcome.undecodable, outcome.failed = rows.skipped()
                 if rows.is_partial:
                     outcome.finding = rows.memory.finding
@@ -86,7 +94,15 @@ class WriteTask:
         """Return new Rows for this task. All tasks of a write in this process share one lock, code hash and TransformMemory."""
         settings = self.settings
         rows = Rows(
-            self.data, settings.names, settings.transform, settings.workers, settings.seed, True, settings.identity, settings.image_format, settings.job_version
+            self.data,
+            settings.names,
+            settings.transform,
+            settings.workers,
+            settings.seed,
+            True,
+            settings.identity,
+            settings.image_format,
+            settings.job_version,
         )
         rows.task_lock = executor_random.reserve()
         token = settings.identity.plan.get(TOKEN, "")
@@ -167,9 +183,13 @@ vars(run)["checkpoint"] = _checkpoint
 
 def _check_worker(settings: Settings) -> None:
     if settings.version != __version__:
-        raise RuntimeError(f"this worker has shardfeed {__version__}, and the driver has {settings.version}: install one version on all machines")
+        raise RuntimeError(
+            f"this worker has shardfeed {__version__}, and the driver has {settings.version}: install one version on all machines"
+        )
     if settings.workers and multiprocessing.current_process().daemon:
-        raise ValueError("the executor's workers are daemons, which can't start processes: leave out num_workers, and give the executor more workers")
+        raise ValueError(
+            "the executor's workers are daemons, which can't start processes: leave out num_workers, and give the executor more workers"
+        )
 
 
 class _Warnings:
@@ -207,7 +227,9 @@ class _Warnings:
         if outcome is None or len(outcome.warnings) >= _MOST_WARNINGS:
             self._show(message, category, *location, **more)
         else:  # send the built-in base class, since the driver may be unable to import the warning's own
-            outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = None
+            outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = (
+                None
+            )
 
 
 _IMPORT = uuid.uuid4().hex  # processes of other machines may have the same pid

@@ -25,11 +25,15 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
     if not isinstance(batched, bool):
         raise TypeError(f"batched is {batched!r}: use True or False")
     if batched and not callable(transform):
-        raise ValueError("batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched")
+        raise ValueError(
+            "batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched"
+        )
     transforms = []
     if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
         for name in data._files.options.keys() & {"pad", "pad_multiple", "max_length"}:
-            raise ValueError(f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader")
+            raise ValueError(
+                f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader"
+            )
         transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):
         transforms.append(WriteTransform(transform, batched, len(names or ()) <= 1))
@@ -69,7 +73,9 @@ class ResultEncoder:
 
     def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
         self._encoder = encoder
-        self.batched = batched  # then a RowError has the first row of a call, and its problem names the item of the result
+        self.batched = (
+            batched  # then a RowError has the first row of a call, and its problem names the item of the result
+        )
         self.is_named = is_named  # whether the user has set names
 
     def __getattr__(self, name: str) -> Any:
@@ -85,7 +91,9 @@ class ResultEncoder:
         are_values = None if example is None else _is_one_list(example)
         return _Encoded(self._block(results, bool(are_values), put), are_values, [], is_boolean(example))
 
-    def finished(self, steps: Iterable[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def finished(
+        self, steps: Iterable[tuple[Sequence[int], _Encoded]]
+    ) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield a Block or RowError for each step, in order. This runs in the process that calls write.
 
         Steps with only empty lists wait here until another step shows what an empty list means.
@@ -104,7 +112,9 @@ class ResultEncoder:
                 waiting = []
         yield from self._encode_waiting(waiting)
 
-    def _encode_waiting(self, steps: list[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _encode_waiting(
+        self, steps: list[tuple[Sequence[int], _Encoded]]
+    ) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield the blocks of some steps, encoding any that are missing. Without other evidence, [] is a value if names is set."""
         are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
         for numbers, encoded in steps:

@@ -11,7 +11,13 @@ import numpy
 
 from .._base.hints import Array
 
-BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RuntimeError)  # what libraries raise for a value that they refuse
+BAD_VALUE = (
+    TypeError,
+    ValueError,
+    OverflowError,
+    OSError,
+    RuntimeError,
+)  # what libraries raise for a value that they refuse
 
 _EXACT = 2**53  # float64 holds all integers up to here
 
@@ -40,7 +46,9 @@ def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, An
     if not isinstance(row, tuple):
         kind = type(row).__name__
         if not names and kind in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
-            raise RowError(number, f"it is a {kind}, which has many rows: give write their file, or one table, or yield each row")
+            raise RowError(
+                number, f"it is a {kind}, which has many rows: give write their file, or one table, or yield each row"
+            )
         if type(row) is list and row and type(row[0]) is dict:
             advice = "write takes one row at a time, so return one row or None, or give write a generator of rows"
             raise RowError(number, f"it is a list of rows: {advice}")
@@ -124,7 +132,9 @@ def numbers(value: Any) -> Array:
     try:
         array = numpy.asarray(value)
     except ValueError:
-        raise TypeError("its parts differ: make them equal in length, or return a tuple or a dict if they are columns") from None
+        raise TypeError(
+            "its parts differ: make them equal in length, or return a tuple or a dict if they are columns"
+        ) from None
     if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
         what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"
         advice = "convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict"

@@ -17,7 +17,9 @@ from .values import RowError
 Encoder = Callable[[list[Any]], Union[Block, RowError]]
 
 
-def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Block | RowError]]:
+def blocks(
+    data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int
+) -> Iterator[tuple[range, Block | RowError]]:
     """Return an iterator over each block's range of source rows, and its Block or RowError.
 
     If the program has imported torch, the workers of its DataLoader do the work. Otherwise this process does.
@@ -26,7 +28,9 @@ def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | N
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
-    loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(reader, None, num_workers=count, collate_fn=_itself)
+    loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(
+        reader, None, num_workers=count, collate_fn=_itself
+    )
     return _ending_workers(iter(loader))
 
 

@@ -39,7 +39,9 @@ def test_settings_pairs_and_failures(job):
     recipe = Recipe("train", "title", systems)
     result = contest.measure(recipe, job, 3, {})
     text = report.markdown([result])
-    assert "| peer (factor=2) | 20 rows/s | 0.5 × (0.3 to 2) | 2 ms | 25.0 % |" in text  # the ratio of the medians is 1.5
+    assert (
+        "| peer (factor=2) | 20 rows/s | 0.5 × (0.3 to 2) | 2 ms | 25.0 % |" in text
+    )  # the ratio of the medians is 1.5
     assert "| `train` | shardfeed | 1.01 |" in text
     assert "lacks absent: not installed" in text and "lacks dying: its process has died" in text
     assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]  # no turn went to a search
@@ -85,13 +87,17 @@ def test_clean_keeps_other_files(job):
 
 def test_other_work_on_photos_is_rejected():
     rng, labels = np.random.default_rng(0), np.arange(64) % 8
-    images = np.array([photos.photo(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)])[labels]
+    images = np.array([photos.photo(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)])[
+        labels
+    ]
     photos.check_center([(images, labels)])
     with pytest.raises(ValueError, match="central square"):
         photos.check_center([(images[:, :, ::-1].copy(), labels)])
     with pytest.raises(ValueError, match="labels"):
         photos.check_center([(images, labels[::-1])])
-    normalized = ((images[:8] / 255 - photos.MEAN) / photos.STD).transpose(0, 3, 1, 2).astype("float32", order="C")[labels]
+    normalized = (
+        ((images[:8] / 255 - photos.MEAN) / photos.STD).transpose(0, 3, 1, 2).astype("float32", order="C")[labels]
+    )
     with pytest.raises(ValueError, match="crops cover 0.7"):
         photos.check_training([(normalized, labels)])
     with pytest.raises(ValueError, match="center of the resized photo"):
@@ -146,8 +152,17 @@ def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
     (tmp_path / "python" / "shardfeed").mkdir(parents=True)
     (tmp_path / "python" / "shardfeed" / "__init__.py").write_text("raise ImportError('these are the sources')")
     shutil.copytree(root / "bench" / "recipes", tmp_path / "bench" / "recipes")
-    small = (root / "python" / "bench.py").read_text().replace("seconds=0.5, tiny=False), rounds=3", "seconds=0, tiny=True), rounds=1")
+    small = (
+        (root / "python" / "bench.py")
+        .read_text()
+        .replace("seconds=0.5, tiny=False), rounds=3", "seconds=0, tiny=True), rounds=1")
+    )
     (tmp_path / "python" / "bench.py").write_text("import sys; sys.modules['psutil'] = None\n" + small)
     lines = subprocess.check_output([sys.executable, tmp_path / "python" / "bench.py"], encoding="utf-8").splitlines()
-    assert [line.split(":")[0] for line in lines] == ["1,024 tokens in Parquet", "40 columns in Parquet", "28×28 images", "1,024 tokens"]
+    assert [line.split(":")[0] for line in lines] == [
+        "1,024 tokens in Parquet",
+        "40 columns in Parquet",
+        "28×28 images",
+        "1,024 tokens",
+    ]
     assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)

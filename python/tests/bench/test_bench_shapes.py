@@ -22,7 +22,9 @@ def job(tmp_path_factory):
     return Job(folder, folder, 0, True)
 
 
-@pytest.mark.parametrize("recipe", [each for each in shapes.RECIPES if each not in shapes.TENSORS], ids=lambda recipe: recipe.name)
+@pytest.mark.parametrize(
+    "recipe", [each for each in shapes.RECIPES if each not in shapes.TENSORS], ids=lambda recipe: recipe.name
+)
 def test_both_dataloaders_run_a_shape(job, recipe):
     if reasons := contest.lacking(recipe.needs):
         pytest.skip(str(reasons))
@@ -59,7 +61,9 @@ def test_a_shape_without_its_package_is_left_out(job):
     assert report.markdown([result]).startswith("- `shape-x` lacks absent: not installed")
 
 
-@pytest.mark.parametrize(("least", "is_too_old"), [("1", False), ("1.9", False), ("1.10", False), ("1.11", True), ("2", True)])
+@pytest.mark.parametrize(
+    ("least", "is_too_old"), [("1", False), ("1.9", False), ("1.10", False), ("1.11", True), ("2", True)]
+)
 def test_a_package_may_be_too_old(monkeypatch, least, is_too_old):
     monkeypatch.setitem(sys.modules, "library", SimpleNamespace(__version__="1.10.2+cpu"))
     reasons = {f"library>={least}": "version 1.10.2+cpu is too old; run bench/peers/setup"}
@@ -74,11 +78,26 @@ def test_other_batches_are_rejected():
 
 def test_the_medians_are_over_the_measured_shapes_alone():
     def result(name, gain):
-        turns = {"shardfeed": [{COST: Figure(0.001, "s"), NATIVE: Figure(50, "%")}], "DataLoader": [{COST: Figure(0.001 * gain, "s")}]}
+        turns = {
+            "shardfeed": [{COST: Figure(0.001, "s"), NATIVE: Figure(50, "%")}],
+            "DataLoader": [{COST: Figure(0.001 * gain, "s")}],
+        }
         return {"name": name, "title": "title", "rows": contest.pair(turns), "searches": {}, "missing": {}}
 
-    skipped = {"name": "shape-patches", "title": "title", "rows": [], "searches": {}, "missing": {"transformers>=5": "too old"}}
-    results = [result("shape-own", 1), result("shape-mask", 2), result("shape-numpy", 6), result("own-text", 9), skipped]
+    skipped = {
+        "name": "shape-patches",
+        "title": "title",
+        "rows": [],
+        "searches": {},
+        "missing": {"transformers>=5": "too old"},
+    }
+    results = [
+        result("shape-own", 1),
+        result("shape-mask", 2),
+        result("shape-numpy", 6),
+        result("own-text", 9),
+        skipped,
+    ]
     text = report.markdown(results)
     assert "| `shape-mask`: title | 2 ms | 1 ms | 2 × | 50 % |" in text
     assert text.splitlines()[-4:] == [

@@ -110,7 +110,9 @@ def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
     monkeypatch.setattr(meter, "time", clock)
     sizes = iter([300, 320])
     monkeypatch.setattr(waits, "memory", lambda processes: SimpleNamespace(value=next(sizes)))
-    turn = waits.train(lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6)
+    turn = waits.train(
+        lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6
+    )
     right = {"lost": 9, "memory": 20, "wait": 25, "first batch": 7, "read before it": 5}
     assert {name: turn[name].value for name in right} == right
     assert contest.cost(turn) == 9
@@ -134,7 +136,9 @@ def test_a_loader_sets_its_pace(job, name):
     assert result["rows"]
 
 
-@pytest.mark.parametrize(("cuda", "reason"), [(None, "needs a PyTorch for CUDA 13"), ("13.0", "can't build the stand-in")])
+@pytest.mark.parametrize(
+    ("cuda", "reason"), [(None, "needs a PyTorch for CUDA 13"), ("13.0", "can't build the stand-in")]
+)
 def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
     monkeypatch.setattr("torch.accelerator", SimpleNamespace(is_available=lambda: False), raising=False)
     monkeypatch.setattr("torch.version.cuda", cuda)
@@ -182,7 +186,9 @@ def test_other_work_is_rejected():
 
 
 def test_a_setting_reaches_the_loader_and_its_dataset(job):
-    loader = waits.dataloader("torch.utils.data", lambda folder, num_proc: range(num_proc), 1, job.root, workers=2, num_proc=7)
+    loader = waits.dataloader(
+        "torch.utils.data", lambda folder, num_proc: range(num_proc), 1, job.root, workers=2, num_proc=7
+    )
     assert (loader.num_workers, len(loader)) == (2, 7)
 
 

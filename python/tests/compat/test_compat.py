@@ -113,7 +113,11 @@ def test_shard_boundaries(name, monkeypatch):
 def parameters(function):
     """Return the kind, position and default of each parameter. Keyword-only ones have no position."""
     return {
-        p.name: [p.kind.name, None if p.kind is p.KEYWORD_ONLY else i, None if p.default is p.empty else repr(p.default)]
+        p.name: [
+            p.kind.name,
+            None if p.kind is p.KEYWORD_ONLY else i,
+            None if p.default is p.empty else repr(p.default),
+        ]
         for i, p in enumerate(inspect.signature(function).parameters.values())
     }
 
@@ -163,7 +167,12 @@ def record_states(release):
         if "tail" not in shape and shape.get("rank") != 0:
             states += [during[-1], loader.state_dict()]  # at the last batch, and after the loop
         for state in states:
-            yield {"order": order, "options": options, "state": state, "passes": two_passes(stored(options, release), state)}
+            yield {
+                "order": order,
+                "options": options,
+                "state": state,
+                "passes": two_passes(stored(options, release), state),
+            }
 
 
 def record_boundaries():

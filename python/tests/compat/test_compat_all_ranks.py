@@ -114,7 +114,9 @@ def on_two_ranks(work: Work, release: str, folder: pathlib.Path) -> None:
     # A fork needn't import PyTorch again. But forks aren't safe on macOS, and can't start threads in the emulator for arm64.
     method = "fork" if (sys.platform, platform.machine()) == ("linux", "x86_64") else "spawn"
     with tempfile.TemporaryDirectory() as temporary:
-        torch.multiprocessing.start_processes(run_rank, (f"{temporary}/store", work, release, folder), nprocs=2, start_method=method)
+        torch.multiprocessing.start_processes(
+            run_rank, (f"{temporary}/store", work, release, folder), nprocs=2, start_method=method
+        )
 
 
 @pytest.mark.parametrize("release", since("0c057455"))

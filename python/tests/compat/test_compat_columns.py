@@ -35,7 +35,9 @@ NOON = datetime(2020, 7, 1, 12, 0, 1, 5)
 # The keys of tagged JSON, and the fields of the metadata shardfeed:kind. These lack $$bad, which needs a source that can't be
 # read, and "json", which write turns into an exact column.
 TAGS = "bytes image decimal date time duration timestamp tuple dict tensor field".split()
-MEANINGS = '"bool": "list": "tagged": "unit": "key": "columns": "exact": "member": "nulls":"none" "nulls":"list"'.split()
+MEANINGS = (
+    '"bool": "list": "tagged": "unit": "key": "columns": "exact": "member": "nulls":"none" "nulls":"list"'.split()
+)
 
 
 def typed_rows() -> list[dict[str, Any]]:
@@ -53,10 +55,22 @@ def typed_rows() -> list[dict[str, Any]]:
         "flags": [True, False],
         "pair": [1, 2],
         "words": ["a", "é"],
-        "meta": {"n": 1, "ok": True, "text": "x", "at": NOON, "cost": Decimal("0.5"), "ids": [3, 4], "inner": {"raw": b"\0\xff"}},
+        "meta": {
+            "n": 1,
+            "ok": True,
+            "text": "x",
+            "at": NOON,
+            "cost": Decimal("0.5"),
+            "ids": [3, 4],
+            "inner": {"raw": b"\0\xff"},
+        },
         "chat": [{"role": "user", "at": date(2020, 1, 2)}],
     }
-    return [full, dict.fromkeys(full), {**full, "price": Decimal("-20.00"), "words": [], "meta": dict.fromkeys(full["meta"])}]
+    return [
+        full,
+        dict.fromkeys(full),
+        {**full, "price": Decimal("-20.00"), "words": [], "meta": dict.fromkeys(full["meta"])},
+    ]
 
 
 def object_rows() -> list[dict[str, Any]]:
@@ -72,7 +86,14 @@ def object_rows() -> list[dict[str, Any]]:
             "pair": [1, 2],
             "flag": True,
         },
-        {"any": [], "mixed": ["text"], "meta": {"n": 2, "other": (0.5,)}, "photo": {"picture": picture}, "pair": [3, 4], "flag": False},
+        {
+            "any": [],
+            "mixed": ["text"],
+            "meta": {"n": 2, "other": (0.5,)},
+            "photo": {"picture": picture},
+            "pair": [3, 4],
+            "flag": False,
+        },
         {"any": None, "mixed": None, "meta": {}, "photo": {"picture": picture}, "pair": [5, 6], "flag": True},
     ]
 
@@ -107,7 +128,11 @@ def flat_table() -> Any:
 
 
 def json_lines(folder: pathlib.Path) -> pathlib.Path:
-    rows = [{"meta": {"a": 1, "b": [1, 2]}, "any": [1, "a"]}, {"meta": {"a": None}, "any": {"k": None}}, {"meta": None, "any": None}]
+    rows = [
+        {"meta": {"a": 1, "b": [1, 2]}, "any": [1, "a"]},
+        {"meta": {"a": None}, "any": {"k": None}},
+        {"meta": None, "any": None},
+    ]
     (folder / "source.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     return folder / "source.jsonl"
 
@@ -151,7 +176,9 @@ def contents(path: pathlib.Path) -> dict[str, object]:
     """Return the rows as they are and with their nulls filled, and the batch of all."""
     index = json.loads((path / "index.json").read_text())
     ragged = [column for column in index["schema"] if -1 in column.get("shape", ())]
-    pad = {column["name"]: 0 for column in ragged if column["type"] != "uint8" or column["name"] == "flags"}  # not text or bytes
+    pad = {
+        column["name"]: 0 for column in ragged if column["type"] != "uint8" or column["name"] == "flags"
+    }  # not text or bytes
     if index["version"] == 2:  # its schema lacks the typed columns
         pad.update(dict.fromkeys(TYPED_LISTS.get(path.name, ()), 0))
     with Loader(path, 3, shuffle=False, fill=7, pad=pad, as_="numpy", num_workers=0) as loader:

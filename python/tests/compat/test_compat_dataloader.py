@@ -115,7 +115,10 @@ CASES = {
     "persistent": lambda: (Rows(), {"shuffle": True, "worker_init_fn": start_worker, "persistent_workers": True}),
     "epoch-sampler": lambda: (LongRows(), {"sampler": of_rank_1()}),
     "epoch-sampler-init": lambda: (LongRows(), {"sampler": of_rank_1(), "worker_init_fn": start_worker}),
-    "epoch-sampler-generator": lambda: (LongRows(), {"sampler": of_rank_1(), "generator": torch.Generator().manual_seed(8)}),
+    "epoch-sampler-generator": lambda: (
+        LongRows(),
+        {"sampler": of_rank_1(), "generator": torch.Generator().manual_seed(8)},
+    ),
     "hidden-epoch": lambda: (Rows(), {"sampler": HiddenEpoch()}),
     "iterable": lambda: (Stateless(), {"worker_init_fn": start_worker}),
     "iterable-persistent": lambda: (Stateless(), {"worker_init_fn": start_worker, "persistent_workers": True}),
@@ -203,9 +206,21 @@ def write_photos(folder):
 NORMAL = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 # GaussianBlur and the noise of RandomErasing are missing, since their last bits depend on the CPU.
 RECIPES = {
-    "training": lambda t: [t.RandomResizedCrop(16), t.RandomHorizontalFlip(), t.ToTensor(), t.Normalize(*NORMAL), t.RandomErasing()],
+    "training": lambda t: [
+        t.RandomResizedCrop(16),
+        t.RandomHorizontalFlip(),
+        t.ToTensor(),
+        t.Normalize(*NORMAL),
+        t.RandomErasing(),
+    ],
     "evaluation": lambda t: [t.Resize(20, t.InterpolationMode.BICUBIC), t.CenterCrop(16), t.PILToTensor()],
-    "padded": lambda t: [t.RandomCrop(24, padding=4), t.RandomVerticalFlip(), t.RandomGrayscale(0.5), t.RandomSolarize(99), t.PILToTensor()],
+    "padded": lambda t: [
+        t.RandomCrop(24, padding=4),
+        t.RandomVerticalFlip(),
+        t.RandomGrayscale(0.5),
+        t.RandomSolarize(99),
+        t.PILToTensor(),
+    ],
     "colors": lambda t: [t.RandomCrop(24), t.RandomApply([t.ColorJitter(0.4, 0.4, 0.4, 0.1)], 0.8), t.PILToTensor()],
     "randaugment": lambda t: [t.RandomCrop(24), t.RandAugment(), t.PILToTensor()],
     "trivialaugment": lambda t: [t.RandomCrop(24), t.TrivialAugmentWide(), t.PILToTensor()],
@@ -221,7 +236,9 @@ def collate_images(rows):
 
 def native_passes(folder, recipe, version, workers=0):
     transforms = pytest.importorskip(f"torchvision.{version}")
-    photos = pytest.importorskip("torchvision.datasets").ImageFolder(folder, transforms.Compose(RECIPES[recipe](transforms)))
+    photos = pytest.importorskip("torchvision.datasets").ImageFolder(
+        folder, transforms.Compose(RECIPES[recipe](transforms))
+    )
     seed_all(3)
     with shardfeed.DataLoader(photos, 4, shuffle=True, num_workers=workers, collate_fn=collate_images) as loader:
         batches = passes(loader, [0, 1])
@@ -252,4 +269,6 @@ if __name__ == "__main__":
     record("dataloader-states", release, list(record_states()))
     with tempfile.TemporaryDirectory() as photos:
         write_photos(pathlib.Path(photos))
-        record("dataloader-pixels", release, [{"name": case, "passes": native_passes(photos, *case)} for case in PIXELS])
+        record(
+            "dataloader-pixels", release, [{"name": case, "passes": native_passes(photos, *case)} for case in PIXELS]
+        )

@@ -31,12 +31,16 @@ def write_data(folder):
         (folder / name).mkdir()
         for file in range(files):
             ids = range(file * rows, (file + 1) * rows)
-            lines = [{"label": "abcdefg"[i * i % 7], "input_ids": [len(name) * 1000 + i] * (1 + i * i % 13)} for i in ids]
+            lines = [
+                {"label": "abcdefg"[i * i % 7], "input_ids": [len(name) * 1000 + i] * (1 + i * i % 13)} for i in ids
+            ]
             (folder / name / f"{file}.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
     (folder / "photos").mkdir()
     for i in range(24):
         y, x = numpy.mgrid[: 30 + i % 4 * 7, : 40 + i % 3 * 9]
-        pytest.importorskip("PIL.Image").fromarray(numpy.uint8(numpy.dstack([4 * x, 4 * y, 0 * x + i]))).save(folder / f"photos/{i:02}.png")
+        pytest.importorskip("PIL.Image").fromarray(numpy.uint8(numpy.dstack([4 * x, 4 * y, 0 * x + i]))).save(
+            folder / f"photos/{i:02}.png"
+        )
 
 
 @pytest.fixture(scope="module")
@@ -103,7 +107,10 @@ CASES = {
     "crops-shorthand": lambda f: (f / "photos", {"image_size": 8, "image_crop": "random", "image_flip": True}),
     "crops-transform": lambda f: (f / "photos", {"transform": {"image": numpy.asarray}, **CROPS}),
     "crops-weighted": lambda f: (weighted(Dataset(f / "photos")), CROPS),
-    "crops-weighted-transform": lambda f: (weighted(Dataset(f / "photos")), {"transform": {"image": numpy.asarray}, **CROPS}),
+    "crops-weighted-transform": lambda f: (
+        weighted(Dataset(f / "photos")),
+        {"transform": {"image": numpy.asarray}, **CROPS},
+    ),
     "map-style": lambda f: (Draws(), {}),
     "own-sampler": lambda f: (f / "web", {"sampler": ByEpoch(), **PAD}),
     "own-sampler-map-style": lambda f: (Draws(), {"sampler": ByEpoch()}),
@@ -181,7 +188,12 @@ def test_distributed_checkpoint(name, steps, release, folder):
 
 def rows_of_index(name, release):
     data = Dataset(RELEASES[release] / "indexes" / name)
-    return {"name": name, "columns": data.columns, "rows": len(data), "sha256": digest(data.__getitems__(range(len(data))))}
+    return {
+        "name": name,
+        "columns": data.columns,
+        "rows": len(data),
+        "sha256": digest(data.__getitems__(range(len(data)))),
+    }
 
 
 @each_release
@@ -221,4 +233,6 @@ if __name__ == "__main__":
         write_data(pathlib.Path(temporary))
         record("states", release, list(record_states(pathlib.Path(temporary))))
         record("checkpoints", release, list(record_checkpoints(pathlib.Path(temporary), release)))
-    record("indexes", release, [rows_of_index(name, release) for name in sorted(os.listdir(RELEASES[release] / "indexes"))])
+    record(
+        "indexes", release, [rows_of_index(name, release) for name in sorted(os.listdir(RELEASES[release] / "indexes"))]
+    )

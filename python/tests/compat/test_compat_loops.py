@@ -176,7 +176,10 @@ ITERATORS = {
     "files-peek": (lambda path: Loader(path, 4), peek),
     "list-set-epoch": (lambda path: Loader(ROWS, 4, num_workers=0), lambda loader: loader.set_epoch(3)),
     "sampler-peek": (lambda path: Loader(path, 4, sampler=torch.utils.data.DistributedSampler(ROWS, 1, 0)), peek),
-    "endless-second-loop": (lambda path: Loader(Stream(path, window=10), 4, num_workers=0), lambda loader: take(loader, 3)),
+    "endless-second-loop": (
+        lambda path: Loader(Stream(path, window=10), 4, num_workers=0),
+        lambda loader: take(loader, 3),
+    ),
     "stream-reload": (lambda path: Loader(Stream(path, dict, length=48, window=10), 4, num_workers=0), reload),
     "dataloader-reload": (lambda path: DataLoader(ROWS, 4, shuffle=True), reload),
     "state-in-iterator": (lambda path: DataLoader(StateInIterator(), 4), nothing),
@@ -230,7 +233,9 @@ def distributed(kind):
 
 
 def accumulating(data):
-    return lambda path, rank, ranks: Loader(data(path), 2, rank=rank, world_size=ranks, accumulation=4 // ranks, num_workers=0)
+    return lambda path, rank, ranks: Loader(
+        data(path), 2, rank=rank, world_size=ranks, accumulation=4 // ranks, num_workers=0
+    )
 
 
 # Each has the loader of a rank, and the number of ranks in each stage of a run. An optimizer step always has 8 rows.

@@ -77,7 +77,9 @@ def make_later():
     return {
         "stream": started(load(shardfeed.Stream("rows.jsonl", length=10), pad={"tokens": 0})),
         "stream-mixture": started(load(shardfeed.mix({"a": stream, "b": stream}, [2, 1], 10))),
-        "named-mixture": started(load(shardfeed.mix({"a": rows, "b": rows}, [2, 1], 10), pad={"tokens": 0}, order="streaming:auto")),
+        "named-mixture": started(
+            load(shardfeed.mix({"a": rows, "b": rows}, [2, 1], 10), pad={"tokens": 0}, order="streaming:auto")
+        ),
         "dataloader": started(shardfeed.DataLoader(range(9), 2, sampler=[7, 3, 8, 0, 2, 5])),
     }
 
@@ -117,7 +119,11 @@ def make_kept():
 def summary(value):
     """Return rows, batches and other objects as plain values."""
     if isinstance(value, dict):
-        return [type(value).__name__, getattr(value, "index", None), {name: summary(each) for name, each in value.items()}]
+        return [
+            type(value).__name__,
+            getattr(value, "index", None),
+            {name: summary(each) for name, each in value.items()},
+        ]
     if hasattr(value, "tolist"):
         return value.tolist()
     return value if isinstance(value, (int, float, str, list)) else getattr(value, "__name__", repr(value))
@@ -136,13 +142,18 @@ def released(tmp_path_factory):
 
     def cases_of(release):
         cases = pickle.loads((RELEASES[release] / "python.pickle").read_bytes())
-        return {name: (pickled.replace(as_pickled("FOLDER"), as_pickled(folder)), want) for name, (pickled, want) in cases.items()}
+        return {
+            name: (pickled.replace(as_pickled("FOLDER"), as_pickled(folder)), want)
+            for name, (pickled, want) in cases.items()
+        }
 
     return {release: cases_of(release) for release in since("462510b")}
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # a release may add warnings
-@pytest.mark.parametrize("release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)])
+@pytest.mark.parametrize(
+    "release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)]
+)
 def test_pickle(released, release, name):
     if library := {"list": "torch", "dataloader": "torch", "resumed-dataloader": "torch", "with-jax": "jax"}.get(name):
         pytest.importorskip(library)
@@ -153,7 +164,10 @@ def test_pickle(released, release, name):
 @pytest.mark.parametrize("release", since("462510b"))
 def test_pickle_imports_the_package(released, release):
     program = "import pickle, sys; print(len(pickle.load(sys.stdin.buffer)))"
-    assert subprocess.check_output([sys.executable, "-c", program], input=released[release]["transform"][0]).strip() == b"3"
+    assert (
+        subprocess.check_output([sys.executable, "-c", program], input=released[release]["transform"][0]).strip()
+        == b"3"
+    )
 
 
 @pytest.mark.parametrize("release", since("462510b"))
@@ -191,7 +205,10 @@ if __name__ == "__main__":
             objects |= make_kept()
         for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
-            cases[name] = pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")), [summary(item) for item in pickle.loads(pickled)]
+            cases[name] = (
+                pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")),
+                [summary(item) for item in pickle.loads(pickled)],
+            )
     saved = io.BytesIO()
     torch.save({"images": Images(size=2)}, saved)
     cases["torch"] = saved.getvalue(), None

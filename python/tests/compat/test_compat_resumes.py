@@ -50,11 +50,15 @@ def write_data(folder):
 
 
 def of_files(name, **options):
-    return lambda folder, rank, ranks: shardfeed.Loader(folder / name, 6 // ranks, rank=rank, world_size=ranks, as_="numpy", **options)
+    return lambda folder, rank, ranks: shardfeed.Loader(
+        folder / name, 6 // ranks, rank=rank, world_size=ranks, as_="numpy", **options
+    )
 
 
 def distributed(kind):
-    return lambda _, rank, ranks: getattr(shardfeed, kind)(ROWS, 6 // ranks, sampler=torch.utils.data.DistributedSampler(ROWS, ranks, rank))
+    return lambda _, rank, ranks: getattr(shardfeed, kind)(
+        ROWS, 6 // ranks, sampler=torch.utils.data.DistributedSampler(ROWS, ranks, rank)
+    )
 
 
 # Each has the loader of a rank, and the numbers of ranks that save and that resume.
@@ -96,7 +100,12 @@ def resumed(name, folder, state):
         with as_rank(rank, ranks):
             loader = make(folder, rank, ranks)
             loader.load_state_dict(state)
-            rows.append([[(batch if torch.is_tensor(batch) else batch["tokens"]).tolist() for batch in loader] for _ in range(2)])
+            rows.append(
+                [
+                    [(batch if torch.is_tensor(batch) else batch["tokens"]).tolist() for batch in loader]
+                    for _ in range(2)
+                ]
+            )
     return rows
 
 
@@ -114,4 +123,8 @@ if __name__ == "__main__":
         folder = pathlib.Path(temporary)
         write_data(folder)
         states = {name: saved(name, folder) for name in CASES}
-        record("resumes", sys.argv[1], [{"name": name, "state": state, "rows": resumed(name, folder, state)} for name, state in states.items()])
+        record(
+            "resumes",
+            sys.argv[1],
+            [{"name": name, "state": state, "rows": resumed(name, folder, state)} for name, state in states.items()],
+        )

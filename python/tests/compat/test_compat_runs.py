@@ -81,13 +81,19 @@ CASES = {
     "dataset": lambda f: [Stage(f / "web", DRAWS)],
     "dataset-within-a-step": lambda f: [Stage(f / "books", {"order": "streaming", **PAD}, accumulation=3, batches=8)],
     "map-style": lambda f: [Stage(Draws())],
-    "other-weights": lambda f: [Stage(datasets(f, 80, web=7, code=3), DRAWS), Stage(datasets(f, 120, web=1, books=1), DRAWS)],
+    "other-weights": lambda f: [
+        Stage(datasets(f, 80, web=7, code=3), DRAWS),
+        Stage(datasets(f, 120, web=1, books=1), DRAWS),
+    ],
     "stream-within-a-step": lambda f: [Stage(web(f).pack(32), accumulation=3, batches=4)],
     "stream-epochs": lambda f: [Stage(web(f, None, length=36), DRAWS)],
     "other-transform": lambda f: [Stage(web(f), PAD), Stage(web(f, tokenize_fewer), PAD)],
     "other-batched-transform": lambda f: [Stage(web(f).pack(32)), Stage(web(f, tokenize_all, batched=True).pack(32))],
     "other-packed-length": lambda f: [Stage(web(f).pack(32)), Stage(web(f).pack(48))],
-    "other-global-batch": lambda f: [Stage(web(f).pack(32)), Stage(web(f).pack(32), batch_size=5, accumulation=1, batches=3)],
+    "other-global-batch": lambda f: [
+        Stage(web(f).pack(32)),
+        Stage(web(f).pack(32), batch_size=5, accumulation=1, batches=3),
+    ],
     "repaired-file": lambda f: [Stage(web(f).pack(32)), Stage(web(repaired(f)).pack(32))],
     "skip": lambda f: [Stage(streams(f, web=5, books=2), skipped=10)],
     "change-after-skip": lambda f: [Stage(web(f).pack(32), skipped=10), Stage(web(f, tokenize_fewer).pack(32))],
@@ -96,7 +102,10 @@ CASES = {
 LATER_CASES = {
     "kept": lambda f: [Stage(keeping(illustrated(f), 11, too_long="drop"))],
     "kept-positions": lambda f: [Stage(illustrated(f).pack(16, keep=["pixel_values", "position_ids"], flatten=True))],
-    "kept-stream": lambda f: [Stage(keeping(web(f, illustrate), 11, too_long="drop")), Stage(keeping(web(f, illustrate)))],
+    "kept-stream": lambda f: [
+        Stage(keeping(web(f, illustrate), 11, too_long="drop")),
+        Stage(keeping(web(f, illustrate))),
+    ],
     "kept-mixture": lambda f: [Stage(mix({"a": keeping(web(f, illustrate)), "b": keeping(illustrated(f))}, [2, 1]))],
     "other-lanes": lambda f: [Stage(web(f).pack(32)), Stage(Stream(f / "web", tokenize, lanes=4, window=12).pack(32))],
 }
@@ -109,10 +118,17 @@ def oldest_with(name: str) -> str:
 
 def run(stage: Stage, states: States | None, allow_changes: bool, workers: int = 0) -> tuple[States, list[list[str]]]:
     """Run a stage from the states of all earlier ranks. Return for each rank its state, and a hash of each batch."""
-    options = {"accumulation": stage.accumulation, "allow_changes": allow_changes, "num_workers": workers, **stage.options}
+    options = {
+        "accumulation": stage.accumulation,
+        "allow_changes": allow_changes,
+        "num_workers": workers,
+        **stage.options,
+    }
     after, rows = [], []
     for rank in range(stage.ranks):
-        with Loader(stage.data, stage.batch_size, seed=5, rank=rank, world_size=stage.ranks, as_="numpy", **options) as loader:
+        with Loader(
+            stage.data, stage.batch_size, seed=5, rank=rank, world_size=stage.ranks, as_="numpy", **options
+        ) as loader:
             keys = [sorted(loader.state_dict())]
             if states:
                 loader.load_state_dict(states if "bookmarks" in states[0] else states[0])
@@ -142,7 +158,12 @@ def what_follows(stages: list[Stage], saved: list[States], workers: int = 0) -> 
     found: dict[str, object] = {"consumed": counts(saved[-1])}
     for way, start in ways.items():
         states, rows = run(*start, workers)
-        found[way] = {"rows": rows, "epoch": states[0]["epoch"], "batch": states[0]["batch"], "consumed": counts(states)}
+        found[way] = {
+            "rows": rows,
+            "epoch": states[0]["epoch"],
+            "batch": states[0]["batch"],
+            "consumed": counts(states),
+        }
     return found
 
 

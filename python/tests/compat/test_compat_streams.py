@@ -26,7 +26,12 @@ pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
 
 
 def draws():
-    return [random.randrange(1000), int(numpy.random.randint(1000)), int(torch.randint(1000, ())), shardfeed.sample_seed() % 1000]
+    return [
+        random.randrange(1000),
+        int(numpy.random.randint(1000)),
+        int(torch.randint(1000, ())),
+        shardfeed.sample_seed() % 1000,
+    ]
 
 
 def tokenize(row):
@@ -47,7 +52,9 @@ def add_draws(row):
 
 def streams(f, length=None, **weights):
     """Return a mixture of packed Streams, and of a Dataset if books has a weight."""
-    sources = {name: Dataset(f / name) if name == "books" else Stream(f / name, tokenize, window=12) for name in weights}
+    sources = {
+        name: Dataset(f / name) if name == "books" else Stream(f / name, tokenize, window=12) for name in weights
+    }
     return mix({name: source.pack(32, "input_ids") for name, source in sources.items()}, list(weights.values()), length)
 
 
@@ -70,14 +77,33 @@ CASES = {
     "mixed-changed": lambda f: ([streams(f, 80, web=7, code=3), streams(f, 96, web=1, books=1)], {}),
     "auto": lambda f: ([f / "web"], AUTO),
     "auto-transform": lambda f: ([datasets(f, 80, web=7, code=3)], {"transform": add_draws, **AUTO}),
-    "auto-crops": lambda f: ([f / "photos"], {"order": "streaming:auto", "images": Images((8, 6), crop="random", flip=True)}),
-    "auto-changed": lambda f: ([datasets(f, 80, web=7, code=3), datasets(f, 120, web=1, books=1), datasets(f, 144, web=1, code=4)], AUTO),
-    "changed": lambda f: ([datasets(f, 80, web=7, code=3), datasets(f, 120, web=1, books=1)], {"transform": add_draws, **PAD}),
+    "auto-crops": lambda f: (
+        [f / "photos"],
+        {"order": "streaming:auto", "images": Images((8, 6), crop="random", flip=True)},
+    ),
+    "auto-changed": lambda f: (
+        [datasets(f, 80, web=7, code=3), datasets(f, 120, web=1, books=1), datasets(f, 144, web=1, code=4)],
+        AUTO,
+    ),
+    "changed": lambda f: (
+        [datasets(f, 80, web=7, code=3), datasets(f, 120, web=1, books=1)],
+        {"transform": add_draws, **PAD},
+    ),
 }
 
 
 def loader_of(data, options, rank, world, workers=0):
-    return Loader(data, 8 // world, seed=5, rank=rank, world_size=world, as_="numpy", num_workers=workers, allow_changes=True, **options)
+    return Loader(
+        data,
+        8 // world,
+        seed=5,
+        rank=rank,
+        world_size=world,
+        as_="numpy",
+        num_workers=workers,
+        allow_changes=True,
+        **options,
+    )
 
 
 def take(loader, steps):

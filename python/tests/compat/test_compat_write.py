@@ -75,8 +75,13 @@ class InPlace:
 
 def chat(n: int) -> dict[str, object]:
     """Return a chat with a call of one of two tools, whose arguments differ."""
-    call = {"name": "add", "arguments": {"a": n, "b": 2}} if n % 3 else {"name": "weather", "arguments": {"city": "Oslo"}}
-    return {"n": n, "messages": [{"role": "user", "content": "?"}, {"role": "assistant", "tool_calls": [{"function": call}]}]}
+    call = (
+        {"name": "add", "arguments": {"a": n, "b": 2}} if n % 3 else {"name": "weather", "arguments": {"city": "Oslo"}}
+    )
+    return {
+        "n": n,
+        "messages": [{"role": "user", "content": "?"}, {"role": "assistant", "tool_calls": [{"function": call}]}],
+    }
 
 
 # Each returns the text of a file with some rows. The first column of the CSV file is the index, as pandas writes it.
@@ -127,7 +132,9 @@ def parts_from(first: int) -> Iterator[int]:
 
 def convert(path: str, first: int, source: str = SOURCE) -> None:
     for part in parts_from(first):
-        subprocess.run([_command.path(), "convert", source, "--out", path, "--rows=450", f"--part={part}/2"], check=True)
+        subprocess.run(
+            [_command.path(), "convert", source, "--out", path, "--rows=450", f"--part={part}/2"], check=True
+        )
 
 
 def write_copy(path: str, first: int, source: str) -> None:
@@ -171,7 +178,9 @@ def jobs_of(release: str) -> list[str]:
     return [name for name in JOBS if name not in TYPED_JOBS] if release in since("39bebf54") else ["whole"]
 
 
-each_job = pytest.mark.parametrize("release, name", [(release, name) for release in since("332288a") for name in jobs_of(release)])
+each_job = pytest.mark.parametrize(
+    "release, name", [(release, name) for release in since("332288a") for name in jobs_of(release)]
+)
 
 
 def fixture_of(release: str, name: str, place: str) -> pathlib.Path:
@@ -187,7 +196,9 @@ def types_of(shards: Iterable[bytes]) -> list[list[str]]:
     """Return the different lists of columns that pyarrow finds in some shards. The last item is the table's metadata."""
     ipc = pytest.importorskip("pyarrow.ipc")
     schemas = [ipc.open_file(shard).schema for shard in shards]
-    return distinct([[*(f"{field.name}: {field.type}" for field in schema), str(schema.metadata)] for schema in schemas])
+    return distinct(
+        [[*(f"{field.name}: {field.type}" for field in schema), str(schema.metadata)] for schema in schemas]
+    )
 
 
 def types_in(folder: pathlib.Path) -> list[list[str]]:
@@ -258,6 +269,12 @@ if __name__ == "__main__":
     os.chdir(WORKING_DIRECTORY)
     with tempfile.TemporaryDirectory() as root, versitygw(pathlib.Path(root)) as address:
         os.environ.update(AWS_ENDPOINT_URL=f"http://{address}", AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET)
-        os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, AWS_EC2_METADATA_DISABLED="true")
+        os.environ.update(
+            AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, AWS_EC2_METADATA_DISABLED="true"
+        )
         put_source(S3Bucket(address, pathlib.Path(root)))
-        record("writes", release, [record_job(release, name, S3Bucket(address, pathlib.Path(root))) for name in jobs_of(release)])
+        record(
+            "writes",
+            release,
+            [record_job(release, name, S3Bucket(address, pathlib.Path(root))) for name in jobs_of(release)],
+        )

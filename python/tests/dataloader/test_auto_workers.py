@@ -35,7 +35,9 @@ def is_running(process):
     return False
 
 
-@pytest.mark.parametrize("kind, method", [(DataLoader, "fork"), (Loader, "fork"), (partial(Loader, as_="numpy"), "spawn")])
+@pytest.mark.parametrize(
+    "kind, method", [(DataLoader, "fork"), (Loader, "fork"), (partial(Loader, as_="numpy"), "spawn")]
+)
 def test_later_workers_have_the_dataset_and_the_files_of_the_start(kind, method, monkeypatch):
     data, seen = Changing(), set()
     steer(monkeypatch, lambda: 2 if data.value == 1 else 3, lambda: 0)
@@ -80,12 +82,21 @@ def test_a_replacement_repeats_no_random_numbers(kind, monkeypatch):
     own = []
 
     def init(number):
-        own.extend([numpy.random.default_rng(number), random.Random(number), numpy.random.RandomState(number + 99), random.Random(random.random())])
+        own.extend(
+            [
+                numpy.random.default_rng(number),
+                random.Random(number),
+                numpy.random.RandomState(number + 99),
+                random.Random(random.random()),
+            ]
+        )
         own.append(torch.Generator().manual_seed(number + 199))
 
     def get(row):
         assert torch.utils.data.get_worker_info().id < 2
-        return [each.random() for each in own[:-1]] + [torch.rand((), dtype=float, generator=own[-1]).item()], torch.utils.data.get_worker_info().seed
+        return [each.random() for each in own[:-1]] + [
+            torch.rand((), dtype=float, generator=own[-1]).item()
+        ], torch.utils.data.get_worker_info().seed
 
     steer(monkeypatch, lambda: 2, lambda: 0)
     outgrow(monkeypatch, lambda batches: True)
@@ -152,7 +163,9 @@ def test_ctrl_c_in_a_hook_of_fork_is_not_lost():
 def test_later_workers_unpickle_once_and_share_memory(method, monkeypatch):
     steer(monkeypatch, lambda: 4, lambda: 0)
     data, reads, seen = Reopening(multiprocessing.get_context(method).Value("q")), [], set()
-    with Loader(data, shuffle=False, as_="numpy", num_workers="auto", multiprocessing_context=method, collate_fn=list) as loader:
+    with Loader(
+        data, shuffle=False, as_="numpy", num_workers="auto", multiprocessing_context=method, collate_fn=list
+    ) as loader:
         for ((copies, pid, read),) in islice(loader, 10**6):
             assert copies == 1
             reads.append(read)
@@ -167,7 +180,9 @@ def test_a_replaced_worker_loses_nothing_of_a_queue(monkeypatch):
     steer(monkeypatch, lambda: 2, lambda: 0)
     outgrow(monkeypatch, lambda batches: True)
     monkeypatch.setattr(pool, "_IDLE_SECONDS", 0.01)
-    with DataLoader(Rows(8, lambda row: queue.put((row, bytes(1 << 20))) or row), num_workers="auto", persistent_workers=True) as loader:
+    with DataLoader(
+        Rows(8, lambda row: queue.put((row, bytes(1 << 20))) or row), num_workers="auto", persistent_workers=True
+    ) as loader:
         list(loader)
         assert sorted(queue.get(timeout=60)[0] for _ in range(8)) == list(range(8))
 
@@ -287,7 +302,13 @@ def test_the_shared_memory_of_its_batches_is_a_workers_memory():
 
 
 @needs_smaps
-@pytest.mark.parametrize("allocate", [lambda size: numpy.frombuffer(mmap.mmap(-1, size), "uint8"), lambda size: torch.empty(size, dtype=torch.uint8).share_memory_()])
+@pytest.mark.parametrize(
+    "allocate",
+    [
+        lambda size: numpy.frombuffer(mmap.mmap(-1, size), "uint8"),
+        lambda size: torch.empty(size, dtype=torch.uint8).share_memory_(),
+    ],
+)
 def test_its_anonymous_shared_memory_is_a_workers_memory(allocate):
     size = 16 << 20
     before = MemoryWatch(is_fork=False).own_bytes(limit=1)

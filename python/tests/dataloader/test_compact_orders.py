@@ -45,7 +45,9 @@ def test_rows_and_generators_are_pytorchs(name):
 @pytest.mark.parametrize("name", [*SAMPLERS, "torchdata's"])
 def test_a_start_and_a_resume_take_little_memory(name):
     def make():
-        return DataLoader(ROWS, 8, sampler=SAMPLERS[name](None)) if name in SAMPLERS else StatefulDataLoader(ROWS, 8, True)
+        return (
+            DataLoader(ROWS, 8, sampler=SAMPLERS[name](None)) if name in SAMPLERS else StatefulDataLoader(ROWS, 8, True)
+        )
 
     first, second = make(), make()
     next(iter(first))

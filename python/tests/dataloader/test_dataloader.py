@@ -57,7 +57,12 @@ class Large:
         return 12
 
     def __getitem__(self, row):
-        return {"tensor": torch.full((3, 64, 64), float(row)), "array": numpy.full(9000, row), "row": row, "name": str(row)}
+        return {
+            "tensor": torch.full((3, 64, 64), float(row)),
+            "array": numpy.full(9000, row),
+            "row": row,
+            "name": str(row),
+        }
 
 
 @pytest.mark.parametrize("data", [Large(), Subset(Large(), range(1, 12))])
@@ -75,7 +80,9 @@ def test_large_batches_stay_while_they_are_kept(data, collate):
 
 @pytest.mark.parametrize("kind", [torch.Tensor, numpy.ndarray, int])
 def test_collator_that_the_program_has_registered(kind, monkeypatch):
-    monkeypatch.setitem(torch.utils.data._utils.collate.default_collate_fn_map, kind, lambda values, collate_fn_map: "own")
+    monkeypatch.setitem(
+        torch.utils.data._utils.collate.default_collate_fn_map, kind, lambda values, collate_fn_map: "own"
+    )
     batch = next(iter(DataLoader(Large(), 2, num_workers=1)))
     assert batch[{torch.Tensor: "tensor", numpy.ndarray: "array", int: "row"}[kind]] == "own"
 
@@ -97,7 +104,9 @@ def test_nothing_outlives_a_loop(ending):
     gc.disable()
     try:
         before = resources()
-        loader = DataLoader(Failing() if ending == "error" else Noisy(), 2, num_workers=2, persistent_workers=ending == "persistent")
+        loader = DataLoader(
+            Failing() if ending == "error" else Noisy(), 2, num_workers=2, persistent_workers=ending == "persistent"
+        )
         try:
             assert len(lists(loader, 2 if ending == "break" else None)) in (2, 11)
         except KeyError as error:
@@ -148,7 +157,9 @@ def test_goes_on_after_a_timeout():
 
 def test_what_workers_put_into_a_queue_arrives():
     queue = multiprocessing.Queue()
-    list(DataLoader(range(3), num_workers=1, collate_fn=lambda rows: queue.put([str(n) for n in range(1000 * rows[0])])))
+    list(
+        DataLoader(range(3), num_workers=1, collate_fn=lambda rows: queue.put([str(n) for n in range(1000 * rows[0])]))
+    )
     assert [len(queue.get(timeout=60)) for _ in range(3)] == [0, 1000, 2000]
 
 

@@ -65,7 +65,15 @@ class ErrorWithFields(Exception):
         self.code = code
 
 
-ERRORS = [ValueError, KeyError, IndexError, FileNotFoundError, OwnError, partial(ErrorWithFields, code=3), StopIteration]
+ERRORS = [
+    ValueError,
+    KeyError,
+    IndexError,
+    FileNotFoundError,
+    OwnError,
+    partial(ErrorWithFields, code=3),
+    StopIteration,
+]
 
 
 @pytest.fixture(autouse=True)
@@ -97,10 +105,15 @@ SAMPLES = {
     "pair": lambda x: (torch.full((2, 3), x), int(x)),
     "named": lambda x: Pair(numpy.full((2, 2), x, "float32"), numpy.int16(x)),
     "nested": lambda x: {"ids": [x, x + 1], "meta": OrderedDict(name=str(x).encode(), odd=int(x) % 2 == 1)},
-    "types": lambda x: [torch.tensor(x).to(kind) for kind in (torch.bfloat16, torch.bool, torch.uint8, torch.complex64)],
+    "types": lambda x: [
+        torch.tensor(x).to(kind) for kind in (torch.bfloat16, torch.bool, torch.uint8, torch.complex64)
+    ],
     "large": lambda x: {"image": torch.arange(3 * 96 * 96.0).reshape(3, 96, 96) + x, "mask": numpy.full((200, 200), x)},
     "growing": lambda x: torch.full((int(x) % 7 * 9000,), x),  # default_collate refuses these
-    "views": lambda x: (torch.arange(24.0).reshape(4, 6).add(x).T[::2], numpy.asfortranarray(numpy.arange(6).reshape(2, 3) + x)),
+    "views": lambda x: (
+        torch.arange(24.0).reshape(4, 6).add(x).T[::2],
+        numpy.asfortranarray(numpy.arange(6).reshape(2, 3) + x),
+    ),
     "empty": lambda x: (torch.empty(0, 3), x, {}),
     "with None": lambda x: (x, None),
 }
@@ -123,11 +136,17 @@ COLLATORS = {
     "record": lambda batch: Record(batch, "note"),
     "None": lambda batch: None,
     "one tensor twice": one_tensor_twice,
-    "channels last": lambda batch: numbers(batch).repeat(6000).reshape(2, 3, 40, 100).contiguous(memory_format=torch.channels_last),
+    "channels last": lambda batch: (
+        numbers(batch).repeat(6000).reshape(2, 3, 40, 100).contiguous(memory_format=torch.channels_last)
+    ),
     "sparse": lambda batch: numbers(batch).to_sparse(),
     "subclass": lambda batch: numbers(batch).as_subclass(Tagged),
     "gradient": lambda batch: numbers(batch).requires_grad_(),
-    "arrays": lambda batch: [numpy.array(["a", "雨"]), numpy.array([{}, None]), numpy.ma.masked_equal(numbers(batch).numpy(), 0)],
+    "arrays": lambda batch: [
+        numpy.array(["a", "雨"]),
+        numpy.array([{}, None]),
+        numpy.ma.masked_equal(numbers(batch).numpy(), 0),
+    ],
 }
 
 
@@ -140,7 +159,16 @@ def describe(value, seen=None):
         content = hash(dense.to(torch.complex128).numpy().tobytes())
         channels_last = dense.is_contiguous(memory_format=torch.channels_last)
         identity = seen.setdefault(id(value), len(seen))
-        return kind, value.dtype, value.layout, tuple(value.shape), value.requires_grad, channels_last, identity, content
+        return (
+            kind,
+            value.dtype,
+            value.layout,
+            tuple(value.shape),
+            value.requires_grad,
+            channels_last,
+            identity,
+            content,
+        )
     if isinstance(value, numpy.ndarray):
         content = hash(value.tobytes()) if value.size > 100 else value.tolist()
         return kind, value.dtype, value.shape, value.flags.writeable, content
@@ -296,7 +324,9 @@ STREAMS = {
     "stateful stream": StatefulStream,
     "rewinding stream": RewindingStream,
     "ChainDataset": lambda case: Stream(case) + SizedStream(case),
-    "IterDataPipe": lambda case: IterableWrapper(range(case.rows)).shuffle().sharding_filter().map(partial(sample, case)),
+    "IterDataPipe": lambda case: (
+        IterableWrapper(range(case.rows)).shuffle().sharding_filter().map(partial(sample, case))
+    ),
 }
 
 
@@ -389,7 +419,16 @@ ODD_ARGUMENTS = [
     {"seed": 1},
 ]
 # What a loop does, and how often.
-STEPS = {"next": 9, "next of the older": 3, "finish": 2, "iter": 2, "break": 1, "set_epoch": 1, "len": 1, "attributes": 1}
+STEPS = {
+    "next": 9,
+    "next of the older": 3,
+    "finish": 2,
+    "iter": 2,
+    "break": 1,
+    "set_epoch": 1,
+    "len": 1,
+    "attributes": 1,
+}
 ATTRIBUTES = "batch_size drop_last num_workers prefetch_factor persistent_workers pin_memory timeout in_order".split()
 
 
@@ -404,7 +443,9 @@ def choose_case(seed):
     case.key = rng.choice(list(KEYS))
     case.sample = rng.choice(list(SAMPLES))
     case.collator = rng.choice(["default", rng.choice(list(COLLATORS))])
-    case.sampler = "none" if case.stream else rng.choice(["eager", "lazy"] if case.dataset == "keys" else ["none", *SAMPLERS])
+    case.sampler = (
+        "none" if case.stream else rng.choice(["eager", "lazy"] if case.dataset == "keys" else ["none", *SAMPLERS])
+    )
     case.batch_sampler = rng.choice([None, None, None, *BATCH_SAMPLERS]) if case.sampler != "none" else None
     case.own_generator = rng.random() < 0.3
     case.init = rng.random() < 0.3
@@ -496,7 +537,10 @@ class Loop:
 
     def attributes(self):
         values = {name: getattr(self.loader, name) for name in ATTRIBUTES}
-        types = {name: type(getattr(self.loader, name)) for name in ("dataset", "sampler", "batch_sampler", "collate_fn", "generator")}
+        types = {
+            name: type(getattr(self.loader, name))
+            for name in ("dataset", "sampler", "batch_sampler", "collate_fn", "generator")
+        }
         return values, types
 
 

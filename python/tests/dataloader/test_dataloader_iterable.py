@@ -206,7 +206,9 @@ class Wrapper(IterableDataset):
     """Passes on the state of a stream of datasets, and reads that again and again."""
 
     def __init__(self, sets_epoch):
-        self.inner = pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)}).to_iterable_dataset(num_shards=2)
+        self.inner = (
+            pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)}).to_iterable_dataset(num_shards=2)
+        )
         self.sets_epoch = sets_epoch
 
     def __iter__(self):
@@ -234,7 +236,9 @@ def resumed_and_unbroken(make, stop, workers):
 def test_wrong_own_state_is_replayed(make, stop, workers):
     if workers and make is not Late:
         workers = 1  # the workers of one stream share its epoch
-    with pytest.warns(UserWarning, match=r"gives other rows than before, so the resume reads its first \d batches again"):
+    with pytest.warns(
+        UserWarning, match=r"gives other rows than before, so the resume reads its first \d batches again"
+    ):
         got, want = resumed_and_unbroken(make, stop, workers)
     assert got == want
 
@@ -355,7 +359,18 @@ def rolled_back(data, stop):
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
 @pytest.mark.parametrize("stop", [0, 1, 2])
-@pytest.mark.parametrize("make", [Counted, Stateful, WithOwnNoise, Restarting, EmptyAtFirst, lambda: peeked(Counted()), lambda: peeked(Wrapper(False))])
+@pytest.mark.parametrize(
+    "make",
+    [
+        Counted,
+        Stateful,
+        WithOwnNoise,
+        Restarting,
+        EmptyAtFirst,
+        lambda: peeked(Counted()),
+        lambda: peeked(Wrapper(False)),
+    ],
+)
 def test_rollback_of_a_used_dataset(make, stop):
     got, want = rolled_back(make(), stop)
     assert got == want
@@ -465,7 +480,14 @@ def test_set_epoch_after_a_finished_pass(name):
     assert rows_of(loader) == list(range(101, 109))
 
 
-@pytest.mark.parametrize("wrap", [dataclasses.make_dataclass("Batch", ["rows"]), lambda rows: {"rows": rows}, lambda rows: types.SimpleNamespace(inner={"rows": rows})])
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        dataclasses.make_dataclass("Batch", ["rows"]),
+        lambda rows: {"rows": rows},
+        lambda rows: types.SimpleNamespace(inner={"rows": rows}),
+    ],
+)
 def test_replay_of_objects_is_checked(wrap):
     first = DataLoader(Plain(), 2, collate_fn=wrap)
     next(iter(first))
@@ -498,7 +520,9 @@ def test_stream_of_datasets(workers, shuffled):
     def start():
         data = datasets.Dataset.from_dict({"row": range(40)}).to_iterable_dataset(num_shards=4)
         data = data.shuffle(seed=1, buffer_size=8) if shuffled else data
-        return DataLoader(data, 4, num_workers=workers, collate_fn=lambda rows: torch.tensor([row["row"] for row in rows]))
+        return DataLoader(
+            data, 4, num_workers=workers, collate_fn=lambda rows: torch.tensor([row["row"] for row in rows])
+        )
 
     loader = start()
     loader.dataset.set_epoch(1)
@@ -570,7 +594,13 @@ def test_values_of_a_state_keep_their_types():
         (1, "a"): [None, True, 2**70, -0.0, float("inf"), "\ud800é\n", b"\0\xff"],
         "tuple": ((), {"dict": 1}, {1, 2}, frozenset([3])),
         2: collections.OrderedDict(b=collections.deque([1], 3), a=numpy.float32(0.1)),
-        "arrays": [numpy.arange(6, dtype=">i2").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(["ab"]), torch.tensor([1.5]), torch.tensor(2)],
+        "arrays": [
+            numpy.arange(6, dtype=">i2").reshape(2, 3).T,
+            numpy.zeros((0, 2)),
+            numpy.array(["ab"]),
+            torch.tensor([1.5]),
+            torch.tensor(2),
+        ],
     }
     assert repr(typed_json.loads(typed_json.dumps(state))) == repr(state)
     for value in object(), numpy.array([None]), collections.defaultdict(lambda: 0):

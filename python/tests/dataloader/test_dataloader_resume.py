@@ -15,7 +15,14 @@ import pytest
 torch = pytest.importorskip("torch")
 
 from noisy import Noisy, Repeating, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
-from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, RandomSampler, Subset, WeightedRandomSampler  # noqa: E402
+from torch.utils.data import (
+    BatchSampler,
+    ConcatDataset,
+    DistributedSampler,
+    RandomSampler,
+    Subset,
+    WeightedRandomSampler,
+)  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 
@@ -76,7 +83,9 @@ ARGUMENTS = {
     "shuffle": lambda: dict(batch_size=8, shuffle=True),
     "generator": lambda: dict(batch_size=11, shuffle=True, generator=seeded()),
     "distributed": lambda: dict(batch_size=4, sampler=DistributedSampler(range(22), 2, 1)),
-    "weighted": lambda: dict(batch_sampler=BatchSampler(WeightedRandomSampler(range(22), 22, generator=seeded()), 7, True)),
+    "weighted": lambda: dict(
+        batch_sampler=BatchSampler(WeightedRandomSampler(range(22), 22, generator=seeded()), 7, True)
+    ),
     "random": lambda: dict(batch_size=8, sampler=Eager(random.Random(1))),
     "numpy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.default_rng(1))),
     "legacy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.RandomState(1))),
@@ -115,7 +124,9 @@ def checkpoints(loader, dropout=True):
 @pytest.mark.parametrize("workers, then, persistent", [(0, 0, False), (2, 0, False), (0, 1, False), (2, 1, True)])
 def test_goes_on_as_if_not_stopped(name, workers, then, persistent):
     seed_all(1)
-    steps, saved = checkpoints(DataLoader(Noisy(), num_workers=workers, persistent_workers=persistent, **ARGUMENTS[name]()))
+    steps, saved = checkpoints(
+        DataLoader(Noisy(), num_workers=workers, persistent_workers=persistent, **ARGUMENTS[name]())
+    )
     per_epoch = len(steps) // 3
     for done in range(1, len(steps)) if not then else (per_epoch, per_epoch + 1):
         epoch, state, loops = saved[done - 1]
@@ -126,7 +137,9 @@ def test_goes_on_as_if_not_stopped(name, workers, then, persistent):
         assert list(train(loader, epoch)) == steps[done:], done
 
 
-@pytest.mark.parametrize("name, seed", [*itertools.product(["shuffle", "distributed", "generator"], [1, 2]), ("unsized", 1), ("lazy", 1)])
+@pytest.mark.parametrize(
+    "name, seed", [*itertools.product(["shuffle", "distributed", "generator"], [1, 2]), ("unsized", 1), ("lazy", 1)]
+)
 def test_program_that_does_not_restore_its_generator(name, seed):
     seed_all(1)
     steps, saved = checkpoints(DataLoader(Noisy(), **ARGUMENTS[name]()), dropout=False)
@@ -225,7 +238,9 @@ def test_another_iterator_in_the_loop():
     next(iter(loader))
     assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
     assert rows_of(with_state(loader.state_dict(back=1))) == list(range(4, 22))
-    assert rows_of(with_state(state_after(loader, 3))) == list(range(12, 22))  # a later loop counts, though batches still lives
+    assert rows_of(with_state(state_after(loader, 3))) == list(
+        range(12, 22)
+    )  # a later loop counts, though batches still lives
 
 
 def ahead(batches, count):
@@ -243,7 +258,12 @@ def test_loop_that_reads_ahead_into_the_next_epoch(back, workers):
             yield from loader
 
     loader = DataLoader(Noisy(), 8, shuffle=True, generator=seeded(), num_workers=workers)
-    steps, states = zip(*((batch.tolist(), loader.state_dict(back=back)) for batch in itertools.islice(ahead(endless(loader), back), 12)))
+    steps, states = zip(
+        *(
+            (batch.tolist(), loader.state_dict(back=back))
+            for batch in itertools.islice(ahead(endless(loader), back), 12)
+        )
+    )
     for done in range(1, 8):
         loader = with_state(states[done - 1], Noisy(), 8, shuffle=True, generator=seeded(9))
         assert lists(endless(loader), 4) == list(steps[done : done + 4])
@@ -378,7 +398,11 @@ def test_batch_sampler_that_fills_one_list():
 
 @pytest.mark.parametrize(
     "data",
-    [lambda flip: ConcatDataset([Noisy(8), Noisy(14)][::flip]), lambda flip: Subset(Noisy(44), list(range(44))[::flip][:22]), lambda flip: Noisy(22 + flip)],
+    [
+        lambda flip: ConcatDataset([Noisy(8), Noisy(14)][::flip]),
+        lambda flip: Subset(Noisy(44), list(range(44))[::flip][:22]),
+        lambda flip: Noisy(22 + flip),
+    ],
 )
 def test_refuses_other_data(data):
     state = state_after(DataLoader(data(1), 4), 2)
@@ -440,7 +464,9 @@ def test_state_of_rank_0_on_rank_1(own):
             assert list(train(loader, epoch, dropout=False)) == steps[done:]
 
 
-@pytest.mark.parametrize("sampler", [lambda rank: RandomSampler(range(22), generator=seeded(rank)), lambda rank: Eager(random.Random(rank))])
+@pytest.mark.parametrize(
+    "sampler", [lambda rank: RandomSampler(range(22), generator=seeded(rank)), lambda rank: Eager(random.Random(rank))]
+)
 def test_refuses_the_shuffle_of_another_rank(sampler):
     with as_rank(0):
         loader = DataLoader(Noisy(), 4, sampler=sampler(0))
@@ -541,7 +567,10 @@ def test_bad_states():
         ([], TypeError, "of type list"),
         ({"epoch": 1, "batch": 2}, ValueError, "has the keys"),
         ({**state, "version": 2}, ValueError, "upgrade"),
-        *(({**state, "position": position}, ValueError, "damaged") for position in (text[:-40], flipped, "", None, "é")),
+        *(
+            ({**state, "position": position}, ValueError, "damaged")
+            for position in (text[:-40], flipped, "", None, "é")
+        ),
     ]:
         with pytest.raises(error, match=words):
             with_state(bad)

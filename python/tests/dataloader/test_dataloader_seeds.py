@@ -172,7 +172,11 @@ def documented(text):
     """Return the draws for a key, as the docstring of _dataloader/map_reader.py derives their seeds."""
     of_random, of_torch, of_numpy, _ = struct.unpack("<QQII", hashlib.blake2b(text.encode(), digest_size=24).digest())
     generator = torch.Generator().manual_seed(of_torch % 2**63)
-    return [random.Random(of_random).random(), numpy.random.RandomState(of_numpy).standard_normal(), torch.rand((), generator=generator).item()]
+    return [
+        random.Random(of_random).random(),
+        numpy.random.RandomState(of_numpy).standard_normal(),
+        torch.rand((), generator=generator).item(),
+    ]
 
 
 def test_stored_seed_of_a_batch():
@@ -216,7 +220,9 @@ def test_collator_and_getitems_are_seeded():
 
 def test_collator_of_a_tensor_dataset_is_seeded():
     data = torch.utils.data.TensorDataset(torch.arange(22))
-    assert epochs(data=data, collate_fn=lambda _: torch.rand(2))[2:] == epochs(2, data=data, collate_fn=lambda _: torch.rand(2), num_workers=1)
+    assert epochs(data=data, collate_fn=lambda _: torch.rand(2))[2:] == epochs(
+        2, data=data, collate_fn=lambda _: torch.rand(2), num_workers=1
+    )
 
 
 def test_seeds_that_the_code_can_read():
@@ -262,10 +268,17 @@ def test_albumentations():
     whole = epochs(data=Flipped())
     assert epochs(1, data=Flipped(), num_workers=2) == whole[1:]
     assert whole[0] != whole[1]
-    assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}  # the flips don't go together
+    assert {corner for batches in whole for batch in batches for corner in batch} == {
+        0,
+        1,
+        2,
+        3,
+    }  # the flips don't go together
 
     class Making(Flipped):
-        flips = property(lambda self: library.Compose([library.HorizontalFlip(), library.OneOf([library.VerticalFlip()])]))
+        flips = property(
+            lambda self: library.Compose([library.HorizontalFlip(), library.OneOf([library.VerticalFlip()])])
+        )
 
     many = ConcatDataset([Flipped(0) for _ in range(100)] + [Making()])
     assert epochs(data=many) == whole

@@ -50,8 +50,15 @@ KINDS = {
     "shuffle": lambda: {"shuffle": True},
     "generator": lambda: {"shuffle": True, "generator": torch.Generator().manual_seed(5), "drop_last": True},
     "unbatched": lambda: {"shuffle": True, "batch_size": None},
-    "replacement": lambda: {"sampler": their_samplers.RandomSampler(ROWS, True, 34), "batch_size": 8, "drop_last": True},
-    "batches": lambda: {"batch_sampler": their_samplers.BatchSampler(their_samplers.RandomSampler(ROWS), 4, False), "batch_size": 1},
+    "replacement": lambda: {
+        "sampler": their_samplers.RandomSampler(ROWS, True, 34),
+        "batch_size": 8,
+        "drop_last": True,
+    },
+    "batches": lambda: {
+        "batch_sampler": their_samplers.BatchSampler(their_samplers.RandomSampler(ROWS), 4, False),
+        "batch_size": 1,
+    },
     "distributed": lambda: {"sampler": DistributedSampler(ROWS, 2, 1)},
     "stateful": lambda: {"sampler": their_samplers.StatefulDistributedSampler(ROWS, 2, 1)},
     "own": lambda: {"sampler": Counting(), "batch_size": 3},
@@ -90,7 +97,8 @@ def state_after_two(dataset=ROWS, batch_size=4, **options):
 
 
 @pytest.mark.parametrize(
-    ("kind", "workers"), [*((kind, {}) for kind in KINDS), ("generator", {"num_workers": 1}), ("shuffle", PERSISTENT), ("own", PERSISTENT)]
+    ("kind", "workers"),
+    [*((kind, {}) for kind in KINDS), ("generator", {"num_workers": 1}), ("shuffle", PERSISTENT), ("own", PERSISTENT)],
 )
 def test_rows_are_those_of_an_unbroken_run_of_torchdata(kind, workers):
     def new(cls, seed, state=None):

@@ -53,7 +53,9 @@ def compare(dataset, **options):
 
 GATHERED = {
     "plain": plain,
-    "types": lambda: TensorDataset(*(numbers(600, dtype=t) for t in (torch.bool, torch.uint8, torch.bfloat16, torch.float64, torch.complex64))),
+    "types": lambda: TensorDataset(
+        *(numbers(600, dtype=t) for t in (torch.bool, torch.uint8, torch.bfloat16, torch.float64, torch.complex64))
+    ),
     "no values": lambda: TensorDataset(numbers(0), numbers(3, 0)),
     "views": lambda: TensorDataset(numbers(700)[:, 1::2], numbers(20, 30).transpose(1, 2), numbers(1).expand(-1, 500)),
     "images": lambda: TensorDataset(numbers(3, 16, 16)),
@@ -111,7 +113,10 @@ def test_follows_the_collator_and_the_switch(gathered, monkeypatch):
     assert not any(gathered)
 
 
-@pytest.mark.parametrize("batch", [[3, 3, 1], (2, 0), numpy.array([5, 4]), torch.tensor([7, 6]), [torch.tensor([1]), torch.tensor([2])], [1, -1]])
+@pytest.mark.parametrize(
+    "batch",
+    [[3, 3, 1], (2, 0), numpy.array([5, 4]), torch.tensor([7, 6]), [torch.tensor([1]), torch.tensor([2])], [1, -1]],
+)
 def test_takes_any_indices(batch):
     compare(plain(), batch_sampler=[batch])
 
@@ -136,5 +141,7 @@ def test_a_missing_row_gives_the_error_of_pytorch(dataset):
 
 
 def test_follows_a_collator_that_is_registered_for_tuples(monkeypatch):
-    monkeypatch.setitem(torch.utils.data._utils.collate.default_collate_fn_map, tuple, lambda rows, collate_fn_map: [rows[0][0]])
+    monkeypatch.setitem(
+        torch.utils.data._utils.collate.default_collate_fn_map, tuple, lambda rows, collate_fn_map: [rows[0][0]]
+    )
     compare(plain())

@@ -111,7 +111,9 @@ def test_new_workers_for_each_epoch_resume_exactly_between_epochs():
 
 @BOTH
 @pytest.mark.parametrize(
-    "options", [dict(num_workers="auto"), dict(dataset=Noisy(seeds_each_sample=True)), dict(dataset=Noisy(draws=False))], ids=["auto", "sample_seed", "unused"]
+    "options",
+    [dict(num_workers="auto"), dict(dataset=Noisy(seeds_each_sample=True)), dict(dataset=Noisy(draws=False))],
+    ids=["auto", "sample_seed", "unused"],
 )
 def test_the_advice_of_that_warning_makes_a_resume_exact(kind, options):
     with warns_once():
@@ -147,7 +149,9 @@ class SeededInPlace(Noisy):
         self.legacy, self.python = numpy.random.RandomState(42), random.Random(43)
 
     def __getitem__(self, index):
-        return torch.tensor([index, self.legacy.randint(2**40), self.python.randrange(2**40), self.of_pcg.randint(2**40)])
+        return torch.tensor(
+            [index, self.legacy.randint(2**40), self.python.randrange(2**40), self.of_pcg.randint(2**40)]
+        )
 
 
 def with_the_seeds_of_the_constructor(number):
@@ -160,7 +164,9 @@ def with_the_seeds_of_the_constructor(number):
 @pytest.mark.filterwarnings("ignore:.*generator of its own")  # in the first run, worker 0's generators look unseeded
 def test_worker_0_gives_a_generator_the_seed_that_it_had():
     with pytest.warns(UserWarning, match="augmentation after this resume differs"):
-        before, _, resumed = run_and_resume(lambda: loader_of(DataLoader, SeededInPlace(), with_the_seeds_of_the_constructor), 6)
+        before, _, resumed = run_and_resume(
+            lambda: loader_of(DataLoader, SeededInPlace(), with_the_seeds_of_the_constructor), 6
+        )
     assert len(noise(before + resumed)) == 3 * 24
 
 

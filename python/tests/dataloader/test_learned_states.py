@@ -141,7 +141,15 @@ def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=Dat
     return seen, checkpoints
 
 
-WAYS = [{}, dict(workers=2), dict(workers="auto"), dict(back=1), dict(loads_too=True), dict(loader_class=StatefulDataLoader), dict(steps=3)]
+WAYS = [
+    {},
+    dict(workers=2),
+    dict(workers="auto"),
+    dict(back=1),
+    dict(loads_too=True),
+    dict(loader_class=StatefulDataLoader),
+    dict(steps=3),
+]
 
 
 @pytest.mark.parametrize("rows", [13, 14])
@@ -151,7 +159,11 @@ def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
     monkeypatch.setitem(globals(), "ROWS", rows)
     monkeypatch.setitem(globals(), "EPOCHS", 2 if "steps" in way else 3)
     right, checkpoints = train(kind, **way)
-    for saved in [checkpoints[8 if rows == 13 else 13]] if "workers" in way else checkpoints[rows % 2 : 14 : 2][: 2 if "steps" in way else 7]:
+    for saved in (
+        [checkpoints[8 if rows == 13 else 13]]
+        if "workers" in way
+        else checkpoints[rows % 2 : 14 : 2][: 2 if "steps" in way else 7]
+    ):
         got, later = train(kind, saved, **way)
         assert got == right[saved[0] :], saved[0]
         assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], saved[0]
@@ -229,7 +241,10 @@ def test_another_rank_is_warned_and_loads_nothing(step):
 
 def test_a_sampler_that_refuses_its_state():
     _, checkpoints = train(Weights, loads_too=True)
-    with mock.patch.object(Weights, "load_state_dict", side_effect=KeyError("old")), pytest.raises(ValueError, match="KeyError"):
+    with (
+        mock.patch.object(Weights, "load_state_dict", side_effect=KeyError("old")),
+        pytest.raises(ValueError, match="KeyError"),
+    ):
         train(Weights, checkpoints[2])
 
 

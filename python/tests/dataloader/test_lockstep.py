@@ -121,7 +121,9 @@ class WithHelper(EagerBatches):
 def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda: None):
     """Return the batches, and a checkpoint after each."""
     sampler = kind(rank, share)
-    sampling = dict(batch_sampler=sampler) if isinstance(sampler, EagerBatches) else dict(sampler=sampler, batch_size=BATCH)
+    sampling = (
+        dict(batch_sampler=sampler) if isinstance(sampler, EagerBatches) else dict(sampler=sampler, batch_size=BATCH)
+    )
     loader = DataLoader(range(ROWS), num_workers=workers, **sampling)
     done, batches, checkpoints = 0, [], []
     if saved is not None:
@@ -144,7 +146,9 @@ def on_ranks(folder, program):
 
     def run(rank):
         timeout = datetime.timedelta(seconds=60)
-        dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=rank, world_size=WORLD, timeout=timeout)
+        dist.init_process_group(
+            "gloo", init_method=f"file://{folder}/store", rank=rank, world_size=WORLD, timeout=timeout
+        )
         (folder / str(rank)).write_bytes(pickle.dumps(program(rank)))
         dist.barrier()
 
@@ -158,7 +162,9 @@ def on_ranks(folder, program):
 
 
 @pytest.mark.parametrize(
-    "share, learners", [(lambda scores: dist.broadcast(scores, 0), [0]), (dist.all_reduce, [1])], ids=["broadcast", "all_reduce"]
+    "share, learners",
+    [(lambda scores: dist.broadcast(scores, 0), [0]), (dist.all_reduce, [1])],
+    ids=["broadcast", "all_reduce"],
 )
 @pytest.mark.parametrize("kind, workers", [(Curriculum, 0), (EagerBatches, 0), (WithRest, 0), (WithRest, 1)])
 def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learners, tmp_path):
@@ -169,7 +175,11 @@ def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learn
         warnings.simplefilter("error", UserWarning)
         right, checkpoints = train(kind, rank, share, learners, workers, after_step=all_reduce_gradients)
         chosen = checkpoints[4:8:3] if workers else checkpoints[:8]
-        return [saved[0] for saved in chosen if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != right[saved[0] :]]
+        return [
+            saved[0]
+            for saved in chosen
+            if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != right[saved[0] :]
+        ]
 
     assert on_ranks(tmp_path, program) == [[], []], "the resumes after these steps gave other rows"
 
@@ -181,7 +191,9 @@ def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
     def events(rank, saved):
         log = []
         with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(WORLD, rank)):
-            _, checkpoints = train(kind, rank, lambda _: log.append("iter"), [0], saved=saved, after_step=lambda: log.append("step"))
+            _, checkpoints = train(
+                kind, rank, lambda _: log.append("iter"), [0], saved=saved, after_step=lambda: log.append("step")
+            )
         return log, checkpoints
 
     of_ranks = [events(rank, None)[1] for rank in range(WORLD)]
@@ -313,5 +325,8 @@ class Stateless:
 @pytest.mark.filterwarnings("ignore")
 def test_ranks_communicate_equally_often_outside_the_main_thread():
     with ThreadPoolExecutor(1) as thread:
-        first, second = (thread.submit(calls_of_a_resume, rank, Stateless, lambda loader: next(iter(loader))).result() for rank in range(WORLD))
+        first, second = (
+            thread.submit(calls_of_a_resume, rank, Stateless, lambda loader: next(iter(loader))).result()
+            for rank in range(WORLD)
+        )
     assert first == second == (0, 3)

@@ -54,7 +54,10 @@ def steer(monkeypatch, workers, depth):
 def steer_at_random(monkeypatch, seed):
     draws = random.Random(seed)
     steer(monkeypatch, lambda: int(draws.expovariate(1)) + 1, lambda: draws.randrange(40))
-    outgrow(monkeypatch, lambda ticks: random.Random(f"{seed} {torch.utils.data.get_worker_info().seed} {ticks}").random() < 0.05)
+    outgrow(
+        monkeypatch,
+        lambda ticks: random.Random(f"{seed} {torch.utils.data.get_worker_info().seed} {ticks}").random() < 0.05,
+    )
 
 
 def outgrow(monkeypatch, when):
@@ -105,7 +108,9 @@ def test_the_pace_changes_no_batch_also_across_kills(kind, seed, monkeypatch, tm
     right = [batch for batch, _ in train(1, 0, None)]
     got, state, draws = [], None, random.Random(seed)
     while len(got) < len(right):
-        process = FORK.Process(target=killed, args=(draws.choice(["auto", "auto", 3]), got, state, draws.randrange(10, 200)))
+        process = FORK.Process(
+            target=killed, args=(draws.choice(["auto", "auto", 3]), got, state, draws.randrange(10, 200))
+        )
         process.start()
         process.join()
         assert process.exitcode == -signal.SIGKILL
@@ -182,7 +187,14 @@ def test_auto_stops_at_the_memory_and_at_the_system(kind, monkeypatch):
 @BOTH
 def test_auto_with_long_tasks_a_break_and_a_dead_worker(kind):
     size = 100_000
-    loader = kind(range(6 * size), size, shuffle=False, num_workers="auto", persistent_workers=True, collate_fn=lambda rows: rows[-1])
+    loader = kind(
+        range(6 * size),
+        size,
+        shuffle=False,
+        num_workers="auto",
+        persistent_workers=True,
+        collate_fn=lambda rows: rows[-1],
+    )
     next(iter(loader))
     assert list(loader) == [k * size - 1 for k in range(1, 7)]
     with pytest.raises(RuntimeError, match="status 3 in row 5"):
@@ -206,8 +218,15 @@ def test_a_default_timeout_of_sockets_changes_nothing():
 def test_auto_reads_files_and_streams(tmp_path):
     path = tmp_path / "rows.jsonl"
     path.write_text("".join(f'{{"id": {row}}}\n' for row in range(600)))
-    for data, options in (path, {}), (path, {"sampler": range(600)}), (path, {"transform": dict}), (Stream(path, dict), {}):
-        auto, fixed = (values(batch["id"] for batch in islice(Loader(data, 2, num_workers=n, **options), 300)) for n in ("auto", 1))
+    for data, options in (
+        (path, {}),
+        (path, {"sampler": range(600)}),
+        (path, {"transform": dict}),
+        (Stream(path, dict), {}),
+    ):
+        auto, fixed = (
+            values(batch["id"] for batch in islice(Loader(data, 2, num_workers=n, **options), 300)) for n in ("auto", 1)
+        )
         assert auto == fixed
 
 
@@ -258,7 +277,9 @@ next(kept)
 
 def test_the_launcher_and_the_report_at_exit():
     command = [sys.executable, "-m", "shardfeed", "--workers=auto", "--seeds", "shardfeed", "-c", PROGRAM]
-    done = subprocess.run(command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, check=True)
+    done = subprocess.run(
+        command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, check=True
+    )
     assert done.stdout.split() == ["0", "32", "1"]
     assert done.stderr.count("after its last batch:\nThe loop waited") == 4
     assert "leaves a DataLoader at num_workers=1" in done.stderr and "Own keeps its own iterator" in done.stderr
@@ -346,7 +367,9 @@ def test_workers_hold_back_if_batches_get_larger(monkeypatch):
         return row - used.value, numpy.ones(1 if row < 2 else 1 << 20, "uint8")
 
     steer(monkeypatch, lambda: 0, lambda: 30)
-    for used.value, (ahead, _) in enumerate(Loader(Rows(30, get), shuffle=False, num_workers=1, prefetch_bytes=1 << 20), 1):
+    for used.value, (ahead, _) in enumerate(
+        Loader(Rows(30, get), shuffle=False, num_workers=1, prefetch_bytes=1 << 20), 1
+    ):
         if used.value == 2:
             asked.set()
             sum(range(10**7))

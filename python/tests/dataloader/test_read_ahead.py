@@ -215,7 +215,12 @@ def test_a_lazy_client_is_created_once_even_if_the_first_rows_are_bad():
 @BOTH
 @pytest.mark.parametrize(
     "draw, name",
-    [(random.random, "Python's random"), (numpy.random.random, "numpy"), (lambda: torch.rand(()).item(), "torch"), (shardfeed.sample_seed, "sample_seed")],
+    [
+        (random.random, "Python's random"),
+        (numpy.random.random, "numpy"),
+        (lambda: torch.rand(()).item(), "torch"),
+        (shardfeed.sample_seed, "sample_seed"),
+    ],
     ids=["random", "numpy", "torch", "sample_seed"],
 )
 def test_a_method_that_draws_gets_a_warning_and_keeps_its_batches(kind, draw, name):
@@ -230,7 +235,12 @@ def test_a_method_that_draws_gets_a_warning_and_keeps_its_batches(kind, draw, na
 
 @pytest.mark.parametrize(
     "indices, convert",
-    [(torch.arange(8), int), (numpy.arange(8), int), (torch.arange(8), lambda index: index), (list(range(8)), lambda index: index)],
+    [
+        (torch.arange(8), int),
+        (numpy.arange(8), int),
+        (torch.arange(8), lambda index: index),
+        (list(range(8)), lambda index: index),
+    ],
 )
 def test_the_method_gets_the_type_of_index_that_getitem_passes(indices, convert):
     def read(self, index):
@@ -242,19 +252,25 @@ def test_the_method_gets_the_type_of_index_that_getitem_passes(indices, convert)
 
 
 def test_an_equal_index_of_another_type_runs_directly():
-    dataset = dataset_with(lambda self, index: repr(index), lambda self, index: self.read(float(index) if index % 2 else index), 4)
+    dataset = dataset_with(
+        lambda self, index: repr(index), lambda self, index: self.read(float(index) if index % 2 else index), 4
+    )
     assert rows_of(load(DataLoader, dataset)) == ["0", "1.0", "2", "3.0"]
 
 
 @pytest.mark.parametrize("batch_size", [None, 2])
 def test_indices_may_be_any_key(batch_size):
     keys = ["a", "b", ("c", 1), [4]]
-    loader = DataLoader(dataset_with(lambda self, key: repr(key)), batch_size, sampler=keys, collate_fn=lambda batch: batch)
+    loader = DataLoader(
+        dataset_with(lambda self, key: repr(key)), batch_size, sampler=keys, collate_fn=lambda batch: batch
+    )
     assert numpy.hstack(list(loader)).tolist() == list(map(repr, keys))
 
 
 def test_a_call_with_other_arguments_runs_directly():
-    dataset = dataset_with(lambda self, index, scale=1: index * scale, lambda self, index: (self.read(index, 2), self.read(index)), 4)
+    dataset = dataset_with(
+        lambda self, index, scale=1: index * scale, lambda self, index: (self.read(index, 2), self.read(index)), 4
+    )
     assert rows_of(load(DataLoader, dataset)) == [(0, 0), (2, 1), (4, 2), (6, 3)]
 
 
@@ -387,7 +403,9 @@ def test_a_bad_row_is_not_replaced_by_a_held_out_one(kind, tmp_path):
 
 
 def test_a_later_epoch_gets_no_stale_result():
-    dataset = dataset_with(lambda self, index: self.version, lambda self, index: self.read(index) if index < 2 or self.version else 0, 4)
+    dataset = dataset_with(
+        lambda self, index: self.version, lambda self, index: self.read(index) if index < 2 or self.version else 0, 4
+    )
     dataset.version = 0
     loader = load(DataLoader, dataset)
     rows_of(loader)
@@ -439,7 +457,9 @@ class Rows:
         return index
 list(shardfeed.Loader(Rows(), 4, shuffle=False, num_workers=0, as_="numpy"))
 """
-    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as process:
         assert process.stdout.readline() == "False\n"
         process.send_signal(signal.SIGINT)
         assert "KeyboardInterrupt" in process.communicate(timeout=PATIENCE)[1]
@@ -476,13 +496,17 @@ def test_a_process_that_the_dataset_forks_calls_directly():
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     release, parent = threading.Event(), os.getpid()
-    dataset = dataset_with(lambda self, index: index if index == 0 or os.getpid() != parent or release.wait(PATIENCE) else -1, get, 3)
+    dataset = dataset_with(
+        lambda self, index: index if index == 0 or os.getpid() != parent or release.wait(PATIENCE) else -1, get, 3
+    )
     assert rows_of(load(DataLoader, dataset)) == [0, 2, 2]
 
 
 @BOTH
 @WORKERS
-@pytest.mark.parametrize("get", [lambda self, index: self.read(index + 100), lambda self, index: index + 100], ids=["other", "never"])
+@pytest.mark.parametrize(
+    "get", [lambda self, index: self.read(index + 100), lambda self, index: index + 100], ids=["other", "never"]
+)
 def test_unused_results_get_one_warning(kind, workers, get):
     loader = load(kind, dataset_with(lambda self, index: index, get), workers=workers)
     with warns_once("is marked with read_ahead", "Pass that index unchanged"):
@@ -510,7 +534,9 @@ class Streaming(torch.utils.data.IterableDataset):
         return map(InThreads().read, range(32))
 
 
-@pytest.mark.parametrize("kind, dataset", [(DataLoader, Wrapper), (Loader, Wrapper), (DataLoader, Overriding), (DataLoader, Streaming)])
+@pytest.mark.parametrize(
+    "kind, dataset", [(DataLoader, Wrapper), (Loader, Wrapper), (DataLoader, Overriding), (DataLoader, Streaming)]
+)
 def test_a_hidden_method_gets_one_warning(kind, dataset):
     with warns_once("InThreads.read is marked with read_ahead, but it can't be read ahead"):
         assert rows_of(load(kind, dataset(), workers=1)) == [(index, False) for index in range(32)]
@@ -518,7 +544,12 @@ def test_a_hidden_method_gets_one_warning(kind, dataset):
 
 def test_it_is_a_plain_method_elsewhere():
     dataset = InThreads(4)
-    assert dataset[1] == pickle.loads(pickle.dumps(dataset))[1] == pickle.loads(pickle.dumps(dataset.read))(1) == (1, False)
+    assert (
+        dataset[1]
+        == pickle.loads(pickle.dumps(dataset))[1]
+        == pickle.loads(pickle.dumps(dataset.read))(1)
+        == (1, False)
+    )
     assert rows_of(load(torch.utils.data.DataLoader, dataset, workers=1)) == [(index, False) for index in range(4)]
     assert InThreads.read.__name__ == "read"
 
@@ -534,7 +565,12 @@ def test_wrong_uses_are_errors():
     async def fetch(self, index):
         pass
 
-    for wrong, message in [(32, "threads=32"), (fetch, "async"), (lambda self, path, size: 0, "only an index"), (lambda index: 0, "only an index")]:
+    for wrong, message in [
+        (32, "threads=32"),
+        (fetch, "async"),
+        (lambda self, path, size: 0, "only an index"),
+        (lambda index: 0, "only an index"),
+    ]:
         with pytest.raises(TypeError, match=message):
             read_ahead(wrong)
     with pytest.raises(ValueError, match="threads is 0"):
@@ -543,7 +579,11 @@ def test_wrong_uses_are_errors():
 
 def test_write_reads_ahead(tmp_path):
     with warns_once():
-        shardfeed.write(tmp_path / "out", dataset_with(lambda self, index: {"name": threading.current_thread().name}, length=8), num_workers=0)
+        shardfeed.write(
+            tmp_path / "out",
+            dataset_with(lambda self, index: {"name": threading.current_thread().name}, length=8),
+            num_workers=0,
+        )
     assert shardfeed.Dataset(tmp_path / "out")[7]["name"] == "shardfeed read_ahead"
 
 
@@ -552,9 +592,15 @@ def test_native_images_keep_working():
     from torchvision import transforms
 
     file = io.BytesIO()
-    Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (60, 80, 3), "uint8")).resize((800, 600)).save(file, "JPEG")
+    Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (60, 80, 3), "uint8")).resize((800, 600)).save(
+        file, "JPEG"
+    )
     transform = transforms.Compose([transforms.RandomResizedCrop(224), transforms.ToTensor()])
-    dataset = dataset_with(lambda self, index: file.getvalue(), lambda self, index: transform(Image.open(io.BytesIO(self.read(index))).convert("RGB")), 16)
+    dataset = dataset_with(
+        lambda self, index: file.getvalue(),
+        lambda self, index: transform(Image.open(io.BytesIO(self.read(index))).convert("RGB")),
+        16,
+    )
     torch.manual_seed(0)
     loader = DataLoader(dataset, 8, num_workers=1)
     batches = list(loader)
@@ -567,9 +613,21 @@ def test_native_images_keep_working():
 @pytest.mark.parametrize(
     "kind, marked, batch_size, options, advice",
     [
-        (DataLoader, False, 2, {"workers": 1}, ': mark the Dataset\'s method that reads from storage with @shardfeed.read_ahead. Otherwise, set num_workers="auto"'),
+        (
+            DataLoader,
+            False,
+            2,
+            {"workers": 1},
+            ': mark the Dataset\'s method that reads from storage with @shardfeed.read_ahead. Otherwise, set num_workers="auto"',
+        ),
         (Loader, False, 2, {}, ": mark the Dataset's method"),
-        (DataLoader, True, 2, {"workers": 1}, "only 4 rows in advance, which can't keep 8 read_ahead threads busy. Set prefetch_factor=8"),
+        (
+            DataLoader,
+            True,
+            2,
+            {"workers": 1},
+            "only 4 rows in advance, which can't keep 8 read_ahead threads busy. Set prefetch_factor=8",
+        ),
         (Loader, True, 2, {}, "threads busy. Without workers"),
         (DataLoader, True, 2, {"workers": "auto"}, 'threads busy. Under "auto"'),
         (Loader, True, 16, {}, "try read_ahead(threads=16)"),
@@ -585,7 +643,9 @@ def test_advice_for_a_dataset_that_waits(kind, marked, batch_size, options, advi
 
 
 def test_advice_refers_to_the_warning_if_a_marked_method_is_not_read_ahead():
-    loader = load(DataLoader, dataset_with(lambda self, index: time.sleep(0.01), lambda self, index: self.read(-1 - index)))
+    loader = load(
+        DataLoader, dataset_with(lambda self, index: time.sleep(0.01), lambda self, index: self.read(-1 - index))
+    )
     with warns_once("Pass that index unchanged"):
         rows_of(loader)
     assert "follow the warning" in loader.stats()["advice"]
@@ -631,7 +691,9 @@ def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypat
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), BusyOnce) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         address = f"http://127.0.0.1:{server.server_port}"
-        client = boto3.client("s3", "us-east-1", endpoint_url=address, aws_access_key_id="test", aws_secret_access_key="test")
+        client = boto3.client(
+            "s3", "us-east-1", endpoint_url=address, aws_access_key_id="test", aws_secret_access_key="test"
+        )
         dataset = dataset_with(
             lambda self, index: client.get_object(Bucket="bucket", Key=str(index))["Body"].read(),
             lambda self, index: (self.read(index), random.random(), numpy.random.random(), torch.rand(()).item()),

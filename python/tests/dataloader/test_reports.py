@@ -46,4 +46,6 @@ def test_rank_0_and_those_that_wait_report_after_a_minute(rank, waits, monkeypat
             spend(9)
     titles = [line for line in capsys.readouterr().err.splitlines() if "with 20 rows" in line]
     name = "shardfeed: the DataLoader of Rows with 20 rows" + " on rank 1" * rank
-    assert titles == ([f"{name}, after its first minute:", f"{name}, after all iterations so far:"] if waits or not rank else [])
+    assert titles == (
+        [f"{name}, after its first minute:", f"{name}, after all iterations so far:"] if waits or not rank else []
+    )

@@ -13,7 +13,13 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import DistributedSampler, IterableDataset, RandomSampler, SubsetRandomSampler, WeightedRandomSampler  # noqa: E402
+from torch.utils.data import (
+    DistributedSampler,
+    IterableDataset,
+    RandomSampler,
+    SubsetRandomSampler,
+    WeightedRandomSampler,
+)  # noqa: E402
 from warned import warns_once  # noqa: E402
 
 from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed  # noqa: E402
@@ -182,7 +188,9 @@ def test_a_peek_uses_the_state_up():
 
 
 @pytest.mark.parametrize("fixed", [WithEpoch, WithState])
-@pytest.mark.parametrize("checkpoint, words", [("ended", "begins as in an earlier epoch"), ("states", "doesn't give the saved epoch again")])
+@pytest.mark.parametrize(
+    "checkpoint, words", [("ended", "begins as in an earlier epoch"), ("states", "doesn't give the saved epoch again")]
+)
 def test_a_sampler_hides_its_epoch(checkpoint, words, fixed):
     state = getattr(Run(loader_of(Hidden())), checkpoint)[6]
     with warns(words, "attribute named epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
@@ -285,7 +293,9 @@ class Endless(IterableDataset):
 )
 def test_the_state_of_another_rank(make, steps, learns, words):
     runs = on_ranks(make, learns=learns)
-    states = [run.ended.get(steps) or run.states[steps] for run in runs]  # AllRanks loads this list as it does its own state
+    states = [
+        run.ended.get(steps) or run.states[steps] for run in runs
+    ]  # AllRanks loads this list as it does its own state
     with as_rank(1):
         with warns(words, OWN_STATE):
             Run(make(1), states[0], steps // STEPS, learns=learns)
@@ -304,7 +314,11 @@ class WithEpochAndState(WithEpoch):
 @pytest.mark.parametrize(
     "make, fixed, words",
     [
-        (lambda rank: loader_of(WithState(rank)), lambda rank: loader_of(WithEpochAndState(rank)), "only from an attribute named epoch"),
+        (
+            lambda rank: loader_of(WithState(rank)),
+            lambda rank: loader_of(WithEpochAndState(rank)),
+            "only from an attribute named epoch",
+        ),
         (with_own_seed, distributed, "such as DistributedSampler"),
     ],
     ids=["hidden epoch", "other seed"],
@@ -408,7 +422,10 @@ def test_a_wrapped_stream_loses_its_epoch():
 
 def test_a_stream_with_a_shuffle_buffer():
     def resume(make):
-        first, second = (DataLoader(make(), BATCH, collate_fn=lambda samples: torch.tensor([each["row"] for each in samples])) for _ in range(2))
+        first, second = (
+            DataLoader(make(), BATCH, collate_fn=lambda samples: torch.tensor([each["row"] for each in samples]))
+            for _ in range(2)
+        )
         batches = iter(first)
         take(batches, 2)
         second.load_state_dict(first.state_dict())
@@ -424,7 +441,9 @@ def test_a_rollback_to_before_the_first_iteration():
     loader = DataLoader(Endless(), BATCH)
     state = loader.state_dict()
     right = take(loader)
-    with warns_once("before the loader's first iteration", "a loader with a new Dataset", "save the state after iter(loader)"):
+    with warns_once(
+        "before the loader's first iteration", "a loader with a new Dataset", "save the state after iter(loader)"
+    ):
         loader.load_state_dict(state)
     with warns_once():
         loader = DataLoader(Endless(), BATCH)
@@ -515,7 +534,9 @@ def test_a_generator_that_worker_init_fn_seeds(kind, workers):
         second.load_state_dict(first.state_dict())
         return take(batches), take(second)
 
-    with warns_once("augmentation after this resume differs", 'num_workers="auto"', "default_rng([sample_seed(), index])"):
+    with warns_once(
+        "augmentation after this resume differs", 'num_workers="auto"', "default_rng([sample_seed(), index])"
+    ):
         resume(Noisy, 1)
     with warns_once():
         right, got = resume(kind, workers)
@@ -614,7 +635,9 @@ def test_a_map_style_dataset_with_a_state():
 
 
 def of_torchdata(rank):
-    return loader_of(pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(DATA, 2, rank))
+    return loader_of(
+        pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(DATA, 2, rank)
+    )
 
 
 USUAL = {

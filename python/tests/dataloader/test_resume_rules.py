@@ -185,7 +185,9 @@ SCENARIOS = {
     "shows its epoch": Scenario(Showing, ALWAYS, is_old=True),
     "new sampler": Scenario(Counting, ALWAYS, is_old=True),
     "counts by itself": Scenario(CountingEarly, ALWAYS, before_load=use_another_seed, is_old=True),
-    "unknown state": Scenario(Settable, NEVER, before_load=set_later_epoch, warning="neither the saved one nor that of a new run"),
+    "unknown state": Scenario(
+        Settable, NEVER, before_load=set_later_epoch, warning="neither the saved one nor that of a new run"
+    ),
 }
 
 
@@ -256,7 +258,10 @@ def test_end_of_an_epoch(name, checkpoint, rules):
     with as_rank(0, ranks):
         state, of_sampler = unbroken(scenario, 0)[1][checkpoint]
     # Padding would hide the replay from the count of calls. The tests below cover it.
-    with as_rank(scenario.rank, ranks), mock.patch("shardfeed._dataloader.lockstep.calls_of_each_stage", return_value={}):
+    with (
+        as_rank(scenario.rank, ranks),
+        mock.patch("shardfeed._dataloader.lockstep.calls_of_each_stage", return_value={}),
+    ):
         right, _ = unbroken(scenario, scenario.rank)
         sampler = scenario.kind(scenario.rank)
         loader = loader_of(sampler)
@@ -297,7 +302,11 @@ def state_after_one_batch(sampler, learns=False):
 @pytest.mark.filterwarnings("ignore:.*v0.5.0")
 @pytest.mark.parametrize(
     "kind, is_old, expected",
-    [(Stateless, False, 1), (Counting, True, 1 + 2), (Counting, False, 2 * (1 + 2 + 2 + 2 + 1))],  # twice: in the load and in iter
+    [
+        (Stateless, False, 1),
+        (Counting, True, 1 + 2),
+        (Counting, False, 2 * (1 + 2 + 2 + 2 + 1)),
+    ],  # twice: in the load and in iter
     ids=["no states", "no latest state", "latest state"],
 )
 def test_calls_with_the_same_world_size(kind, is_old, expected):
@@ -315,7 +324,9 @@ def test_calls_with_states_and_another_world_size():
         state = loader.state_dict()
     for rank in range(2):
         with as_rank(rank):
-            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, rank  # a replay in the load, one in iter, and the next epoch
+            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, (
+                rank
+            )  # a replay in the load, one in iter, and the next epoch
 
 
 def test_calls_if_the_shares_differ():

@@ -255,7 +255,9 @@ def test_a_subclass_with_a_length_leaves_the_generators_to_the_loop():
 
 def test_write_seeds_its_rows_in_a_thread(tmp_path):
     def written(name, workers=0):
-        shardfeed.write(tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=workers)
+        shardfeed.write(
+            tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=workers
+        )
         return [row["noise"] for row in shardfeed.Dataset(tmp_path / name)]
 
     with pytest.warns(UserWarning, match="write seeds the global") as caught:
@@ -320,11 +322,18 @@ def test_a_fork_can_read_while_a_thread_copies_a_batch(photos):
 
 
 def test_no_class_has_the_lock_of_cached_property():
-    modules = [module.name for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.") if module.name in sys.modules]
+    modules = [
+        module.name for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.") if module.name in sys.modules
+    ]
     classes = [value for name in modules for value in vars(sys.modules[name]).values() if isinstance(value, type)]
     ours = [kind for kind in classes if kind.__module__.startswith("shardfeed")]
     assert len(ours) > 50
-    assert not [(kind, name) for kind in ours for name, value in vars(kind).items() if isinstance(value, functools.cached_property)]
+    assert not [
+        (kind, name)
+        for kind in ours
+        for name, value in vars(kind).items()
+        if isinstance(value, functools.cached_property)
+    ]
 
 
 def test_a_fork_waits_until_a_child_has_started():

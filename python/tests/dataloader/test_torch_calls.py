@@ -55,12 +55,18 @@ def calls_of(kind, monkeypatch, dataset, **options):
     return calls
 
 
-@pytest.mark.parametrize("options", [{}, dict(num_workers=1), dict(num_workers=2, persistent_workers=True, prefetch_factor=1)], ids=str)
+@pytest.mark.parametrize(
+    "options", [{}, dict(num_workers=1), dict(num_workers=2, persistent_workers=True, prefetch_factor=1)], ids=str
+)
 @pytest.mark.parametrize("dataset", [range(11), Rows()], ids=["map-style", "iterable"])
 def test_the_calls_are_those_of_pytorch(dataset, options, monkeypatch):
-    if options and isinstance(dataset, Rows):  # with several workers, PyTorch's calls depend on which of them ends first
+    if options and isinstance(
+        dataset, Rows
+    ):  # with several workers, PyTorch's calls depend on which of them ends first
         options = {**options, "num_workers": 1}
-    assert calls_of(DataLoader, monkeypatch, dataset, **options) == calls_of(TorchLoader, monkeypatch, dataset, **options)
+    assert calls_of(DataLoader, monkeypatch, dataset, **options) == calls_of(
+        TorchLoader, monkeypatch, dataset, **options
+    )
 
 
 @pytest.mark.parametrize("options", [{}, dict(num_workers=2), dict(num_workers=2, persistent_workers=True)], ids=str)

@@ -76,8 +76,15 @@ class DrawingTogether(Drawing):
 def image_folder(photos):
     from torchvision import datasets, transforms
 
-    steps = [transforms.RandomResizedCrop(16), transforms.RandAugment(), transforms.GaussianBlur(3), transforms.ToTensor()]
-    return datasets.ImageFolder(photos, transforms.Compose([*steps, transforms.RandomErasing(value="random")]), lambda target: draws()[target])
+    steps = [
+        transforms.RandomResizedCrop(16),
+        transforms.RandAugment(),
+        transforms.GaussianBlur(3),
+        transforms.ToTensor(),
+    ]
+    return datasets.ImageFolder(
+        photos, transforms.Compose([*steps, transforms.RandomErasing(value="random")]), lambda target: draws()[target]
+    )
 
 
 def mixing(samples):
@@ -96,14 +103,16 @@ def fixed(worker):
 def choose_loader(rng, photos, kind):
     names = rng.sample(list(DRAWS), rng.randint(1, 3))
     length = rng.choice([5, 12, 17])
-    dataset = rng.choice([
-        lambda: Drawing(length, names),
-        lambda: DrawingTogether(length, names),
-        lambda: data.Subset(Drawing(length, names) + Drawing(4, ["numpy"]), range(1, length + 3)),
-        lambda: data.TensorDataset(torch.arange(length)),
-        lambda: image_folder(photos),
-        lambda: Stream(length),
-    ])()
+    dataset = rng.choice(
+        [
+            lambda: Drawing(length, names),
+            lambda: DrawingTogether(length, names),
+            lambda: data.Subset(Drawing(length, names) + Drawing(4, ["numpy"]), range(1, length + 3)),
+            lambda: data.TensorDataset(torch.arange(length)),
+            lambda: image_folder(photos),
+            lambda: Stream(length),
+        ]
+    )()
     is_stream = isinstance(dataset, data.IterableDataset)
     workers = rng.choice([0, 0, 1, 2, 3])
     options = {
@@ -117,7 +126,9 @@ def choose_loader(rng, photos, kind):
     if options["batch_size"] and rng.random() < 0.3:
         options["collate_fn"] = mixing
     if not is_stream:
-        options.update(rng.choice([{}, {"shuffle": True}, {"sampler": data.DistributedSampler(dataset, 2, rng.randrange(2))}]))
+        options.update(
+            rng.choice([{}, {"shuffle": True}, {"sampler": data.DistributedSampler(dataset, 2, rng.randrange(2))}])
+        )
     return kind(dataset, **options)
 
 
@@ -136,12 +147,18 @@ def run_program(seed, photos, kind):
                 seed_all(1)
             # At a break, timing decides how far PyTorch's persistent workers have read a stream.
             streams = [loader for loader in group if isinstance(loader.dataset, Stream) and loader.persistent_workers]
-            steps = itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
+            steps = (
+                itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
+            )
             for batches in steps:
                 seen.append((describe(batches), draws()))
                 if kind is DataLoader and len(seen) % 5 == 0:
                     group[0].state_dict()
-    return [*seen, repr(generators()), [loader.generator and loader.generator.get_state().tolist() for loader in loaders]]
+    return [
+        *seen,
+        repr(generators()),
+        [loader.generator and loader.generator.get_state().tolist() for loader in loaders],
+    ]
 
 
 @pytest.mark.parametrize("seed", range(PROGRAMS))
@@ -375,17 +392,33 @@ def fixed_by_generator(workers):
 
 
 CORRECT = {
-    "training and validation": lambda workers: epochs(sharded(Noisy(), num_workers=workers), sharded(Noisy(14), num_workers=workers)),
+    "training and validation": lambda workers: epochs(
+        sharded(Noisy(), num_workers=workers), sharded(Noisy(14), num_workers=workers)
+    ),
     "views with two seeds": lambda workers: epochs(
         *(sharded(Noisy(), num_workers=workers, generator=torch.Generator().manual_seed(seed)) for seed in range(2))
     ),
-    "two loaders without noise": lambda workers: epochs(sharded(range(22), num_workers=workers), sharded(range(22), num_workers=workers)),
-    "a Dataset that seeds itself": lambda workers: epochs(*(sharded(SeedsItself(), num_workers=workers) for _ in range(2))),
-    "evaluation with new noise": lambda workers: evaluations(Noisy(), num_workers=workers, worker_init_fn=from_torchs_seed),
-    "evaluation with a sampler": lambda workers: evaluations(Noisy(), num_workers=workers, sampler=data.DistributedSampler(Noisy(), 2, 0)),
-    "evaluation whose draws change nothing": lambda workers: evaluations(DrawsInVain(), num_workers=workers, worker_init_fn=fixed),
-    "persistent workers": lambda workers: evaluations(Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=fixed),
-    "shuffled with fixed workers": lambda workers: evaluations(Noisy(), num_workers=workers, shuffle=True, worker_init_fn=fixed),
+    "two loaders without noise": lambda workers: epochs(
+        sharded(range(22), num_workers=workers), sharded(range(22), num_workers=workers)
+    ),
+    "a Dataset that seeds itself": lambda workers: epochs(
+        *(sharded(SeedsItself(), num_workers=workers) for _ in range(2))
+    ),
+    "evaluation with new noise": lambda workers: evaluations(
+        Noisy(), num_workers=workers, worker_init_fn=from_torchs_seed
+    ),
+    "evaluation with a sampler": lambda workers: evaluations(
+        Noisy(), num_workers=workers, sampler=data.DistributedSampler(Noisy(), 2, 0)
+    ),
+    "evaluation whose draws change nothing": lambda workers: evaluations(
+        DrawsInVain(), num_workers=workers, worker_init_fn=fixed
+    ),
+    "persistent workers": lambda workers: evaluations(
+        Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=fixed
+    ),
+    "shuffled with fixed workers": lambda workers: evaluations(
+        Noisy(), num_workers=workers, shuffle=True, worker_init_fn=fixed
+    ),
     "a batch without values": lambda workers: evaluations(Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")),
     "a run again": run_again,
     "a restart": restart,

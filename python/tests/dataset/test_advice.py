@@ -99,7 +99,9 @@ def test_a_resume_with_a_missing_file(data, order):
     state = loader.state_dict()
     rest = [batch["text"] for batch in batches]
     os.rename(data / "10.jsonl", "moved")
-    assert "had 20 rows, and has 10 now: use the same files" in message(ValueError, load(data, order=order).load_state_dict, state)
+    assert "had 20 rows, and has 10 now: use the same files" in message(
+        ValueError, load(data, order=order).load_state_dict, state
+    )
     os.rename("moved", data / "10.jsonl")
     resumed = load(data, order=order)
     resumed.load_state_dict(state)
@@ -138,7 +140,9 @@ def in_write(data, transform, **options):
 
 
 @pytest.mark.parametrize("run", [in_stream, in_write])
-@pytest.mark.parametrize("wrong", [lambda batch: batch["text"], lambda batch: batch.keys(), lambda batch: dict(**batch)])
+@pytest.mark.parametrize(
+    "wrong", [lambda batch: batch["text"], lambda batch: batch.keys(), lambda batch: dict(**batch)]
+)
 def test_a_function_for_map_of_datasets(data, run, wrong):
     assert 'use [row["text"] for row in rows]' in message((TypeError, AttributeError), run, data, wrong, batched=True)
     assert run(data, lambda rows: [{"n": int(row["text"])} for row in rows], batched=True)["n"].shape == (2,)
@@ -149,7 +153,9 @@ def test_a_compose_for_the_whole_row(data, run):
     transforms = pytest.importorskip("torchvision.transforms")
     write("photos", [{"photo": pytest.importorskip("PIL.Image").new("RGB", (8, 8))}] * 4)
     function = transforms.Compose([transforms.Resize(4), transforms.ToTensor()])
-    advice = re.search("write transform=(.*), or in a Stream, transform=(.*)", message(TypeError, run, "photos", function))
+    advice = re.search(
+        "write transform=(.*), or in a Stream, transform=(.*)", message(TypeError, run, "photos", function)
+    )
     transform = eval(advice[2 if run is in_stream else 1], {"function": function})
     assert run("photos", transform)["photo"].shape == (2, 3, 4, 4)
 
@@ -186,7 +192,9 @@ def test_doctor_tries_the_cache(tmp_path, monkeypatch):
     assert os.listdir(tmp_path) == ["home"]
 
 
-@pytest.mark.parametrize("variable", ["SHARDFEED_CACHE", "XDG_CACHE_HOME"] if sys.platform == "linux" else ["SHARDFEED_CACHE"])
+@pytest.mark.parametrize(
+    "variable", ["SHARDFEED_CACHE", "XDG_CACHE_HOME"] if sys.platform == "linux" else ["SHARDFEED_CACHE"]
+)
 def test_a_tilde_in_the_path_of_the_cache(data, tmp_path, monkeypatch, variable):
     monkeypatch.delenv("SHARDFEED_CACHE")
     monkeypatch.setenv("HOME", str(tmp_path / "home"))

@@ -42,7 +42,9 @@ def old_order(warning):
 def test_a_null_moves_no_feature(tmp_path, command, kind, is_indexed):
     path = lines(tmp_path / "data/rows.jsonl", ROWS)
     if is_indexed:
-        subprocess.run([command, "index", path, "--out", path := tmp_path / "rows.index"], check=True, capture_output=True)
+        subprocess.run(
+            [command, "index", path, "--out", path := tmp_path / "rows.index"], check=True, capture_output=True
+        )
     for _ in "cold", "warm":
         batch, (warning,) = read(lambda: kind(path, **MATRIX))
         assert [30, 2, 80] in batch["x"]
@@ -57,7 +59,9 @@ def test_the_warning_has_all_columns_of_a_wide_matrix(tmp_path):
 
 
 def test_a_matrix_that_stays_gets_no_warning(tmp_path):
-    batch, heard = read(lambda: lines(tmp_path / "rows.jsonl", [{"y": None, "a": 1, "b": None}, {"y": 1, "a": 2, "b": 3}]), **MATRIX)
+    batch, heard = read(
+        lambda: lines(tmp_path / "rows.jsonl", [{"y": None, "a": 1, "b": None}, {"y": 1, "a": 2, "b": 3}]), **MATRIX
+    )
     assert batch["x"] == [[1, 0], [2, 3]] and not heard
 
 
@@ -67,7 +71,10 @@ def test_the_order_is_that_of_pyarrow(tmp_path, command, seed):
     full = {"q": 1, "m": {"z": 2, "in": {"k": 3, "c": 4}, "a": 5}, "q.1": 6, "b": 7}
 
     def with_nulls(row):
-        return {key: None if r.random() < 0.6 else with_nulls(value) if isinstance(value, dict) else value for key, value in row.items()}
+        return {
+            key: None if r.random() < 0.6 else with_nulls(value) if isinstance(value, dict) else value
+            for key, value in row.items()
+        }
 
     files = [[with_nulls(full) for _ in range(r.randint(1, 3))] for _ in range(r.randint(1, 3))]
     files[-1].append(full)
@@ -75,7 +82,9 @@ def test_the_order_is_that_of_pyarrow(tmp_path, command, seed):
         lines(tmp_path / f"data/{number}.jsonl", rows)
     table = pyarrow.Table.from_pylist(sum(files, [])).flatten().flatten()
     write(tmp_path / "written", tmp_path / "data", num_workers=0)
-    subprocess.run([command, "convert", tmp_path / "data", "--out", tmp_path / "converted"], check=True, capture_output=True)
+    subprocess.run(
+        [command, "convert", tmp_path / "data", "--out", tmp_path / "converted"], check=True, capture_output=True
+    )
     for name in "data", "written", "converted":
         assert list(read(tmp_path.joinpath(name).resolve, fill=0)[0]) == table.column_names, name
 
@@ -97,7 +106,15 @@ def test_json_in_an_archive(tmp_path):
                 member = tarfile.TarInfo(f"{number}.{ending}")
                 member.size = len(text)
                 archive.addfile(member, io.BytesIO(text.encode()))
-    assert list(read(lambda: tmp_path, fill=0)[0]) == ["__key__", "cls", "json.age", "json.rooms", "json.area", "json.y", "txt"]
+    assert list(read(lambda: tmp_path, fill=0)[0]) == [
+        "__key__",
+        "cls",
+        "json.age",
+        "json.rooms",
+        "json.area",
+        "json.y",
+        "txt",
+    ]
 
 
 def test_the_metadata_of_a_folder(tmp_path):

@@ -40,7 +40,9 @@ def files(*columns, **options):
 
 @pytest.mark.parametrize("ending", SAVE)
 def test_categories_in_a_matrix_without_the_index(ending):
-    SAVE[ending](pd.DataFrame({"city": ["Rome", "Bern", "Oslo"], "a": 0.5, "y": [10, 9, 10]}, [7, 2, 3]), f"train.{ending}")
+    SAVE[ending](
+        pd.DataFrame({"city": ["Rome", "Bern", "Oslo"], "a": 0.5, "y": [10, 9, 10]}, [7, 2, 3]), f"train.{ending}"
+    )
     SAVE[ending](pd.DataFrame({"city": ["Rome", "Agra"], "a": 1.5, "y": 10}, [4, 1]), f"val.{ending}")
     options = dict(columns=["y"], matrices={"x": None}, types={"city": "category", "y": "category"})
     assert read(f"train.{ending}", **options) == {"y": [1, 0, 1], "x": [[2, 0.5], [0, 0.5], [1, 0.5]]}
@@ -64,7 +66,9 @@ def test_named_index(ending):
 
 
 def test_nulls():
-    table = pa.table({"a": [1, None, 2], "b": [None, 0.5, 0.5], "t": ["x", "", None], "y": pa.array([0, 1, 1], pa.uint8())})
+    table = pa.table(
+        {"a": [1, None, 2], "b": [None, 0.5, 0.5], "t": ["x", "", None], "y": pa.array([0, 1, 1], pa.uint8())}
+    )
     parquet.write_table(table, "a.parquet")
     with pytest.raises(ValueError, match=r'missing in "a" \(1\), "b" \(1\), "t" \(1\).*fill'):
         read()
@@ -92,7 +96,10 @@ def test_options_warn(options, message):
         read(**{"pad": {"v": 0.1}, **options})
 
 
-@pytest.mark.parametrize("first, second", [([1], pa.array([2**64 - 1], pa.uint64())), ([2**63 - 1], pa.array([-2.0])), ([3], pa.array([0.5]))])
+@pytest.mark.parametrize(
+    "first, second",
+    [([1], pa.array([2**64 - 1], pa.uint64())), ([2**63 - 1], pa.array([-2.0])), ([3], pa.array([0.5]))],
+)
 def test_numbers_of_two_files_are_exact(first, second):
     files(first, second)
     assert read()["v"] == first + second.to_pylist()
@@ -135,7 +142,9 @@ def test_column_truncates_nested_lists():
 def test_unread_columns(write):
     for i, clash in enumerate([1, "a"]):
         small = pa.array([1], pa.decimal32(3, 0))
-        write(pa.table([[1], ["b"], [clash], small, [i]], names=["twice", "twice", "clash", "small", "id"]), f"{i}.data")
+        write(
+            pa.table([[1], ["b"], [clash], small, [i]], names=["twice", "twice", "clash", "small", "id"]), f"{i}.data"
+        )
     assert read(columns=["id"]) == {"id": [0, 1]}
     for name in "twice", "clash":
         with pytest.raises(ValueError, match=f'.data.*"{name}"'):
@@ -144,7 +153,9 @@ def test_unread_columns(write):
 
 def test_unions_of_version_4():
     table = pa.table({"u": pa.UnionArray.from_sparse(pa.array([0], pa.int8()), [pa.array([5])]), "id": [7]})
-    with pa.ipc.new_file("a.arrow", table.schema, options=pa.ipc.IpcWriteOptions(metadata_version=pa.ipc.MetadataVersion.V4)) as file:
+    with pa.ipc.new_file(
+        "a.arrow", table.schema, options=pa.ipc.IpcWriteOptions(metadata_version=pa.ipc.MetadataVersion.V4)
+    ) as file:
         file.write_table(table)
     assert read(columns=["id"]) == {"id": [7]}
 

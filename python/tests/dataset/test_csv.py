@@ -15,7 +15,9 @@ from shardfeed import Loader
 
 def read(path, **options):
     (batch,) = Loader(path, 1000, shuffle=False, as_="numpy", **options)
-    return {name: values.tolist() if isinstance(values, numpy.ndarray) else list(values) for name, values in batch.items()}
+    return {
+        name: values.tolist() if isinstance(values, numpy.ndarray) else list(values) for name, values in batch.items()
+    }
 
 
 def random_table(seed, rows=40):
@@ -73,7 +75,15 @@ def test_types_differ_between_files(tmp_path):
 def test_settings_are_those_of_pandas(tmp_path):
     path = tmp_path / "a.csv"
     path.write_text('Ernte\nOrt;Menge\n;kg\n"Köln;1.200,5\nUlm;7\nSumme;1.207,5\n', "cp1252")
-    settings = {"sep": ";", "skiprows": [0, 2], "skipfooter": 1, "decimal": ",", "thousands": ".", "encoding": "cp1252", "quoting": csv.QUOTE_NONE}
+    settings = {
+        "sep": ";",
+        "skiprows": [0, 2],
+        "skipfooter": 1,
+        "decimal": ",",
+        "thousands": ".",
+        "encoding": "cp1252",
+        "quoting": csv.QUOTE_NONE,
+    }
     assert read(path, csv=settings) == pandas.read_csv(path, engine="python", **settings).to_dict("list")
 
 

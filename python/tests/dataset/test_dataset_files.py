@@ -52,7 +52,12 @@ def test_a_new_file_is_left_out(tmp_path, extension, pattern):
         assert sorted(trained + ids(test)) == list(range(100))
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        assert ids(even) == ids(even, transform=dict, num_workers=0) == even.column("id").tolist() == list(range(0, 100, 2))
+        assert (
+            ids(even)
+            == ids(even, transform=dict, num_workers=0)
+            == even.column("id").tolist()
+            == list(range(0, 100, 2))
+        )
         assert ids(joined) == [*range(100), *range(50)]
         assert pickle.loads(pickle.dumps(data))[50] == loader.dataset[50] == {"id": 50}
         assert len(next(iter(pickle.loads(pickle.dumps(Loader(data, 200, as_="numpy")))))["id"]) == 100
@@ -119,7 +124,9 @@ def test_another_index_is_an_error(tmp_path, command):
 
 def test_a_replaced_remote_file_is_an_error(tmp_path):
     file = put(tmp_path / "a.csv", 10, 50)
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+    with http.server.ThreadingHTTPServer(
+        ("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+    ) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         data = Dataset(f"http://127.0.0.1:{server.server_port}/a.csv").select([0])
         assert ids(data) == [10]

@@ -27,7 +27,9 @@ def verify(command, path, *flags):
 def megatron(folder):
     sizes = np.array([100, 20, 40], "int32")
     header = b"MMIDIDX\0\0" + struct.pack("<QBQQ", 1, 8, 3, 4)
-    (folder / "web.idx").write_bytes(header + sizes.tobytes() + np.array([0, 200, 240]).tobytes() + np.arange(4).tobytes())
+    (folder / "web.idx").write_bytes(
+        header + sizes.tobytes() + np.array([0, 200, 240]).tobytes() + np.arange(4).tobytes()
+    )
     np.arange(160, dtype="uint16").tofile(folder / "web.bin")
     return folder / "web.bin", "web.idx"
 
@@ -43,7 +45,9 @@ def saved(folder):
     return folder / "web.npy", "its header"
 
 
-@pytest.mark.parametrize(("make", "change", "kept"), [(megatron, -64, 128), (megatron, 2, 160), (datatrove, -64, 128), (saved, 64, 160)])
+@pytest.mark.parametrize(
+    ("make", "change", "kept"), [(megatron, -64, 128), (megatron, 2, 160), (datatrove, -64, 128), (saved, 64, 160)]
+)
 def test_tokens_of_another_size(tmp_path, command, make, change, kept):
     file, describer = make(tmp_path)
     flags = "--tokens=16", "--token-type=uint16"
@@ -80,14 +84,18 @@ def wids(folder, more):
         member = tarfile.TarInfo("a.cls")
         member.size = 1
         archive.addfile(member, io.BytesIO(b"7"))
-    (folder / "list.json").write_text(json.dumps({"shardlist": [{"url": "0.tar", "nsamples": 1, "filesize": 10240 + more}]}))
+    (folder / "list.json").write_text(
+        json.dumps({"shardlist": [{"url": "0.tar", "nsamples": 1, "filesize": 10240 + more}]})
+    )
     return "0.tar", "list.json"
 
 
 def mds(folder, more):
     (folder / "0.mds").write_bytes(struct.pack("<IIIq", 1, 12, 20, 7) + bytes(more))
     shard = {"column_encodings": ["int"], "column_names": ["cls"], "column_sizes": [8], "samples": 1}
-    (folder / "index.json").write_text(json.dumps({"shards": [{**shard, "raw_data": {"basename": "0.mds", "bytes": 20}}]}))
+    (folder / "index.json").write_text(
+        json.dumps({"shards": [{**shard, "raw_data": {"basename": "0.mds", "bytes": 20}}]})
+    )
     return "0.mds", "index.json"
 
 
@@ -122,7 +130,9 @@ def test_short_files_are_left_out(tmp_path, command, sizes, ending):
         np.save(folder / f"web_{number}.npy", tokens) if ending == "npy" else tokens.tofile(folder / f"{number}.ds")
         right += tokens[: size // 16 * 16].tolist()
     options = {"tokens": 16, "token_type": "uint16"}
-    subprocess.run([command, "index", folder, "--tokens=16", "--token-type=uint16", "--out", tmp_path / "all.index"], check=True)
+    subprocess.run(
+        [command, "index", folder, "--tokens=16", "--token-type=uint16", "--out", tmp_path / "all.index"], check=True
+    )
     for path, copies in (folder, False), (folder, True), (tmp_path / "all.index", False):
         with pytest.warns(UserWarning, match="left out, with fewer tokens than a row"):
             assert tokens_of(path, copy_files=copies, **options) == right
@@ -133,6 +143,8 @@ def test_short_files_are_left_out(tmp_path, command, sizes, ending):
 
 
 def test_the_header_of_litgpt(tmp_path):
-    (tmp_path / "web.bin").write_bytes(b"LITPKDS" + struct.pack("<QBQ", 1, 8, 20) + np.arange(20, dtype="uint16").tobytes())
+    (tmp_path / "web.bin").write_bytes(
+        b"LITPKDS" + struct.pack("<QBQ", 1, 8, 20) + np.arange(20, dtype="uint16").tobytes()
+    )
     with pytest.warns(UserWarning, match="LitGPT's header of 24 bytes"):
         assert tokens_of(tmp_path, tokens=16, token_type="uint16")[12:] == list(range(20))

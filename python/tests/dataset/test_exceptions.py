@@ -47,7 +47,14 @@ def test_refusal_of_a_server(status, kind):
 
 @pytest.mark.parametrize(
     "name",
-    ["data/table.parquet", "data/table.arrow", "data/arrays.npz", "data/flat.npy", "data/webdataset/train-1.tar.gz", "indexes/text.index"],
+    [
+        "data/table.parquet",
+        "data/table.arrow",
+        "data/arrays.npz",
+        "data/flat.npy",
+        "data/webdataset/train-1.tar.gz",
+        "indexes/text.index",
+    ],
 )
 def test_truncated_file(tmp_path, name):
     content = (FILES / name).read_bytes()

@@ -21,7 +21,9 @@ def test_a_changed_file_of_an_index_fails_only_if_it_is_needed(tmp_path, command
     (tmp_path / "data").mkdir()
     for number in range(3):
         np.full(8 << 20, 300 + number, "uint16").tofile(tmp_path / f"data/{number}.bin")
-    subprocess.run([command, "index", tmp_path / "data", "--token-type", "uint16", "--out", tmp_path / "data.index"], check=True)
+    subprocess.run(
+        [command, "index", tmp_path / "data", "--token-type", "uint16", "--out", tmp_path / "data.index"], check=True
+    )
     os.truncate(tmp_path / "data/2.bin", 4096)
     data = Dataset(tmp_path / "data.index")
     assert data[0]["tokens"][0] == 300

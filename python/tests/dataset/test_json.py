@@ -22,7 +22,9 @@ def both(path, **options):
 
 @pytest.mark.parametrize("orient", [None, "records", "index", "split", "table", "values"])
 def test_layouts_of_pandas(tmp_path, orient):
-    frame = pandas.DataFrame({'te"xt/ä': ["a", "ö\n", "}"], "n": [1, -2, 2**62 + 1], "x": [0.5, 1.0, -2.25]}, index=[9, 2, 5])
+    frame = pandas.DataFrame(
+        {'te"xt/ä': ["a", "ö\n", "}"], "n": [1, -2, 2**62 + 1], "x": [0.5, 1.0, -2.25]}, index=[9, 2, 5]
+    )
     frame.to_json(tmp_path / "frame.json", orient=orient, indent=1)
     if orient == "values":
         frame.columns = ["0", "1", "2"]

@@ -35,8 +35,18 @@ def tables(rng):
     sharded = some(rng, ["train", "test", "val", "unsupervised", "train_sft"])
     return rng.choice(
         [
-            [f"data/{split}-{i:05}-of-00002{tail}" for tail in [rng.choice(["", "-ab12"])] for split in {"train", *sharded} for i in count],
-            [f"{folder}{word}/{name}" for word in keywords(rng) for folder in above for name in some(rng, ["a", "b/c"])],
+            [
+                f"data/{split}-{i:05}-of-00002{tail}"
+                for tail in [rng.choice(["", "-ab12"])]
+                for split in {"train", *sharded}
+                for i in count
+            ],
+            [
+                f"{folder}{word}/{name}"
+                for word in keywords(rng)
+                for folder in above
+                for name in some(rng, ["a", "b/c"])
+            ],
             [f"{folder}{word}{rng.choice('-_. 0')}{i}" for word in keywords(rng) for folder in above for i in count],
             [f"{folder}{name}" for folder in above for name in some(rng, NEUTRAL)],
         ]
@@ -64,7 +74,11 @@ def images(rng):
     classes = some(rng, ["ant", "Bee", "cat 2", "dog"], 2)
     above, below = rng.choice(["", "data/"]), rng.choice(["", "photos/"])
     folders = rng.choice([[""], *3 * [[f"{word}/" for word in keywords(rng)]]])
-    return [f"{above}{folder}{below}{name}/0" for i, folder in enumerate(folders) for name in (some(rng, classes) if i else classes)]
+    return [
+        f"{above}{folder}{below}{name}/0"
+        for i, folder in enumerate(folders)
+        for name in (some(rng, classes) if i else classes)
+    ]
 
 
 def generate(seed, root):
@@ -84,7 +98,9 @@ def generate(seed, root):
 
 
 def numbers(rows):
-    return sorted(row["n"] if "n" in row else (row["image"].convert("L").getpixel((0, 0)), row["label"]) for row in rows)
+    return sorted(
+        row["n"] if "n" in row else (row["image"].convert("L").getpixel((0, 0)), row["label"]) for row in rows
+    )
 
 
 def ours(path, **options):
@@ -126,5 +142,8 @@ def test_state_of_joined_splits(tmp_path):
         warnings.simplefilter("error", UserWarning)
         state = Loader(tmp_path, batch_size=2, split="*", as_="numpy").state_dict()
     for _ in "cold", "warm":
-        with pytest.warns(UserWarning, match=r"not read \(1 .jsonl\)"), pytest.raises(ValueError, match=r'set split to "\*"'):
+        with (
+            pytest.warns(UserWarning, match=r"not read \(1 .jsonl\)"),
+            pytest.raises(ValueError, match=r'set split to "\*"'),
+        ):
             Loader(tmp_path, batch_size=2, as_="numpy").load_state_dict(state)

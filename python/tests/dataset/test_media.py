@@ -120,8 +120,14 @@ def test_file_names_on_request(tmp_path):
     assert clips.column("file_name") == names
     assert clips.select([1]).column("file_name") == names[1:]
     assert clips.columns == ["audio", "label"]
-    assert Dataset(tmp_path / "clips", columns=["audio", "file_name"])[1] == {"audio": names[1].encode(), "file_name": names[1]}
-    assert list(next(iter(Loader(tmp_path / "clips", 2, shuffle=False, columns=["file_name", "label"])))["file_name"]) == names
+    assert Dataset(tmp_path / "clips", columns=["audio", "file_name"])[1] == {
+        "audio": names[1].encode(),
+        "file_name": names[1],
+    }
+    assert (
+        list(next(iter(Loader(tmp_path / "clips", 2, shuffle=False, columns=["file_name", "label"])))["file_name"])
+        == names
+    )
     with pytest.raises(KeyError, match="'file_name' in a media folder"):
         clips.column("name")
     with pytest.raises(ValueError, match='"file_name" if columns names it'):

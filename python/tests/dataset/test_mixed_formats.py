@@ -13,14 +13,19 @@ from shardfeed import Dataset, Loader, Stream, concat, mix, write
 
 CALL = {"id": "c1", "function": {"name": "add", "arguments": '{"a": "\\n"}'}}
 TEXT = [
-    [{"role": "user", "content": 'h"é\n', "tool_calls": None}, {"role": "assistant", "content": None, "tool_calls": [CALL]}],
+    [
+        {"role": "user", "content": 'h"é\n', "tool_calls": None},
+        {"role": "assistant", "content": None, "tool_calls": [CALL]},
+    ],
     [],
 ]
 PARTS = [
     [{"role": "user", "content": [{"type": "text", "text": "look"}, {"type": "image", "text": None}], "weight": 1.0}],
     [{"role": "user", "content": [], "weight": 0.5}],
 ]
-OTHER = [[{"role": "user", "content": [{"type": "image", "url": "u"}]}, {"role": "tool", "content": "3", "name": "add"}]] * 2
+OTHER = [
+    [{"role": "user", "content": [{"type": "image", "url": "u"}]}, {"role": "tool", "content": "3", "name": "add"}]
+] * 2
 NOON = datetime.datetime(2020, 1, 1, 12)
 MICROSECONDS = 1577880000 * 10**6
 
@@ -117,7 +122,10 @@ def test_structs_that_match_stay_flat(tmp_path):
 
 
 def test_regular_lists_of_lists_beside_irregular_ones(tmp_path):
-    paths = [store(tmp_path / "a.parquet", spans=[[[1, 2], [3, 4]]]), store(tmp_path / "b.jsonl", spans=[[[1], [2, 3]]])]
+    paths = [
+        store(tmp_path / "a.parquet", spans=[[[1, 2], [3, 4]]]),
+        store(tmp_path / "b.jsonl", spans=[[[1], [2, 3]]]),
+    ]
     assert first(concat(paths), 2)["spans"] == [[[1, 2], [3, 4]], [[1], [2, 3]]]
 
 
@@ -145,7 +153,11 @@ def test_times_get_the_finest_unit(tmp_path, source):
 
 @pytest.mark.filterwarnings("error")
 def test_written_times_get_the_finest_unit(tmp_path):
-    write(tmp_path / "shards", Dataset(store(tmp_path / "ms.parquet", at=pa.array([NOON], pa.timestamp("ms")))), num_workers=0)
+    write(
+        tmp_path / "shards",
+        Dataset(store(tmp_path / "ms.parquet", at=pa.array([NOON], pa.timestamp("ms")))),
+        num_workers=0,
+    )
     both = concat([tmp_path / "shards", store(tmp_path / "ns.parquet", at=pa.array([NOON], pa.timestamp("ns")))])
     assert first(both, 2)["at"].tolist() == [MICROSECONDS * 1000] * 2
     assert list(both) == [{"at": NOON}] * 2

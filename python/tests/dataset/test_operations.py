@@ -56,7 +56,9 @@ def test_a_long_selection_reaches_go_whole(tmp_path):
 def test_weighted_is_torchs(data):
     torch = pytest.importorskip("torch")
     weights = torch.arange(100.0)
-    assert ids(data[0].weighted(weights, 30), seed=4) == list(torch.utils.data.WeightedRandomSampler(weights, 30, generator=torch.Generator().manual_seed(4)))
+    assert ids(data[0].weighted(weights, 30), seed=4) == list(
+        torch.utils.data.WeightedRandomSampler(weights, 30, generator=torch.Generator().manual_seed(4))
+    )
 
 
 def test_mix(data):
@@ -77,7 +79,10 @@ def test_pack_is_what_transformers_takes(data, options):
     seen = []
     for batch in Loader(concat([web, code]).pack(64), 3, **options):
         flat, ends = batch["input_ids"].flatten().tolist(), batch["cu_seq_lens_q"].tolist()
-        found = [rows[flat[a] - 1] if flat[a] else {"input_ids": [0] * (b - a), "labels": [-100] * (b - a)} for a, b in zip(ends, ends[1:])]
+        found = [
+            rows[flat[a] - 1] if flat[a] else {"input_ids": [0] * (b - a), "labels": [-100] * (b - a)}
+            for a, b in zip(ends, ends[1:])
+        ]
         found = [{**row, "labels": row["input_ids"]} if "columns" in options and "id" in row else row for row in found]
         want = collate(found)
         assert batch.keys() == want.keys() and batch["labels"].shape[1] == 64
@@ -89,9 +94,19 @@ def test_pack_is_what_transformers_takes(data, options):
         seen += [row["id"] for row in found if "id" in row]
     assert sorted(seen) == list(range(200))
     torch.manual_seed(0)
-    config = transformers.LlamaConfig(vocab_size=256, hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=2, initializer_range=0.5)
+    config = transformers.LlamaConfig(
+        vocab_size=256,
+        hidden_size=16,
+        intermediate_size=16,
+        num_hidden_layers=1,
+        num_attention_heads=2,
+        initializer_range=0.5,
+    )
     model, found = transformers.LlamaForCausalLM(config), [row for row in found if "id" in row]
-    losses = [model(input_ids=torch.tensor([row["input_ids"]]), labels=torch.tensor([row["labels"]])).loss.item() for row in found]
+    losses = [
+        model(input_ids=torch.tensor([row["input_ids"]]), labels=torch.tensor([row["labels"]])).loss.item()
+        for row in found
+    ]
     alone = np.average(losses, weights=[sum(label != -100 for label in row["labels"][1:]) for row in found])
     assert model(**batch, use_cache=False).loss.item() == pytest.approx(alone, rel=1e-5)
     assert model(**batch, use_cache=True).loss.item() != pytest.approx(alone, rel=1e-5)  # as the docs warn
@@ -101,7 +116,10 @@ def test_pack_is_what_transformers_takes(data, options):
 def test_flattened_pack_is_what_transformers_takes(data, options):
     torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
     collate = transformers.DataCollatorWithFlattening(return_flash_attn_kwargs=True, return_seq_idx=True)
-    plain, flat = (Loader(mix([part.pack(64, flatten=flatten) for part in data[:2]], [1, 2]), 3, **options) for flatten in (False, True))
+    plain, flat = (
+        Loader(mix([part.pack(64, flatten=flatten) for part in data[:2]], [1, 2]), 3, **options)
+        for flatten in (False, True)
+    )
     assert plain.state_dict() == flat.state_dict()
     for rows, batch in zip(plain, pickle.loads(pickle.dumps(flat))):
         lengths = rows["cu_seq_lens_q"].diff().tolist()
@@ -111,7 +129,9 @@ def test_flattened_pack_is_what_transformers_takes(data, options):
 
 
 def test_flatten_with_other_columns(tmp_path):
-    shardfeed.write(tmp_path / "a", [{"input_ids": [7] * n, "seq_idx": [9] * n, "xy": np.ones((n, 2), "float32")} for n in (3, 4)])
+    shardfeed.write(
+        tmp_path / "a", [{"input_ids": [7] * n, "seq_idx": [9] * n, "xy": np.ones((n, 2), "float32")} for n in (3, 4)]
+    )
     data = Dataset(tmp_path / "a")
     for options in {}, {"transform": same, "num_workers": 0}:
         [batch] = Loader(data.pack(4, flatten=True), 2, as_="numpy", shuffle=False, **options)
@@ -125,7 +145,12 @@ def test_flatten_with_other_columns(tmp_path):
 
 def test_pack_columns(tmp_path):
     tokens = pa.array([[1, 2, 3, 4, 65535], [], [6, 7]], pa.list_(pa.uint16()))
-    columns = {"tokens": tokens, "weight": [[0.5] * 5, [], [2.0] * 2], "tags": [[1], None, [1]], "text": ["a", None, "c"]}
+    columns = {
+        "tokens": tokens,
+        "weight": [[0.5] * 5, [], [2.0] * 2],
+        "tags": [[1], None, [1]],
+        "text": ["a", None, "c"],
+    }
     pq.write_table(pa.table(columns), tmp_path / "a.parquet")
     packed = Dataset(tmp_path).pack(4, strategy="concat", pad=-1)
     [batch] = Loader(packed, 2, shuffle=False, as_="numpy")
@@ -152,7 +177,9 @@ def test_bucket(data, options):
         assert len(batches) == -(-len(buckets) // 6)
         for batch in batches:
             mask = batch["attention_mask"] == 1
-            assert [row[real].tolist() for row, real in zip(batch["input_ids"], mask)] == [rows[i]["input_ids"] for i in batch.samples]
+            assert [row[real].tolist() for row, real in zip(batch["input_ids"], mask)] == [
+                rows[i]["input_ids"] for i in batch.samples
+            ]
             assert (batch["labels"][~mask] == -100).all() and (batch.sources == batch["id"] // 100).all()
             assert mask.size <= 260
             seen += batch["id"][: len(mask) - batch.padded].tolist()
@@ -161,8 +188,17 @@ def test_bucket(data, options):
 
 def test_streaming_seeds_dont_depend_on_ranks(data):
     def run(world):
-        options = {"order": "streaming", "columns": ["id", "kind"], "transform": {"kind": lambda _: shardfeed.sample_seed()}, "num_workers": 0}
-        batches = [batch for rank in range(world) for batch in Loader(data[0], 12 // world, rank=rank, world_size=world, as_="numpy", **options)]
+        options = {
+            "order": "streaming",
+            "columns": ["id", "kind"],
+            "transform": {"kind": lambda _: shardfeed.sample_seed()},
+            "num_workers": 0,
+        }
+        batches = [
+            batch
+            for rank in range(world)
+            for batch in Loader(data[0], 12 // world, rank=rank, world_size=world, as_="numpy", **options)
+        ]
         return sorted((b.index, b["id"][k], b["kind"][k]) for b in batches for k in range(len(b["id"]) - b.padded))
 
     assert run(1) == run(3) and len(run(6)) == 100
@@ -220,7 +256,11 @@ def test_pack_loses_no_mask_silently(tmp_path):
     written = Dataset(tmp_path / "written").pack(4)
     for packed in written, concat([written, Dataset(tmp_path / "rows.parquet").pack(4)]):
         [batch] = Loader(packed, 2, as_="numpy")
-        assert batch["completion_mask"].tolist() == [row["completion_mask"].tolist() for row in packed] == [[0, 1, 1, 0]] * len(packed)
+        assert (
+            batch["completion_mask"].tolist()
+            == [row["completion_mask"].tolist() for row in packed]
+            == [[0, 1, 1, 0]] * len(packed)
+        )
     (tmp_path / "rows.jsonl").write_text("\n".join(json.dumps({**row, "labels": [1, 2, 3]}) for row in rows))
     for lost in "completion_mask", "labels":
         with pytest.warns(UserWarning, match=f'leaves out column "{lost}"'):
@@ -245,8 +285,13 @@ def test_pack_keeps_the_documents_of_token_files_whole(tmp_path):
 def test_repeated_rows_get_other_crops(tmp_path):
     image = pytest.importorskip("PIL.Image")
     mask = np.arange(256, dtype="uint8").reshape(16, 16)
-    shardfeed.write(tmp_path / "d", [{"image": image.fromarray(mask), "mask": mask, "flat": mask.ravel()}], num_workers=0)
-    images = {"image": shardfeed.Images(8, crop="random", interpolation="nearest", layout="chw"), "mask": shardfeed.Images(mode="labels")}
+    shardfeed.write(
+        tmp_path / "d", [{"image": image.fromarray(mask), "mask": mask, "flat": mask.ravel()}], num_workers=0
+    )
+    images = {
+        "image": shardfeed.Images(8, crop="random", interpolation="nearest", layout="chw"),
+        "mask": shardfeed.Images(mode="labels"),
+    }
     repeated, crops = Dataset(tmp_path / "d").weighted([1], 4), []
     for size, options in (2, {}), (1, {"rank": 1, "world_size": 2}), (2, {"transform": same, "num_workers": 0}):
         batches = list(Loader(repeated, size, images=images, as_="numpy", **options))
@@ -298,13 +343,23 @@ def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
     datasets.Dataset.from_dict({"id": range(60), "x": [None, 1] * 30}).save_to_disk(tmp_path / "d", num_shards=4)
     whole = datasets.load_from_disk(tmp_path / "d")
     odd, middle = whole.filter(lambda row: row["x"] == 1), whole.select(range(20, 40))
-    for some in odd, middle, middle.select(range(3, 7)), middle.shuffle(0).remove_columns("x"), whole.select(range(30)), whole.train_test_split(0.2)["test"]:
+    for some in (
+        odd,
+        middle,
+        middle.select(range(3, 7)),
+        middle.shuffle(0).remove_columns("x"),
+        whole.select(range(30)),
+        whole.train_test_split(0.2)["test"],
+    ):
         assert ids(some, shuffle=False) == list(some["id"])
     assert not list(tmp_path.glob("cache/datasets-*"))
     assert next(iter(Loader(odd, 30, as_="numpy")))["x"].tolist() == [1] * 30  # the nulls are in other rows
 
 
-@pytest.mark.parametrize("value, pad", [(["a", "b"], None), ([{"role": "user"}], None), ([0.5], {"history": None}), ([[1, 2]], {"history": None})])
+@pytest.mark.parametrize(
+    "value, pad",
+    [(["a", "b"], None), ([{"role": "user"}], None), ([0.5], {"history": None}), ([[1, 2]], {"history": None})],
+)
 def test_lists_that_are_always_empty_in_one_source(tmp_path, value, pad):
     def source(name, values):
         (tmp_path / name).write_text("".join(json.dumps({"history": each}) + "\n" for each in values))

@@ -87,7 +87,9 @@ def random_type(rng, depth):
     if kind == 0:
         return rng.choice(list(LEAVES))
     if kind < 3:
-        return pa.struct({name: random_type(rng, depth - 1) for name in rng.sample(["z", "a", "b.c"], rng.randint(1, 3))})
+        return pa.struct(
+            {name: random_type(rng, depth - 1) for name in rng.sample(["z", "a", "b.c"], rng.randint(1, 3))}
+        )
     return rng.choice([pa.list_, pa.large_list, lambda of: pa.list_(of, 2)])(random_type(rng, depth - 1))
 
 
@@ -214,7 +216,9 @@ def test_json_lines(tmp_path):
         "flags": [[True, False], []],
     }
     path = tmp_path / "data.jsonl"
-    path.write_text("".join(json.dumps({name: rng.choice(of) for name, of in choices.items()}) + "\n" for _ in range(30)))
+    path.write_text(
+        "".join(json.dumps({name: rng.choice(of) for name, of in choices.items()}) + "\n" for _ in range(30))
+    )
     assert_same(read(path), datasets.Dataset.from_json(str(path)))
 
 
@@ -250,7 +254,10 @@ def test_options(store):
     assert_same(got, [filled, {**second, "ids": []}])
     assert read(path, columns=["s"]) == [{"s": first["s"]}, {"s": second["s"]}]
     assert read(path, columns=["s.x"]) == [{"s.x": None}, {"s.x": 0.5}]
-    assert [row["m"].tolist() for row in read(path, columns=["m"], matrices={"m": ["s.x"]}, fill={"s.x": 2})] == [[2], [0.5]]
+    assert [row["m"].tolist() for row in read(path, columns=["m"], matrices={"m": ["s.x"]}, fill={"s.x": 2})] == [
+        [2],
+        [0.5],
+    ]
 
 
 def write_images(path, **columns):
@@ -282,8 +289,13 @@ def test_class_folders_are_rgb(tmp_path):
     for name, image in images.items():
         (tmp_path / "data" / name).mkdir(parents=True)
         image.save(tmp_path / "data" / name / "0.png")
-    assert_same(read(tmp_path / "data"), [{"image": image.convert("RGB"), "label": i} for i, image in enumerate(images.values())])
-    assert_same(read(tmp_path / "data", columns=["image"]), [{"image": image.convert("RGB")} for image in images.values()])
+    assert_same(
+        read(tmp_path / "data"),
+        [{"image": image.convert("RGB"), "label": i} for i, image in enumerate(images.values())],
+    )
+    assert_same(
+        read(tmp_path / "data", columns=["image"]), [{"image": image.convert("RGB")} for image in images.values()]
+    )
     assert_same(read(tmp_path / "data" / "a"), [{"image": images["a"]}])
 
 

@@ -73,7 +73,15 @@ def clips(tmp_path_factory):
     path, random = tmp_path_factory.mktemp("clips") / "clips.parquet", np.random.default_rng(0)
     rows = []
     for i, size in enumerate(random.integers(1, 40, 60).tolist()):
-        rows.append({"id": i, "file": bytes([i + 1] * size), "text": "a" * (i % 5), "wave": [i + 0.5] * size, "meta": {"seconds": size / 8}})
+        rows.append(
+            {
+                "id": i,
+                "file": bytes([i + 1] * size),
+                "text": "a" * (i % 5),
+                "wave": [i + 0.5] * size,
+                "meta": {"seconds": size / 8},
+            }
+        )
     pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=20)
     return Dataset(path), rows
 
@@ -82,7 +90,9 @@ def decode(row):
     return {"id": row["id"], "wave": np.frombuffer(row["file"], "uint8") - 0.5, "text": row["text"]}
 
 
-@pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 0}, {"transform": decode, "num_workers": 1}])
+@pytest.mark.parametrize(
+    "options", [{}, {"transform": same, "num_workers": 0}, {"transform": decode, "num_workers": 1}]
+)
 def test_bucket_by_seconds(clips, options):
     data, rows = clips
     buckets, seen = data.bucket(12.5, "meta.seconds"), []
@@ -106,11 +116,16 @@ def fail_for_each_tenth(row):
 
 @pytest.mark.filterwarnings("ignore:.*damaged")
 def test_a_replacement_fits_its_bucket(tmp_path):
-    pq.write_table(pa.table({"id": range(203), "input_ids": [[1] * (1 + i * 37 % 50) for i in range(203)]}), tmp_path / "texts.parquet")
+    pq.write_table(
+        pa.table({"id": range(203), "input_ids": [[1] * (1 + i * 37 % 50) for i in range(203)]}),
+        tmp_path / "texts.parquet",
+    )
     buckets = Dataset(tmp_path / "texts.parquet").bucket(128)
 
     def read(**options):
-        batches = list(Loader(buckets, 1, transform=fail_for_each_tenth, skip_bad=21, shuffle=False, as_="numpy", **options))
+        batches = list(
+            Loader(buckets, 1, transform=fail_for_each_tenth, skip_bad=21, shuffle=False, as_="numpy", **options)
+        )
         assert max(batch["input_ids"].size for batch in batches) <= 128
         return [batch["id"].tolist() for batch in batches]
 
@@ -153,10 +168,19 @@ def test_bad_lengths(clips):
         data.bucket(4, ["1", "2"])
 
 
-@pytest.mark.parametrize("values", [np.random.default_rng(0).integers(-9, 70_000, 150_000), np.array([2, np.nan, 1, np.nan, 2]), np.array(["b", "a", "b"])])
+@pytest.mark.parametrize(
+    "values",
+    [
+        np.random.default_rng(0).integers(-9, 70_000, 150_000),
+        np.array([2, np.nan, 1, np.nan, 2]),
+        np.array(["b", "a", "b"]),
+    ],
+)
 def test_classes_are_numbered_as_they_come(values):
     numbers = {}
-    assert operations.class_numbers(values).tolist() == [numbers.setdefault(str(value), len(numbers)) for value in values.tolist()]
+    assert operations.class_numbers(values).tolist() == [
+        numbers.setdefault(str(value), len(numbers)) for value in values.tolist()
+    ]
 
 
 def test_arguments_are_copied(clips):
@@ -169,7 +193,11 @@ def test_arguments_are_copied(clips):
 def peaks_of_children():
     """Return the most bytes of memory that each child process has had."""
     pids = [pid for task in Path("/proc/self/task").iterdir() for pid in (task / "children").read_text().split()]
-    return {pid: int(kib) << 10 for pid in pids for kib in re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())}
+    return {
+        pid: int(kib) << 10
+        for pid in pids
+        for kib in re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+    }
 
 
 def test_memory_of_a_selection(tmp_path):

@@ -44,10 +44,17 @@ def kinds(rng, writer):
     floats = [0.5, -1024.25, 3.0]
     if not writer.startswith("pandas.json"):  # it rounds to 10 digits
         floats += [rng.random(), 5e-324, 1.7976931348623157e308, -1e22]
-    found = [(pa.float64(), floats), (pa.bool_(), [True, False]), (pa.string(), TEXTS), (pa.dictionary(pa.int32(), pa.string()), TEXTS)]
+    found = [
+        (pa.float64(), floats),
+        (pa.bool_(), [True, False]),
+        (pa.string(), TEXTS),
+        (pa.dictionary(pa.int32(), pa.string()), TEXTS),
+    ]
     for name in INTEGERS:
         ends = np.iinfo(name.lower())
-        found.append((pa.type_for_alias(name.lower()), [ends.min, ends.max, ends.max - 1, 1, rng.randint(ends.min, ends.max)]))
+        found.append(
+            (pa.type_for_alias(name.lower()), [ends.min, ends.max, ends.max - 1, 1, rng.randint(ends.min, ends.max)])
+        )
     if not writer.endswith("csv"):
         found += [(pa.list_(pa.int64()), [[1], [2**63 - 1, -(2**63)]]), (pa.list_(pa.string()), [["a"], TEXTS])]
     if "csv" not in writer and "json" not in writer:
@@ -68,7 +75,13 @@ def in_batch(value, kind):
         return (value - EPOCH) // datetime.timedelta(microseconds=1)
     if isinstance(value, datetime.date):
         return (value - EPOCH.date()).days
-    empty = {pa.string(): "", pa.dictionary(pa.int32(), pa.string()): "", pa.binary(): b"", pa.list_(pa.int64()): [], pa.list_(pa.string()): None}
+    empty = {
+        pa.string(): "",
+        pa.dictionary(pa.int32(), pa.string()): "",
+        pa.binary(): b"",
+        pa.list_(pa.int64()): [],
+        pa.list_(pa.string()): None,
+    }
     return empty.get(kind, 0) if value is None else value
 
 
@@ -81,7 +94,9 @@ def test_values_are_those_written(tmp_path, monkeypatch, seed):
     columns = {"id": pa.array(range(rows * files))}
     for i, (kind, values) in enumerate(rng.sample(kinds(rng, writer), rng.randint(3, 12))):
         nulls = rng.choice([0, 0.3])
-        columns[f"c{i}"] = pa.array([None if row and rng.random() < nulls else rng.choice(values) for row in range(rows * files)], kind)
+        columns[f"c{i}"] = pa.array(
+            [None if row and rng.random() < nulls else rng.choice(values) for row in range(rows * files)], kind
+        )
     table, data = pa.table(columns), tmp_path / "data"
     data.mkdir()
     for i in range(files):

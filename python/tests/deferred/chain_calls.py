@@ -42,7 +42,13 @@ SOURCE_CHANGES = {
 
 # Calls on images that need no pixels, and so can be deferred.
 PILLOW = [
-    *2 * ["{x}.convert({plain_mode})", "{x}.crop({box})", "{x}.resize({size}, {filter})", "{x}.transpose({transposition})"],
+    *2
+    * [
+        "{x}.convert({plain_mode})",
+        "{x}.crop({box})",
+        "{x}.resize({size}, {filter})",
+        "{x}.transpose({transposition})",
+    ],
     "{x}.copy()",
     "{x}.load()",
     "{x}.crop({wide_box})",
@@ -322,7 +328,9 @@ CHOICES = {
     "any_mode": [repr(mode) for mode in "1 L LA P RGB RGBA RGBX CMYK YCbCr HSV I F I;16".split()],
     "axis": ["0", "0", "1", "-1"],
     "decoder": ["image", "jpeg"],
-    "dtype": [f"torch.{name}" for name in "float32 float32 float32 float64 float16 bfloat16 uint8 int16 int64 bool".split()],
+    "dtype": [
+        f"torch.{name}" for name in "float32 float32 float32 float64 float16 bfloat16 uint8 int16 int64 bool".split()
+    ],
     "enhancer": ["Brightness", "Color", "Contrast", "Sharpness"],
     "flag": ["False", "True"],
     "format": ["'PNG'", "'JPEG'", "'BMP'", "'GIF'"],
@@ -375,7 +383,9 @@ class Arguments:
         k = self.rng.randrange(len(values))
         texts[k] = self.number(values[k])
         text = f"({', '.join(texts)},)".replace(",)", ")" if len(texts) > 1 else ",)")
-        return self.rng.choice(["list({})", "np.array({})", "{}[1:]", "{}[::-1]"]).format(text) if self.is_odd() else text
+        return (
+            self.rng.choice(["list({})", "np.array({})", "{}[1:]", "{}[::-1]"]).format(text) if self.is_odd() else text
+        )
 
     def uniform(self, low, high):
         return round(self.rng.uniform(low, high), self.rng.choice([1, 2, 6]))
@@ -406,7 +416,12 @@ class Arguments:
 
     def corners(self):
         left, top = self.rng.randint(0, self.width // 3), self.rng.randint(0, self.height // 3)
-        return left, top, self.width - self.rng.randint(0, self.width // 3), self.height - self.rng.randint(0, self.height // 3)
+        return (
+            left,
+            top,
+            self.width - self.rng.randint(0, self.width // 3),
+            self.height - self.rng.randint(0, self.height // 3),
+        )
 
     def box(self):
         return self.numbers(*self.corners())
@@ -431,13 +446,21 @@ class Arguments:
         return self.number(self.rng.choice([1.0, 1.5, 2.0, 3.0]))
 
     def angle(self):
-        return self.number(self.rng.choice([0, 90, 180, -90, 360, 45]) if self.rng.random() < 0.3 else self.uniform(-180, 180))
+        return self.number(
+            self.rng.choice([0, 90, 180, -90, 360, 45]) if self.rng.random() < 0.3 else self.uniform(-180, 180)
+        )
 
     def matrix(self):
         a, e = self.uniform(0.5, 1.5), self.uniform(0.5, 1.5)
         b, d = self.uniform(-0.4, 0.4), self.uniform(-0.4, 0.4)
         c, f = self.uniform(-30, 30), self.uniform(-30, 30)
-        forms = [(a, b, c, d, e, f), (1, b, 0, 0, 1, 0), (1, 0, c, 0, 1, 0), (1, 0, 0, 0, 1, round(f)), (a, 0, c, 0, e, f)]
+        forms = [
+            (a, b, c, d, e, f),
+            (1, b, 0, 0, 1, 0),
+            (1, 0, c, 0, 1, 0),
+            (1, 0, 0, 0, 1, round(f)),
+            (a, 0, c, 0, e, f),
+        ]
         return self.numbers(*self.rng.choice([*forms, (-a, 0, self.width, 0, e, 0)]))
 
     def offset(self):
@@ -456,13 +479,17 @@ class Arguments:
         return self.number(self.uniform(0, 1))
 
     def factor(self):
-        return self.number(self.rng.choice([0.0, 1.0, 1, 2, -0.5]) if self.rng.random() < 0.2 else self.uniform(0.1, 1.9))
+        return self.number(
+            self.rng.choice([0.0, 1.0, 1, 2, -0.5]) if self.rng.random() < 0.2 else self.uniform(0.1, 1.9)
+        )
 
     def radius(self):
         return self.number(self.rng.choice([0, 1, 2, 25]) if self.rng.random() < 0.2 else self.uniform(0.1, 3))
 
     def border(self):
-        return self.rng.choice([self.small(), *(self.numbers(*(self.rng.randint(-1, 12) for _ in range(n))) for n in (2, 4))])
+        return self.rng.choice(
+            [self.small(), *(self.numbers(*(self.rng.randint(-1, 12) for _ in range(n))) for n in (2, 4))]
+        )
 
     def color(self):
         values = [self.rng.randrange(256) for _ in range(self.bands)]
@@ -489,7 +516,9 @@ class Arguments:
 
     def by_type(self, value):
         """Return a dictionary by the classes of v2, with some of its usual keys."""
-        keys = self.rng.sample(["tv_tensors.Image", "torch.Tensor", "tv_tensors.Mask", "'others'"], self.rng.randint(2, 4))
+        keys = self.rng.sample(
+            ["tv_tensors.Image", "torch.Tensor", "tv_tensors.Mask", "'others'"], self.rng.randint(2, 4)
+        )
         return f"{{{', '.join(f'{key}: {value()}' for key in keys)}}}"
 
     def fills(self):
@@ -499,4 +528,6 @@ class Arguments:
         return self.by_type(lambda: self["dtype"])
 
     def operand(self):
-        return self.rng.choice([self.factor(), self.byte(), "255", "127.5", self.per_channel(), f"torch.tensor({self.fraction()})"])
+        return self.rng.choice(
+            [self.factor(), self.byte(), "255", "127.5", self.per_channel(), f"torch.tensor({self.fraction()})"]
+        )

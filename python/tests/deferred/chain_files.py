@@ -40,7 +40,10 @@ def common_files():
     """Yield the name and the content of baseline JPEG files in RGB and gray."""
     for k, size in enumerate(SIZES):
         for subsampling in 0, 1, 2:
-            yield f"baseline-{k}-{subsampling}.jpg", encode(picture(k, size), "JPEG", quality=70 + 6 * k, subsampling=subsampling)
+            yield (
+                f"baseline-{k}-{subsampling}.jpg",
+                encode(picture(k, size), "JPEG", quality=70 + 6 * k, subsampling=subsampling),
+            )
         yield f"gray-{k}.jpg", encode(picture(k, size, "L"), "JPEG")
     photo = picture(10, (181, 142))
     plain = encode(photo, "JPEG")
@@ -105,7 +108,9 @@ def damage(content, rng):
     elif fault == "scan":
         data[inside] ^= rng.randint(1, 255)
     elif fault == "marker":
-        data[inside:inside] = bytes([0xFF, rng.choice([0x01, 0x02, 0xC0, 0xC4, 0xD0, 0xD3, 0xD8, 0xD9, 0xDA, 0xDB, 0xE1, 0xFF])])
+        data[inside:inside] = bytes(
+            [0xFF, rng.choice([0x01, 0x02, 0xC0, 0xC4, 0xD0, 0xD3, 0xD8, 0xD9, 0xDA, 0xDB, 0xE1, 0xFF])]
+        )
     elif fault == "hole":
         del data[inside : inside + rng.randint(1, 300)]
     else:

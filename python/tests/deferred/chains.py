@@ -69,13 +69,17 @@ def outline(value):
 def pixels(value):
     """Return a digest of all the values of an image or a tensor."""
     if isinstance(value, torch.Tensor):
-        return digest(torch.empty(value.shape, dtype=value.dtype).copy_(value).view(-1).view(torch.uint8).numpy().tobytes())
+        return digest(
+            torch.empty(value.shape, dtype=value.dtype).copy_(value).view(-1).view(torch.uint8).numpy().tobytes()
+        )
     return digest(value.tobytes() + bytes(value.getpalette() or []))
 
 
 class Unpickler(pickle.Unpickler):
     def find_class(self, module, name):
-        assert module.partition(".")[0] in {"PIL", "torch", "torchvision", "collections", "builtins", "copyreg"}, f"{module}.{name}"
+        assert module.partition(".")[0] in {"PIL", "torch", "torchvision", "collections", "builtins", "copyreg"}, (
+            f"{module}.{name}"
+        )
         return super().find_class(module, name)
 
 
@@ -131,7 +135,9 @@ def collate_by_type(values):
     """Collate as programs for detection do: images stay a list, and other tensors are stacked."""
     functions = dict(collate.default_collate_fn_map)
     functions[tv_tensors.Image] = lambda batch, collate_fn_map: list(batch)
-    functions[torch.Tensor] = lambda batch, collate_fn_map: torch.stack(batch)  # torch's own has other errors in a worker
+    functions[torch.Tensor] = lambda batch, collate_fn_map: torch.stack(
+        batch
+    )  # torch's own has other errors in a worker
     return collate.collate(values, collate_fn_map=functions)
 
 
@@ -145,7 +151,20 @@ kind_of.register(tv_tensors.Image, lambda value: "image")
 
 MODULES = [copy, io, random, torch, torchvision, tv_tensors, v2]
 MODULES += [Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat]
-FUNCTIONS = [add_axis, collate_by_type, encode, in_pool, in_thread, kind_of, overwrite, picture, pixels, read_memory, repickle, scripted]
+FUNCTIONS = [
+    add_axis,
+    collate_by_type,
+    encode,
+    in_pool,
+    in_thread,
+    kind_of,
+    overwrite,
+    picture,
+    pixels,
+    read_memory,
+    repickle,
+    scripted,
+]
 GLOBALS = {each.__name__.rpartition(".")[2]: each for each in MODULES + FUNCTIONS}
 GLOBALS.update(np=np, T=transforms, F=transforms.functional)
 
@@ -216,7 +235,9 @@ class Chain:
             about = x, self.rng.choice(self.named(torch.Tensor)), (width, height), bands
         else:
             about = ()
-        return self.call(self.rng.choice(templates).format_map(calls.Arguments(self.rng, self.files, self.oddity, *about)))
+        return self.call(
+            self.rng.choice(templates).format_map(calls.Arguments(self.rng, self.files, self.oddity, *about))
+        )
 
     def forget(self, name):
         self.names.remove(name)
@@ -237,7 +258,9 @@ class Chain:
             x = rng.choice([x, rng.choice(self.named(Image.Image if is_image else torch.Tensor))])
             self.choose(calls.UNKNOWN_ON_IMAGES if is_image else calls.UNKNOWN_ON_TENSORS, x)
         elif is_image:
-            self.choose(rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR, calls.IN_POOL], [6, 2, 2, 0.2])[0], x)
+            self.choose(
+                rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR, calls.IN_POOL], [6, 2, 2, 0.2])[0], x
+            )
         else:
             self.choose(rng.choices([calls.ARITHMETIC, calls.MOVING, calls.BY_TYPE], [3, 4, 2])[0], x)
         if x != self.names[-1] and rng.random() < 0.3:

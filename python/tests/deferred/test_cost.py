@@ -97,7 +97,9 @@ def test_recording_that_is_measured_to_gain_goes_on(monkeypatch):
 @pytest.mark.parametrize("format", ["JPEG", "BMP"])
 def test_a_large_file_that_becomes_a_small_tensor_needs_no_trial(monkeypatch, format):
     file = encode(picture(0, (640, 480)), format)
-    recorded, stats = read_with_clock(monkeypatch, lambda _: functional.to_tensor(Image.open(io.BytesIO(file)).resize((32, 32))), 0.2)
+    recorded, stats = read_with_clock(
+        monkeypatch, lambda _: functional.to_tensor(Image.open(io.BytesIO(file)).resize((32, 32))), 0.2
+    )
     assert recorded == list(range(12))
     assert (stats["samples"], stats["reason"]) == (48, "")
 
@@ -114,7 +116,9 @@ def test_a_hopeless_batch_ends_in_pillow():
 def test_the_clock_counts_the_time_of_go(monkeypatch):
     readings = []
     monkeypatch.setattr(time, "thread_time", lambda: 0.0)
-    monkeypatch.setattr("shardfeed._deferred.recorder.cpu_time", lambda runner: readings.append(cpu_time(runner)) or 0.0)
+    monkeypatch.setattr(
+        "shardfeed._deferred.recorder.cpu_time", lambda runner: readings.append(cpu_time(runner)) or 0.0
+    )
     with DataLoader(Rows(small_array, 4), 4) as loader:
         list(loader)
     before, after = readings

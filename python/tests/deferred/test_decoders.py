@@ -46,18 +46,31 @@ def run(calls):
         pending.append(is_pending(image))
         return image
 
-    compare(lambda: Rows(read, len(calls)), batch_size=len(calls), collate_fn=list, loop=lambda batch: [(outline(x), pixels(x)) for x in batch])
+    compare(
+        lambda: Rows(read, len(calls)),
+        batch_size=len(calls),
+        collate_fn=list,
+        loop=lambda batch: [(outline(x), pixels(x)) for x in batch],
+    )
     return pending[len(calls) :]
 
 
 def exif(order, *entries):
     directory = b"".join(struct.pack(f"{order}HHIH2x", *entry) for entry in entries)
-    return b"Exif\0\0" + (b"II" if order == "<" else b"MM") + struct.pack(f"{order}HIH", 42, 8, len(entries)) + directory + bytes(4)
+    return (
+        b"Exif\0\0"
+        + (b"II" if order == "<" else b"MM")
+        + struct.pack(f"{order}HIH", 42, 8, len(entries))
+        + directory
+        + bytes(4)
+    )
 
 
 def with_segments(*segments):
     file = file_of()
-    return as_tensor(file[:2] + b"".join(b"\xff\xe1" + struct.pack(">H", len(each) + 2) + each for each in segments) + file[2:])
+    return as_tensor(
+        file[:2] + b"".join(b"\xff\xe1" + struct.pack(">H", len(each) + 2) + each for each in segments) + file[2:]
+    )
 
 
 @pytest.mark.parametrize("order", "<>")
@@ -76,7 +89,11 @@ def test_damaged_metadata(decode_upright):
     for _ in range(200):
         segment = bytearray(exif(rng.choice("<>"), (0x100, 3, 1, 120), (0x112, 3, 1, rng.choice([1, 3, 6]))))
         segment[rng.randrange(len(segment))] = rng.choice([0, 1, 2, 3, 8, 0x12, 255])
-        calls.append(functools.partial(decode_upright, with_segments(segment[: rng.choice([None, None, rng.randrange(len(segment))])])))
+        calls.append(
+            functools.partial(
+                decode_upright, with_segments(segment[: rng.choice([None, None, rng.randrange(len(segment))])])
+            )
+        )
     assert set(run(calls)) == {False, True}
 
 
@@ -85,12 +102,26 @@ def test_the_sources_and_modes_of_torchcodec(tmp_path):
     path = tmp_path / "photo.jpg"
     path.write_bytes(file_of())
     sources = [path, str(path), file_of(), as_tensor(file_of()), file_of("L")]
-    plain = [functools.partial(decode, source) for decode in (decoders.decode_image, decoders.decode_jpeg) for source in sources]
+    plain = [
+        functools.partial(decode, source)
+        for decode in (decoders.decode_image, decoders.decode_jpeg)
+        for source in sources
+    ]
     sources = [tmp_path / "missing.jpg", file_of(progressive=True), file_of(format="PNG"), file_of()[:-99], 7]
-    others = [functools.partial(decode, source) for decode in (decoders.decode_image, decoders.decode_jpeg) for source in sources]
+    others = [
+        functools.partial(decode, source)
+        for decode in (decoders.decode_image, decoders.decode_jpeg)
+        for source in sources
+    ]
     assert run(plain + others) == [True] * len(plain) + [False] * len(others)
     modes = ["UNCHANGED", "GRAY", "GRAY_ALPHA", "RGB_ALPHA", "none"]
-    run([functools.partial(decoders.decode_jpeg, file_of(colors), mode=mode) for colors in ("L", "RGB") for mode in modes])
+    run(
+        [
+            functools.partial(decoders.decode_jpeg, file_of(colors), mode=mode)
+            for colors in ("L", "RGB")
+            for mode in modes
+        ]
+    )
 
 
 def test_the_decoder_for_gpus_gets_an_ordinary_file():

@@ -52,7 +52,9 @@ def as_they_are(samples):
 
 def look(samples):
     """Read the pixels within the collator."""
-    return [trace for trace, _ in samples], [{name: pixels(value) for name, value in results.items()} for _, results in samples]
+    return [trace for trace, _ in samples], [
+        {name: pixels(value) for name, value in results.items()} for _, results in samples
+    ]
 
 
 def stack_and_change(samples):
@@ -69,7 +71,11 @@ def describe(results, has_strides):
     lines = []
     for name, value in results.items() if isinstance(results, dict) else [("row", results)]:
         if not isinstance(value, str):
-            shown = value if has_strides or not torch.is_tensor(value) else value.clone(memory_format=torch.contiguous_format)
+            shown = (
+                value
+                if has_strides or not torch.is_tensor(value)
+                else value.clone(memory_format=torch.contiguous_format)
+            )
             value = f"{type(value).__mro__} {outline(shown)} {pixels(value)}"
         lines.append([f"# {name} in the batch", value])
     return lines
@@ -144,6 +150,8 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
         assert len(got) == len(part)
         differences += filter(None, map(difference, part, want, got))
     if differences:
-        pytest.fail(f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False)
+        pytest.fail(
+            f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False
+        )
     if len(chosen) >= 64:  # a few seeds may all have files that stay in Pillow
         assert native >= len(chosen) / 2, f"Go has computed only {native} of {len(chosen)} samples"

@@ -22,7 +22,18 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
-from chains import add_axis, always_recording, failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402, F401
+from chains import (
+    add_axis,
+    always_recording,
+    failure,
+    in_thread,
+    outline,
+    overwrite,
+    pixels,
+    read_memory,
+    repickle,
+    scripted,
+)  # noqa: E402, F401
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
 from image_folders import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
@@ -38,7 +49,9 @@ from shardfeed._imaging.runner import NativeRunner  # noqa: E402
 ROWS, BATCH = 12, 4
 SIZE = 64, 56
 both_readers = pytest.mark.parametrize("workers", [0, 1])
-needs_pending_tensors = pytest.mark.skipif(not tensors._CAN_DEFER, reason="tensors are computed at once before PyTorch 2.3")
+needs_pending_tensors = pytest.mark.skipif(
+    not tensors._CAN_DEFER, reason="tensors are computed at once before PyTorch 2.3"
+)
 
 
 @functools.cache
@@ -358,7 +371,9 @@ TENSOR_USES = {
     "assignment of the class": lambda value: setattr(value, "__class__", tv_tensors.Mask),
     "pickle of the class": lambda value: pickle.loads(pickle.dumps(type(value))) is torch.Tensor,
     "stray": lambda value: torch.ones(2).as_subclass(type(value)),
-    "stray with a gradient": lambda value: torch.ones(2, requires_grad=True).as_subclass(type(value)).sum().requires_grad,
+    "stray with a gradient": lambda value: (
+        torch.ones(2, requires_grad=True).as_subclass(type(value)).sum().requires_grad
+    ),
     "as_tensor": lambda value: torch.as_tensor(value).add_(1),
     "as_tensor with a dtype": lambda value: torch.as_tensor(value, dtype=torch.float64).add_(1),
     "torch.Tensor": lambda value: torch.Tensor(value).add_(1),
@@ -442,7 +457,9 @@ def test_v2_finds_the_class_of_an_image(transform, workers):
     def read(row):
         return transform(v2.ToImage()(thumbnail(row)), tv_tensors.Mask(torch.ones(SIZE[::-1], dtype=torch.uint8)))
 
-    assert compare(lambda: Rows(lambda row: (read(row), tensor(row)), BATCH), workers, collate_fn=list)["samples"] == BATCH
+    assert (
+        compare(lambda: Rows(lambda row: (read(row), tensor(row)), BATCH), workers, collate_fn=list)["samples"] == BATCH
+    )
 
 
 @needs_pending_tensors
@@ -457,7 +474,9 @@ def test_an_old_stray_is_found():
 
 @both_readers
 def test_the_default_collator_finds_the_class_of_an_image(workers, monkeypatch):
-    monkeypatch.setitem(data._utils.collate.default_collate_fn_map, tv_tensors.Image, lambda batch, collate_fn_map: list(batch))
+    monkeypatch.setitem(
+        data._utils.collate.default_collate_fn_map, tv_tensors.Image, lambda batch, collate_fn_map: list(batch)
+    )
     assert compare_rows(lambda row: v2.ToImage()(thumbnail(row)), workers)["samples"] == ROWS
 
 
@@ -482,7 +501,11 @@ def test_a_transformed_image_has_the_info_from_before_loading():
         [v2.ToDtype(torch.float32), v2.Normalize([0.5], [0.2], inplace=True), v2.ToPureTensor()],
         [v2.Grayscale(), v2.ToPILImage()],
         [functools.partial(v2.functional.adjust_gamma, gamma=0.7)],  # which computes only a tensor that it has derived
-        [v2.ToDtype(torch.float32, scale=True), functools.partial(v2.functional.adjust_brightness, brightness_factor=1.2), v2.RandomInvert(1)],
+        [
+            v2.ToDtype(torch.float32, scale=True),
+            functools.partial(v2.functional.adjust_brightness, brightness_factor=1.2),
+            v2.RandomInvert(1),
+        ],
     ],
 )
 def test_v2_transforms_after_to_image(rest, workers):
@@ -519,7 +542,9 @@ def test_memory_changes_after_the_call():
     def read(row):
         file = io.BytesIO(file_of(row))
         array = numpy.array(picture(row, (300, 200), "L"))
-        results = [image.resize((150, 150)) for image in (Image.open(file), Image.fromarray(array))]  # which shares a gray array
+        results = [
+            image.resize((150, 150)) for image in (Image.open(file), Image.fromarray(array))
+        ]  # which shares a gray array
         deferred.append(all(map(is_deferred, results)))
         file.getbuffer()[:] = bytes(len(file_of(row)))
         file.close()
@@ -543,7 +568,14 @@ def test_the_position_of_a_file_after_loading():
 def test_a_datasets_own_try_catches_damaged_files(workers):
     whole = file_of(0)
     scan = whole.index(b"\xff\xda")
-    damaged = [b"", whole[:100], whole[:-900], whole[:-900] + b"\xff\xc0" + whole[-900:], whole[: scan + 5] + b"\x09" + whole[scan + 6 :], whole[:-2]]
+    damaged = [
+        b"",
+        whole[:100],
+        whole[:-900],
+        whole[:-900] + b"\xff\xc0" + whole[-900:],
+        whole[: scan + 5] + b"\x09" + whole[scan + 6 :],
+        whole[:-2],
+    ]
 
     def read(row):
         stage = "open"
@@ -555,7 +587,13 @@ def test_a_datasets_own_try_catches_damaged_files(workers):
             return tensor(0), f"{stage}: {failure(error)}"
         return functional.to_tensor(image.resize(SIZE)), ""
 
-    assert [read(row)[1].partition(":")[0] for row in range(0, 10, 2)] == ["open", "open", "convert", "convert", "convert"]
+    assert [read(row)[1].partition(":")[0] for row in range(0, 10, 2)] == [
+        "open",
+        "open",
+        "convert",
+        "convert",
+        "convert",
+    ]
     assert compare_rows(read, workers)["samples"] == ROWS
 
 
@@ -630,7 +668,10 @@ def compile_beside_a_batch():
         graphs.append(graph)
         return graph
 
-    calls = [(transforms.Normalize([0.5], [0.2]), torch.ones(3, 4, 4)), (lambda array: functional.to_tensor(array) * 2, numpy.ones((4, 4, 3), "uint8"))]
+    calls = [
+        (transforms.Normalize([0.5], [0.2]), torch.ones(3, 4, 4)),
+        (lambda array: functional.to_tensor(array) * 2, numpy.ones((4, 4, 3), "uint8")),
+    ]
     calls = [(torch.compile(function, backend=backend), value) for function, value in calls]
     want = [function(value) for function, value in calls]
     counts = []
@@ -661,7 +702,11 @@ def test_a_fork_keeps_its_images_while_the_parent_goes_on():
 
     def values_of(row):
         copied = picture(row, (200, 160)).resize((150, 150))
-        return [thumbnail(row), copied, torch.stack([functional.to_tensor(copied), torch.full((3, 150, 150), float(row))])]
+        return [
+            thumbnail(row),
+            copied,
+            torch.stack([functional.to_tensor(copied), torch.full((3, 150, 150), float(row))]),
+        ]
 
     def child(values):
         torch.set_num_threads(1)
@@ -707,11 +752,16 @@ def test_two_threads_read_their_own_loaders():
 
 def test_other_threads_and_the_loop_have_plain_pillow():
     def functions():
-        return [(each, each.__code__, dict(vars(each))) for each in (Image.Image.resize, Image.Image.load, functional.to_tensor)]
+        return [
+            (each, each.__code__, dict(vars(each)))
+            for each in (Image.Image.resize, Image.Image.load, functional.to_tensor)
+        ]
 
     def is_plain():
         image = thumbnail(0)
-        return not is_deferred(image) and type(image.load()).__module__ == "builtins" and type(tensor(0)) is torch.Tensor
+        return (
+            not is_deferred(image) and type(image.load()).__module__ == "builtins" and type(tensor(0)) is torch.Tensor
+        )
 
     before = functions()
     with DataLoader(Rows(lambda row: (tensor(row), is_plain(), in_thread(is_plain))), BATCH) as loader:
@@ -757,7 +807,9 @@ def test_the_switch(monkeypatch):
     assert_python_runs("SHARDFEED_NATIVE is 0")
 
 
-@pytest.mark.parametrize("owner, name", [(Image.Image, "resize"), (Image.Image, "_new"), (ImageOps, "expand"), (functional, "to_tensor")])
+@pytest.mark.parametrize(
+    "owner, name", [(Image.Image, "resize"), (Image.Image, "_new"), (ImageOps, "expand"), (functional, "to_tensor")]
+)
 def test_a_patched_function(owner, name, monkeypatch):
     assert compare_rows(tensor)["samples"] == ROWS
     original = getattr(owner, name)
@@ -775,7 +827,9 @@ def test_a_patch_between_two_passes(monkeypatch):
 
 
 def test_a_failed_self_check(monkeypatch):
-    monkeypatch.setattr(check, "_pillow_calls", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)})
+    monkeypatch.setattr(
+        check, "_pillow_calls", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)}
+    )
     with pytest.warns(UserWarning, match="Go's results differ from theirs.*a trial") as caught:
         assert_python_runs("a trial")
     assert len(caught) == 1
@@ -796,7 +850,11 @@ def test_pillow_replays_if_go_is_gone(monkeypatch):
 @both_readers
 def test_the_statistics_have_the_share(workers):
     progressive = encode(photo(0), "JPEG", progressive=True)
-    stats = compare_rows(lambda row: thumbnail(row) if row % BATCH else Image.open(io.BytesIO(progressive)).crop((0, 0, 9, 9)), workers, collate_fn=list)
+    stats = compare_rows(
+        lambda row: thumbnail(row) if row % BATCH else Image.open(io.BytesIO(progressive)).crop((0, 0, 9, 9)),
+        workers,
+        collate_fn=list,
+    )
     assert (stats["samples"], stats["python_samples"]) == (9, 3)
     assert "progressive" in stats["refused"]
 
@@ -808,7 +866,11 @@ def test_the_statistics_have_the_share(workers):
         (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
         (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
         pytest.param(lambda row: tensor(row).sum(), "torch.Tensor.sum", marks=needs_pending_tensors),
-        pytest.param(lambda row: functional.autocontrast(tensor(row)), "torch.Tensor.amin in torchvision's autocontrast", marks=needs_pending_tensors),
+        pytest.param(
+            lambda row: functional.autocontrast(tensor(row)),
+            "torch.Tensor.amin in torchvision's autocontrast",
+            marks=needs_pending_tensors,
+        ),
     ],
 )
 def test_the_statistics_name_the_forcing_call(read, call, workers):
@@ -880,7 +942,12 @@ def test_recording_pauses_while_it_gains_nothing():
 def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):
     width, height = photo(0).size
     monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * 4 * width * height)
-    assert compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)["samples"] == 6
+    assert (
+        compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)[
+            "samples"
+        ]
+        == 6
+    )
     assert list(map(len, requests)) == [2, 2, 2]
 
 
@@ -916,7 +983,9 @@ def test_pillow_makes_room_if_go_is_gone(monkeypatch):
 
 @needs_pending_tensors
 def test_large_files_add_little_to_the_peak_of_memory(tmp_path):
-    Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (1200, 1600, 3), "uint8")).save(tmp_path / "large.jpg", quality=100, subsampling=0)
+    Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (1200, 1600, 3), "uint8")).save(
+        tmp_path / "large.jpg", quality=100, subsampling=0
+    )
     assert (tmp_path / "large.jpg").stat().st_size > 6e6
 
     def peak_in_worker(kind):
@@ -956,7 +1025,11 @@ def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():
     large = picture(0, (600, 600))
 
     def read(row):
-        parts = large.resize((64, 64), Image.NEAREST), large.resize((64, 64), box=(0, 0, 99, 99)), large.resize((64, 64))
+        parts = (
+            large.resize((64, 64), Image.NEAREST),
+            large.resize((64, 64), box=(0, 0, 99, 99)),
+            large.resize((64, 64)),
+        )
         deferred.append([is_deferred(part) for part in parts])
         return parts
 

@@ -23,7 +23,21 @@ from shardfeed._imaging.interception import thread  # noqa: E402
 HAS_BACKENDS = hasattr(transformers, "CLIPImageProcessorPil")
 ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the end of the name of a processor that works on arrays
 BACKENDS = ["", "Pil"] if HAS_BACKENDS else [""]
-MODELS = ["Beit", "Bit", "Blip", "CLIP", "ConvNext", "DPT", "DeiT", "Levit", "MobileNetV2", "PoolFormer", "Segformer", "Siglip", "ViT"]
+MODELS = [
+    "Beit",
+    "Bit",
+    "Blip",
+    "CLIP",
+    "ConvNext",
+    "DPT",
+    "DeiT",
+    "Levit",
+    "MobileNetV2",
+    "PoolFormer",
+    "Segformer",
+    "Siglip",
+    "ViT",
+]
 SMALL = {"size": {"shortest_edge": 48}, "crop_size": {"height": 40, "width": 44}}
 
 
@@ -68,7 +82,10 @@ def on_square(image):
 @pytest.mark.parametrize("model", MODELS)
 def test_default_processors(model, backend):
     processor = getattr(transformers, f"{model}ImageProcessor{backend}")()
-    calls = [lambda: processor(photo(0), return_tensors="pt"), lambda: processor.preprocess([on_square(photo(1)), photo(2)], return_tensors="pt")]
+    calls = [
+        lambda: processor(photo(0), return_tensors="pt"),
+        lambda: processor.preprocess([on_square(photo(1)), photo(2)], return_tensors="pt"),
+    ]
     assert run(lambda row: calls[row]()) == [True, True]
 
 
@@ -112,7 +129,9 @@ def test_other_images(backend, converts):
     assert run(lambda row: processor(image(row), return_tensors="pt"), rows=5)[0] == converts
 
 
-@pytest.mark.parametrize("place", ["subclass", "property", "partialmethod", "constructor", "instance", "class", "module"])
+@pytest.mark.parametrize(
+    "place", ["subclass", "property", "partialmethod", "constructor", "instance", "class", "module"]
+)
 def test_the_programs_code_gets_real_arrays(place, monkeypatch):
     processor = clip()
     seen = set()
@@ -130,7 +149,9 @@ def test_the_programs_code_gets_real_arrays(place, monkeypatch):
     if place in members:
         processor = type("Own", (type(processor),), {"rescale": members[place]})(**SMALL)
     elif place == "module":
-        monkeypatch.setattr(sys.modules[processor.rescale.__module__], "np_rescale" if HAS_BACKENDS else "rescale", rescale)
+        monkeypatch.setattr(
+            sys.modules[processor.rescale.__module__], "np_rescale" if HAS_BACKENDS else "rescale", rescale
+        )
     else:
         monkeypatch.setattr(processor if place == "instance" else type(processor), "rescale", staticmethod(rescale))
     assert run(lambda row: processor(photo(row), return_tensors="pt")) == [False, False]
@@ -156,7 +177,18 @@ def test_a_change_to_a_stand_in_reaches_only_its_views():
             assert (type(scaled) is arrays.StandIn) == (thread.recording is not None)
             array[:20] = 7
             view //= 2
-            return arrays.real({"all": [array, view, 1 - scaled, numpy.flip(scaled, 0), numpy.add(array, view[0, 0]), numpy.array([scaled])]})
+            return arrays.real(
+                {
+                    "all": [
+                        array,
+                        view,
+                        1 - scaled,
+                        numpy.flip(scaled, 0),
+                        numpy.add(array, view[0, 0]),
+                        numpy.array([scaled]),
+                    ]
+                }
+            )
 
     run(process)
 
@@ -185,7 +217,9 @@ def test_the_self_check_leaves_the_programs_tensors_pending():
 def test_a_pending_tensor_as_the_input_costs_no_search_for_strays():
     processor = clip("")
     handlers._is_pillows.cache_clear()
-    stats = compare(lambda: Rows(lambda row: processor(functional.pil_to_tensor(photo(row)), return_tensors="pt")["pixel_values"]))
+    stats = compare(
+        lambda: Rows(lambda row: processor(functional.pil_to_tensor(photo(row)), return_tensors="pt")["pixel_values"])
+    )
     assert (stats["python_samples"], stats["reason"]) == (0, "")
 
 
@@ -207,5 +241,9 @@ def test_the_self_check_notices_another_crop(monkeypatch):
 
 
 def test_the_table_of_patches_has_the_diverted_steps():
-    declared = {f"transformers.{patch.owner}.{patch.name}".replace(":", ".") for feature in patches.FOR_DATALOADER for patch in feature.patches}
+    declared = {
+        f"transformers.{patch.owner}.{patch.name}".replace(":", ".")
+        for feature in patches.FOR_DATALOADER
+        for patch in feature.patches
+    }
     assert {f"{module}.{path}" for module, paths in processors.HANDLERS.items() for path in paths} <= declared

@@ -60,7 +60,19 @@ def new_shape(rng, shape):
 
 def index(rng, size):
     start = rng.randrange(size)
-    return rng.choice([":", ":", ":", f"{start}", f"{start}:", f"{start}:{start + 1}", f":{start + 1}", f"{start}::{rng.randint(1, 3)}", "None"])
+    return rng.choice(
+        [
+            ":",
+            ":",
+            ":",
+            f"{start}",
+            f"{start}:",
+            f"{start}:{start + 1}",
+            f":{start + 1}",
+            f"{start}::{rng.randint(1, 3)}",
+            "None",
+        ]
+    )
 
 
 def draw_call(rng, x, other, shape):
@@ -73,7 +85,9 @@ def draw_call(rng, x, other, shape):
     operand = rng.choice(["3", "0.5", "torch.tensor(1.5)", per_channel, per_channel])
     margins = [rng.choice([0, 0, 1, 4]) for _ in range(2 * rng.randint(1, min(ndim, 3)))]
     sides = [rng.choice([2, 6, 12, 17, 24, 30]) for _ in range(2)]
-    resizes = 3 if min(shape[-2:]) > 1 else 0  # for a single column with gaps, torch reads memory that it hasn't written
+    resizes = (
+        3 if min(shape[-2:]) > 1 else 0
+    )  # for a single column with gaps, torch reads memory that it hasn't written
     return rng.choice([
         *3 * [f"{x}[{', '.join(index(rng, each) for each in shape[: rng.randint(1, ndim)])}]"],
         f"{x}[..., {rng.randrange(3)}:, {rng.randrange(3)}:]",
@@ -128,7 +142,14 @@ def program(seed):
         except Exception as error:
             trace.append((call, failure(error)))
             continue
-        trace.append((f"x{number} = {call}", outline(result), result.storage_offset(), [name for name in names if tensors[name] is result]))
+        trace.append(
+            (
+                f"x{number} = {call}",
+                outline(result),
+                result.storage_offset(),
+                [name for name in names if tensors[name] is result],
+            )
+        )
         if result.ndim and 0 < result.numel() < MOST_VALUES:
             tensors[f"x{number}"] = result
     kept = [tensor for name, tensor in tensors.items() if name == list(tensors)[-1] or rng.random() < 0.3]
@@ -188,14 +209,25 @@ def patches_with_cat(image):
 
 
 RECIPES = {
-    "manual": v2.Compose([v2.RandomResizedCrop(48), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True), v2.Normalize(MEAN, STD)]),
-    "image": v2.Compose([v2.ToImage(), v2.Resize(60), v2.CenterCrop(64), v2.RandomVerticalFlip(), v2.ToDtype(torch.float16, scale=True)]),
+    "manual": v2.Compose(
+        [
+            v2.RandomResizedCrop(48),
+            v2.RandomHorizontalFlip(),
+            v2.ToDtype(torch.float32, scale=True),
+            v2.Normalize(MEAN, STD),
+        ]
+    ),
+    "image": v2.Compose(
+        [v2.ToImage(), v2.Resize(60), v2.CenterCrop(64), v2.RandomVerticalFlip(), v2.ToDtype(torch.float16, scale=True)]
+    ),
     "letterbox": v2.Compose([v2.Pad([0, 18], 114), v2.Resize(40, v2.InterpolationMode.BICUBIC)]),
     "padded floats": lambda image: torch.nn.functional.pad(image * 0.5, (0, 8, 0, 4), value=-1.0),
     "no padding": lambda image: torch.nn.functional.pad(image.float(), (0, 0, 0, 0)),
     "integers of numpy": lambda image: v2.functional.resize(image, [30, numpy.int64(40)], antialias=True),
     "channels last": lambda image: image.flip(0).permute(1, 2, 0).contiguous(),
-    "tiles": lambda image: image.unfold(1, step=42, size=42).unfold(2, 40, 40).permute(1, 2, 0, 3, 4).reshape(6, 3, 42, 40),
+    "tiles": lambda image: (
+        image.unfold(1, step=42, size=42).unfold(2, 40, 40).permute(1, 2, 0, 3, 4).reshape(6, 3, 42, 40)
+    ),
     "patches": patches,
     "patches with cat": patches_with_cat,
 }
@@ -236,7 +268,14 @@ def test_a_view_has_its_base():
         weight = torch.full((1,), 2.0, requires_grad=True)
         first.mul_(weight)
         second.sum().backward()
-        return weight.grad, image.requires_grad, image._base is None, first._base is image, second._base is image, second._version
+        return (
+            weight.grad,
+            image.requires_grad,
+            image._base is None,
+            first._base is image,
+            second._base is image,
+            second._version,
+        )
 
     assert compare_rows(read)["samples"]
 

@@ -101,7 +101,13 @@ def test_a_decorator_of_a_new_torchvision_is_named_once(dataset, name, monkeypat
 @pytest.mark.parametrize(
     "owner, name, make",
     [
-        (transforms.Resize, "forward", lambda folder: datasets.ImageFolder(folder, transforms.Compose([transforms.Resize(SIZE), transforms.ToTensor()]))),
+        (
+            transforms.Resize,
+            "forward",
+            lambda folder: datasets.ImageFolder(
+                folder, transforms.Compose([transforms.Resize(SIZE), transforms.ToTensor()])
+            ),
+        ),
         (datasets.DatasetFolder, "__getitem__", lambda folder: datasets.ImageFolder(folder, lambda image: image.size)),
         (datasets.CIFAR10, "__getitem__", lambda folder: build("CIFAR10", transforms.ToTensor())),
         (Image.Image, "resize", lambda folder: Rows(tensor)),

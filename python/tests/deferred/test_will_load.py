@@ -22,14 +22,25 @@ pytestmark = pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarn
 
 BATCH = 250
 MOST_PIXELS = 300_000  # a damaged header may claim far more
-OPTIONS = [{}, {"optimize": True}, {"restart_marker_blocks": 1}, {"restart_marker_rows": 1}, {"quality": 100}, {"quality": 3}, {"keep_rgb": True}]
+OPTIONS = [
+    {},
+    {"optimize": True},
+    {"restart_marker_blocks": 1},
+    {"restart_marker_rows": 1},
+    {"quality": 100},
+    {"quality": 3},
+    {"keep_rgb": True},
+]
 
 
 def whole_files():
     """Return small files of each kind, and one that Pillow reads in several blocks."""
     files = []
     for k, options in enumerate(OPTIONS):
-        files += [encode(picture(k, (41 + k, 35)), "JPEG", subsampling=each, **options) for each in ([0] if "keep_rgb" in options else [0, 1, 2])]
+        files += [
+            encode(picture(k, (41 + k, 35)), "JPEG", subsampling=each, **options)
+            for each in ([0] if "keep_rgb" in options else [0, 1, 2])
+        ]
         files.append(encode(picture(k, (33, 26 + k), "L"), "JPEG", **options))
     return [*files, encode(picture(0, (280, 220)), "JPEG", quality=100, subsampling=0)]
 
@@ -60,7 +71,9 @@ def damage_structure(content, rng):
         data[start:start] = b"\xff\xdd\x00\x04\x00" + bytes([rng.randrange(9)])
     elif fault == "restart" and restarts:
         place = rng.choice(restarts)
-        data[place : place + 2] = rng.choice([b"", b"\xff", 2 * data[place : place + 2], bytes([0xFF, rng.randrange(0xD0, 0xD8)])])
+        data[place : place + 2] = rng.choice(
+            [b"", b"\xff", 2 * data[place : place + 2], bytes([0xFF, rng.randrange(0xD0, 0xD8)])]
+        )
     else:
         data[rng.randrange(start, len(data)) :] = b"\xff\xd9"
     return bytes(data)
@@ -83,7 +96,11 @@ def is_accepted(content):
         image = Image.open(io.BytesIO(content))
     except (OSError, Image.DecompressionBombError):
         return False
-    return image.mode in ("L", "RGB") and image.width * image.height <= MOST_PIXELS and jpeg.will_load(content, image.mode, image.size)
+    return (
+        image.mode in ("L", "RGB")
+        and image.width * image.height <= MOST_PIXELS
+        and jpeg.will_load(content, image.mode, image.size)
+    )
 
 
 def views(content):

@@ -50,7 +50,9 @@ KINDS = {
 
 def shaped(data, shape, **options):
     world, size, accumulation = shape
-    return [load(data, size, accumulation=accumulation, rank=rank, world_size=world, **options) for rank in range(world)]
+    return [
+        load(data, size, accumulation=accumulation, rank=rank, world_size=world, **options) for rank in range(world)
+    ]
 
 
 def optimizer_steps(loaders, accumulation, count):
@@ -113,7 +115,9 @@ def test_data_changes_only_between_steps(folder):
     assert next(iter(second)).index == 3
 
 
-@pytest.mark.parametrize("tail, drop_last, batches", [("pad", False, 11), ("drop", False, 10), ("uneven", False, 11), ("pad", True, 9)])
+@pytest.mark.parametrize(
+    "tail, drop_last, batches", [("pad", False, 11), ("drop", False, 10), ("uneven", False, 11), ("pad", True, 9)]
+)
 def test_ranks_have_equally_many_batches(folder, tail, drop_last, batches):
     for data in folder / "rows", Stream(folder / "text", length=41):
         for loader in shaped(data, (2, 2, 3), tail=tail, drop_last=drop_last):

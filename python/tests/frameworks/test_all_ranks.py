@@ -44,10 +44,20 @@ def test_only_our_loaders_are_taken():
 
 def test_processes_that_share_a_rank_need_the_same_indices():
     def state(rank, indices):
-        return {"epoch": 0, "batch": 3, "order": "sampler epoch=0", "seed": 0, "rank": rank, "world_size": 2, "indices": indices}
+        return {
+            "epoch": 0,
+            "batch": 3,
+            "order": "sampler epoch=0",
+            "seed": 0,
+            "rank": rank,
+            "world_size": 2,
+            "indices": indices,
+        }
 
     whole = of_all_ranks({0: state(0, "aa"), 1: state(0, "aa"), 2: state(1, "bb"), 3: state(1, "bb")})
-    assert whole["order"] == "0: sampler epoch=0 rank=0 batch=3 indices=aa; 1: sampler epoch=0 rank=1 batch=3 indices=bb"
+    assert (
+        whole["order"] == "0: sampler epoch=0 rank=0 batch=3 indices=aa; 1: sampler epoch=0 rank=1 batch=3 indices=bb"
+    )
     assert [joined(whole, rank)["order"][-2:] for rank in range(3)] == ["aa", "bb", "aa"]
     with pytest.raises(ValueError, match="process 1 has rank=0"):
         of_all_ranks({0: state(0, "aa"), 1: state(0, "bb")})

@@ -65,7 +65,11 @@ def fit(name, folder, checkpoint=None):
     saver = lightning.pytorch.callbacks.ModelCheckpoint(folder, "{step}", every_n_train_steps=every, save_top_k=-1)
     quiet = {"logger": False, "enable_progress_bar": False, "enable_model_summary": False}
     trainer = lightning.Trainer(accelerator="cpu", max_epochs=3, callbacks=[saver], **quiet)
-    trainer.fit(Model(), lightning.pytorch.utilities.CombinedLoader([longer(), loader_of(6)], "max_size_cycle"), ckpt_path=checkpoint)
+    trainer.fit(
+        Model(),
+        lightning.pytorch.utilities.CombinedLoader([longer(), loader_of(6)], "max_size_cycle"),
+        ckpt_path=checkpoint,
+    )
     return rows
 
 

@@ -49,7 +49,9 @@ def batch_sampler(kind, rows, rank, ranks, drop_last=False, pads=True, seed=3, s
 def run(rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, options=(), in_group=True, **sharding):
     """Return a rank's batches, and its state after them."""
     with as_rank(rank, ranks) if in_group else contextlib.nullcontext():
-        loader = DataLoader(range(rows), batch_sampler=batch_sampler(kind, rows, rank, ranks, **sharding), **dict(options))
+        loader = DataLoader(
+            range(rows), batch_sampler=batch_sampler(kind, rows, rank, ranks, **sharding), **dict(options)
+        )
         if state is not None:
             AllRanks(loader).load_state_dict(state)
         batches = iter(loader)
@@ -70,7 +72,9 @@ def test_ranks_change_several_times_in_an_epoch(kind):
             states = []
             for rank in range(ranks):
                 options = dict(num_workers=2 if draw.random() < 0.05 else 0)
-                got, saved = run(rank, ranks, state, None if is_last else count, kind, rows, options, in_group, **sharding)
+                got, saved = run(
+                    rank, ranks, state, None if is_last else count, kind, rows, options, in_group, **sharding
+                )
                 assert got == right[rank][done : None if is_last else done + count]
                 seen += itertools.chain(*got)
                 states.append(saved)
@@ -162,7 +166,11 @@ class Unstorable(Settable):
 
 
 def loader_of(sampler, workers=0):
-    return DataLoader(range(24), num_workers=workers, **dict(batch_sampler=sampler) if sampler._batched else dict(sampler=sampler, batch_size=4))
+    return DataLoader(
+        range(24),
+        num_workers=workers,
+        **dict(batch_sampler=sampler) if sampler._batched else dict(sampler=sampler, batch_size=4),
+    )
 
 
 def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
@@ -181,7 +189,9 @@ def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
 
 
 @pytest.mark.parametrize("workers, batched", [(0, False), (0, True), (1, True)])
-@pytest.mark.parametrize("kind, step, sets_epoch", [(Turns, 1, False), (Settable, 1, False), (Settable, 1, True), (Settable, 0, True)])
+@pytest.mark.parametrize(
+    "kind, step, sets_epoch", [(Turns, 1, False), (Settable, 1, False), (Settable, 1, True), (Settable, 0, True)]
+)
 def test_sampler_with_a_state(kind, step, sets_epoch, workers, batched):
     def resume(*saved):
         return train(kind(step, os.urandom(8) if kind is Turns else 0, batched=batched), workers, sets_epoch, *saved)
@@ -237,7 +247,9 @@ def test_state_of_another_rank_is_not_loaded():
 @pytest.mark.parametrize("rank", [0, 1])
 def test_sampler_of_torchdata_gets_no_empty_epoch(rank):
     def make(rank):
-        sampler = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(range(24), 2, rank)
+        sampler = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(
+            range(24), 2, rank
+        )
         sampler._batched = False
         return sampler
 
@@ -293,7 +305,9 @@ def test_registered_loader_gets_the_state_of_its_own_rank(tmp_path):
     from shardfeed._frameworks.accelerate_checkpoints import load_states, save_states
 
     def prepared(rank):
-        return pytest.importorskip("accelerate.data_loader").prepare_data_loader(loader_of(Turns(rank=rank)), num_processes=1, process_index=0)
+        return pytest.importorskip("accelerate.data_loader").prepare_data_loader(
+            loader_of(Turns(rank=rank)), num_processes=1, process_index=0
+        )
 
     states = []
     for rank in 0, 1:

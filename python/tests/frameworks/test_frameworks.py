@@ -86,7 +86,12 @@ def test_device_moves_lists(tmp_path):
 
 @pytest.mark.parametrize(
     "program, libraries",
-    [("ddp", []), ("accelerate", ["accelerate"]), ("trainer", ["accelerate", "transformers"]), ("lightning", ["lightning"])],
+    [
+        ("ddp", []),
+        ("accelerate", ["accelerate"]),
+        ("trainer", ["accelerate", "transformers"]),
+        ("lightning", ["lightning"]),
+    ],
     ids=["ddp", "accelerate", "trainer", "lightning"],
 )
 def test_dataloader(launch, tmp_path, program, libraries):

@@ -288,7 +288,9 @@ CORRECT = {
     "lazy": lambda: Lazy(0),
     "lazy and late": lambda: Lazy(100),
     "read only": reading,
-    "random": lambda: lambda row: {"n": random.randrange(99), "x": numpy.random.random()} if random.random() < 0.7 else None,
+    "random": lambda: (
+        lambda row: {"n": random.randrange(99), "x": numpy.random.random()} if random.random() < 0.7 else None
+    ),
     "generator": Reseeded,
     "uuid": lambda: lambda row: {**row, "id": uuid.uuid4().hex},
     "re and logging": lambda: lambda row: logging.getLogger(f"row {row['n']}").debug(re.compile(str(row["n"]))) or row,
@@ -308,7 +310,10 @@ def note_worker(number):
 
 def assert_warns_of(variable, said):
     [text] = said
-    assert f"remembers earlier rows: its calls change the variable {variable!r}. This matters only if its results depend on it" in text
+    assert (
+        f"remembers earlier rows: its calls change the variable {variable!r}. This matters only if its results depend on it"
+        in text
+    )
 
 
 def streamed(path, transform, count, workers=0, batched=False, **options):
@@ -375,8 +380,13 @@ def test_the_trial_takes_no_documents_from_a_packed_mixture(path):
     def tokens(row):
         return unseen(row) and {"input_ids": [row["n"] + 1] * 4}
 
-    data = mix([Stream(path, tokens, window=20).pack(4), Stream(path, lambda row: {"input_ids": [999] * 4}).pack(4)], [1, 1])
-    with pytest.warns(UserWarning, match="the transform tokens remembers"), Loader(data, 2, shuffle=False, num_workers=0) as loader:
+    data = mix(
+        [Stream(path, tokens, window=20).pack(4), Stream(path, lambda row: {"input_ids": [999] * 4}).pack(4)], [1, 1]
+    )
+    with (
+        pytest.warns(UserWarning, match="the transform tokens remembers"),
+        Loader(data, 2, shuffle=False, num_workers=0) as loader,
+    ):
         firsts = {first for batch in itertools.islice(loader, 20) for first in batch["input_ids"][:, 0].tolist()}
     assert firsts == {*range(1, 21), 999}
 
@@ -419,7 +429,10 @@ def test_correct_transforms_get_no_warning(path, tmp_path, kind):
 def test_what_the_loop_changes_is_no_memory_of_the_transform(path):
     settings = {"step": 0}
     stream = Stream(path, lambda row: {"n": row["n"] + settings["step"]}, window=20)
-    with messages() as said, Loader(stream, 4, transform=lambda row: {"n": settings["step"]}, shuffle=False, num_workers=0) as loader:
+    with (
+        messages() as said,
+        Loader(stream, 4, transform=lambda row: {"n": settings["step"]}, shuffle=False, num_workers=0) as loader,
+    ):
         for _ in itertools.islice(loader, 100):
             settings["step"] += 1
     assert said == []
@@ -428,7 +441,9 @@ def test_what_the_loop_changes_is_no_memory_of_the_transform(path):
 def test_a_watch_reads_little_of_large_containers(monkeypatch):
     words = dict.fromkeys(range(300_000), [])
     read, contents = [], stateful._contents
-    monkeypatch.setattr(stateful, "_contents", lambda value, most: read.append(most if value is words else 0) or contents(value, most))
+    monkeypatch.setattr(
+        stateful, "_contents", lambda value, most: read.append(most if value is words else 0) or contents(value, most)
+    )
     watch = stateful.StateWatch(lambda row: words[row], in_loop=True)
     for _ in range(2000):
         watch.begin_batch(64)
@@ -453,7 +468,9 @@ def test_write_warns_if_each_worker_has_one_batched_call(tmp_path):
     assert_warns_of("CALLS", said)
 
 
-@pytest.mark.parametrize("options, rows", [({"num_workers": 0}, 300), ({"num_workers": 1, "resume": True}, 300), ({"num_workers": 2}, 60)])
+@pytest.mark.parametrize(
+    "options, rows", [({"num_workers": 0}, 300), ({"num_workers": 1, "resume": True}, 300), ({"num_workers": 2}, 60)]
+)
 def test_one_memory_for_all_rows_is_correct(tmp_path, options, rows):
     with messages() as said:
         write(tmp_path / "out", ROWS[:rows], transform=unseen, **options)
@@ -649,7 +666,10 @@ def test_shared_memory_counts_each_row_once(tmp_path):
 
 
 def loaded(path, transform, workers=0):
-    with messages() as said, Loader(Stream(path), 16, transform=transform, shuffle=False, num_workers=workers) as loader:
+    with (
+        messages() as said,
+        Loader(Stream(path), 16, transform=transform, shuffle=False, num_workers=workers) as loader,
+    ):
         assert len(list(itertools.islice(loader, 4))) == 4
     return said
 

@@ -27,7 +27,11 @@ def test_only_the_table_is_applied():
     wrapping, setting = set(), set()
     for file in PACKAGE.rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
-            if isinstance(node, ast.ImportFrom) and {alias.name for alias in node.names} & {"wrap", "wrap_in_place", "wrapping"}:
+            if isinstance(node, ast.ImportFrom) and {alias.name for alias in node.names} & {
+                "wrap",
+                "wrap_in_place",
+                "wrapping",
+            }:
                 wrapping.add(file.name)
             if isinstance(node, ast.Name) and node.id == "setattr" and file.parent.name in ("_frameworks", "_launcher"):
                 setting.add(file.name)

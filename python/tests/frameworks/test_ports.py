@@ -43,7 +43,11 @@ class LateEpoch(list):
 
 def with_sampler(kind="shuffled"):
     """Return a Loader with three batches, and the sampler that programs tell the epoch."""
-    sampler = LateEpoch(range(12)) if kind == "late" else data_utils.DistributedSampler(range(12), 1, 0, shuffle=kind != "sequential")
+    sampler = (
+        LateEpoch(range(12))
+        if kind == "late"
+        else data_utils.DistributedSampler(range(12), 1, 0, shuffle=kind != "sequential")
+    )
     if kind == "nested":
         return make(1, batch_sampler=Wrapped(data_utils.BatchSampler(sampler, 4, False))), sampler
     return make(sampler=sampler), sampler
@@ -216,7 +220,9 @@ def test_state_too_far_back(table):
 @pytest.mark.filterwarnings("ignore:torch.distributed is")
 def test_distributed_checkpoint_checks_the_replay(tmp_path):
     checkpoint = pytest.importorskip("torch.distributed.checkpoint")
-    first, same, other = (make(sampler=data_utils.RandomSampler(range(12), generator=torch.Generator().manual_seed(n))) for n in (1, 1, 2))
+    first, same, other = (
+        make(sampler=data_utils.RandomSampler(range(12), generator=torch.Generator().manual_seed(n))) for n in (1, 1, 2)
+    )
     batches = iter(first)
     next(batches)
     checkpoint.save({"loader": first}, checkpoint_id=tmp_path)
@@ -260,7 +266,9 @@ def test_batch_size_for_the_deepspeed_of_lightning():
 
 def test_order_without_shuffle(table):
     with warns_once('order="torch" has no effect with shuffle=False'):
-        assert sum((batch.samples.tolist() for batch in Loader(table(100), 50, shuffle=False, order="torch")), []) == list(range(100))
+        assert sum(
+            (batch.samples.tolist() for batch in Loader(table(100), 50, shuffle=False, order="torch")), []
+        ) == list(range(100))
     with warns_once():
         Loader(table(100), shuffle=False)
         Loader(table(100), order="torch")

@@ -120,17 +120,25 @@ def test_chat(tmp_path, monkeypatch):
 
     cached = hub.try_to_load_from_cache(chat.MODEL, "tokenizer.json")
     if not isinstance(cached, str):
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"the tokenizer of {chat.MODEL} is missing: .ci/run fetches it")
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(
+            f"the tokenizer of {chat.MODEL} is missing: .ci/run fetches it"
+        )
     monkeypatch.setattr(chat, "MODEL", os.path.dirname(cached))
     tokenizer = transformers.AutoTokenizer.from_pretrained(chat.MODEL)
-    turns = [[{"role": "user", "content": f"{i} × 2?"}, {"role": "assistant", "content": f"{2 * i}"}] * (1 + i % 2) for i in range(10)]
+    turns = [
+        [{"role": "user", "content": f"{i} × 2?"}, {"role": "assistant", "content": f"{2 * i}"}] * (1 + i % 2)
+        for i in range(10)
+    ]
     (tmp_path / "chats.jsonl").write_text("".join(json.dumps({"messages": messages}) + "\n" for messages in turns))
     loader = pickle.loads(pickle.dumps(chat.chats(tmp_path / "chats.jsonl")))
     for batch in loader:
         assert isinstance(batch, transformers.BatchEncoding) and batch.input_ids.shape[1] % 8 == 0
         for row, tokens, mask, labels in zip(loader.samples, batch.input_ids, batch.attention_mask, batch.labels):
             texts = [f"{turn['role']}: {turn['content']}<|endoftext|>" for turn in turns[row]]
-            assert (tokenizer.decode(tokens[mask == 1]), tokenizer.decode(labels[labels >= 0])) == ("".join(texts), texts[-1])
+            assert (tokenizer.decode(tokens[mask == 1]), tokenizer.decode(labels[labels >= 0])) == (
+                "".join(texts),
+                texts[-1],
+            )
 
     torch.manual_seed(0)
     model = transformers.GPT2LMHeadModel(transformers.GPT2Config(n_embd=8, n_layer=1, n_head=1))

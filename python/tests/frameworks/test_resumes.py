@@ -38,7 +38,9 @@ def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(1
             return torch.optim.SGD([torch.ones(1, requires_grad=True)], 1)
 
     saver = lightning.pytorch.callbacks.ModelCheckpoint(folder, "{step}", every_n_train_steps=every, save_top_k=-1)
-    trainer = lightning.Trainer(max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer = lightning.Trainer(
+        max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False
+    )
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         combined = lightning.pytorch.utilities.CombinedLoader([long(), loader_of(6)], mode)
@@ -57,7 +59,9 @@ def test_each_cycle_is_an_epoch_of_the_short_loader(tmp_path):
     assert (list(long), list(short)) == (epochs_of(14, range(3)), want)
 
 
-@pytest.mark.parametrize("options, steps", [({}, (2, 3, 7, 11, 13, 14)), (dict(every=None), (7, 14)), (dict(mode="max_size"), (2, 3, 5, 12))])
+@pytest.mark.parametrize(
+    "options, steps", [({}, (2, 3, 7, 11, 13, 14)), (dict(every=None), (7, 14)), (dict(mode="max_size"), (2, 3, 5, 12))]
+)
 def test_two_loaders_resume(tmp_path, options, steps):
     right, _ = fit(tmp_path, **options)
     for step in steps:

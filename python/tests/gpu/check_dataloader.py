@@ -32,7 +32,12 @@ def with_rows(loader):
 @pytest.mark.parametrize("workers, persistent", [(0, False), (2, False), (2, True)])
 def test_copies_by_the_loop_are_right(schedule, dataset, workers, persistent):
     before = RUNTIME.pageable_uploads
-    assert wrong_batches(with_rows(DataLoader(dataset(), 4, num_workers=workers, persistent_workers=persistent, pin_memory=True))) == 0
+    assert (
+        wrong_batches(
+            with_rows(DataLoader(dataset(), 4, num_workers=workers, persistent_workers=persistent, pin_memory=True))
+        )
+        == 0
+    )
     assert RUNTIME.pageable_uploads == before
 
 
@@ -103,7 +108,9 @@ def test_a_batch_does_not_wait_for_the_next(workers):
 def test_nothing_outlives_a_loop(end):
     before = set(pin_threads()), set(multiprocessing.active_children())
     try:
-        for _ in DataLoader(range(6), collate_fn=FailsAtThree("pin" if end == "error" else ""), num_workers=2, pin_memory=True):
+        for _ in DataLoader(
+            range(6), collate_fn=FailsAtThree("pin" if end == "error" else ""), num_workers=2, pin_memory=True
+        ):
             assert set(pin_threads()) - before[0]
             if end == "break":
                 break
@@ -116,7 +123,9 @@ def test_the_prefetcher_of_timm(schedule, monkeypatch):
     timm = pytest.importorskip("timm.data.loader")
     monkeypatch.setattr(RUNTIME, "ignore_kernels", True)  # those that it starts subtract 0 and divide by 1
     images = [(torch.full((1, 8, 8), float(row)), row) for row in range(64)]
-    loader = timm.PrefetchLoader(DataLoader(images, 4, num_workers=2, pin_memory=True), mean=[0], std=[1 / 255], channels=1)
+    loader = timm.PrefetchLoader(
+        DataLoader(images, 4, num_workers=2, pin_memory=True), mean=[0], std=[1 / 255], channels=1
+    )
     steps = [(x.clone(), y.clone()) for x, y in loader]
     assert [row for _, y in steps for row in y.tolist()] == list(range(64))
     assert all((x.cpu().flatten(1) == y.cpu()[:, None]).all() for x, y in steps)

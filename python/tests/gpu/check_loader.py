@@ -18,7 +18,18 @@ import torch
 from shardfeed import Batch, Loader
 from shardfeed._batches import memory
 
-from .common import KINDS, PATIENCE, RUNTIME, FailsAtThree, Gated, Numbers, describe, numbers, pin_threads, wrong_batches
+from .common import (
+    KINDS,
+    PATIENCE,
+    RUNTIME,
+    FailsAtThree,
+    Gated,
+    Numbers,
+    describe,
+    numbers,
+    pin_threads,
+    wrong_batches,
+)
 
 MOVES = pytest.mark.parametrize("move", [{"device": "cuda"}, {"pin_memory": True}], ids=["device", "pin_memory"])
 
@@ -60,7 +71,9 @@ def test_data_is_right_on_a_stream_of_the_loop(files, schedule):
 
 
 @pytest.mark.parametrize(
-    "schedule, owner, method", [("late", torch.cuda.Stream, "wait_event"), ("eager", torch.Tensor, "record_stream")], indirect=["schedule"]
+    "schedule, owner, method",
+    [("late", torch.cuda.Stream, "wait_event"), ("eager", torch.Tensor, "record_stream")],
+    indirect=["schedule"],
 )
 def test_the_stand_in_notices_a_missing_call(files, monkeypatch, schedule, owner, method):
     monkeypatch.setattr(owner, method, lambda *arguments: None)
@@ -81,7 +94,9 @@ def test_batches_that_are_kept_stay_right(files, move):
 @pytest.mark.parametrize("kind", KINDS)
 def test_kinds_of_batch_on_the_gpu(kind):
     want = dict(KINDS[kind]()) if kind == "read_only" else KINDS[kind]()
-    assert describe(only_batch(KINDS[kind], device="cuda"), lambda tensor: tensor.is_cuda) == describe(want, lambda tensor: True)
+    assert describe(only_batch(KINDS[kind], device="cuda"), lambda tensor: tensor.is_cuda) == describe(
+        want, lambda tensor: True
+    )
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -94,7 +109,9 @@ def test_kinds_of_batch_in_pinned_memory(kind):
 
 
 def test_a_batch_is_copied_and_awaited_once(tmp_path):
-    columns = {f"c{number}": numpy.arange(number, number + 35).astype(["u1", "f4", "i8"][number % 3]) for number in range(100)}
+    columns = {
+        f"c{number}": numpy.arange(number, number + 35).astype(["u1", "f4", "i8"][number % 3]) for number in range(100)
+    }
     numpy.savez(tmp_path / "wide.npz", **columns)
     before = RUNTIME.uploads, RUNTIME.stream_waits, RUNTIME.host_waits
     batches = list(Loader(tmp_path / "wide.npz", 7, device="cuda"))
@@ -142,7 +159,9 @@ def test_gpu_memory_does_not_grow_with_epochs_or_copies(tmp_path):
             torch.cuda.synchronize()
         if epoch == 2:
             loader = pickle.loads(pickle.dumps(loader))
-    assert torch.cuda.memory_reserved() - before == 20 << 20  # one segment of PyTorch's allocator, which holds ten batches
+    assert (
+        torch.cuda.memory_reserved() - before == 20 << 20
+    )  # one segment of PyTorch's allocator, which holds ten batches
 
 
 @MOVES

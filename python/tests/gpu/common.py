@@ -166,7 +166,16 @@ def encoding():
     return made
 
 
-TYPES = [torch.uint8, torch.float64, torch.bool, torch.bfloat16, torch.complex128, torch.int16, torch.float8_e4m3fn, torch.uint32]
+TYPES = [
+    torch.uint8,
+    torch.float64,
+    torch.bool,
+    torch.bfloat16,
+    torch.complex128,
+    torch.int16,
+    torch.float8_e4m3fn,
+    torch.uint32,
+]
 
 # Functions that make each kind of batch.
 KINDS = {

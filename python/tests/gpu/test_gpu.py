@@ -30,5 +30,14 @@ def test_cuda_starts_with_the_first_iteration(variables, tmp_path):
 
 def test_on_the_stand_in(variables, tmp_path):
     files = sorted(Path(standin.__file__).parent.glob("check_*.py"))
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'checks'}", *files]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        f"--basetemp={tmp_path / 'checks'}",
+        *files,
+    ]
     assert subprocess.run(command, env=variables, timeout=600).returncode == 0

@@ -10,14 +10,25 @@ from PIL import Image, PngImagePlugin
 from torchvision import transforms as v1
 from torchvision.transforms import InterpolationMode, v2
 
-ENCODING = ("jfif", "dpi", "progressi", "adobe", "loop", "background", "duration", "timestamp")  # keys of a Pillow image's info
+ENCODING = (
+    "jfif",
+    "dpi",
+    "progressi",
+    "adobe",
+    "loop",
+    "background",
+    "duration",
+    "timestamp",
+)  # keys of a Pillow image's info
 FILTERS = [InterpolationMode.NEAREST, InterpolationMode.BILINEAR, InterpolationMode.BICUBIC]
 
 
 def picture(width, height, seed=0):
     """Return an RGB image with gradients, edges and noise, which doesn't use the whole range."""
     generator = numpy.random.default_rng(seed)
-    coarse = Image.fromarray(generator.integers(20, 235, (4, 5, 3), dtype="u1")).resize((width, height), Image.Resampling.BILINEAR)
+    coarse = Image.fromarray(generator.integers(20, 235, (4, 5, 3), dtype="u1")).resize(
+        (width, height), Image.Resampling.BILINEAR
+    )
     pixels = numpy.array(coarse) + generator.integers(-12, 13, (height, width, 3))
     pixels[height // 3 : height // 2, width // 4 : width // 2] = generator.integers(0, 256, 3)
     return Image.fromarray(pixels.astype("u1"))
@@ -64,7 +75,9 @@ def unusual_files():
         "bits.png": encode(picture(43, 50, 20).convert("1"), "PNG"),
         "palette.png": encode(picture(53, 46, 21).quantize(40), "PNG"),
         "transparent.png": encode(picture(53, 46, 22).quantize(12), "PNG", transparency=3, bits=4),
-        "keyed.png": encode(picture(57, 52, 28), "PNG", transparency=(1, 2, 3), dpi=(300, 300), icc_profile=b"a profile"),
+        "keyed.png": encode(
+            picture(57, 52, 28), "PNG", transparency=(1, 2, 3), dpi=(300, 300), icc_profile=b"a profile"
+        ),
         "alpha.png": encode(alpha, "PNG"),
         "gray-alpha.png": encode(alpha.convert("LA"), "PNG"),
         "deep.png": encode(Image.fromarray(numpy.array(picture(44, 48, 23).convert("L")).astype("u2") * 3), "PNG"),
@@ -72,7 +85,9 @@ def unusual_files():
         "lossy.webp": encode(picture(63, 57, 24), "WEBP"),
         "lossless.webp": encode(picture(49, 54, 25), "WEBP", lossless=True),
         "alpha.webp": encode(alpha, "WEBP"),
-        "animated.webp": encode(picture(42, 45, 29), "WEBP", save_all=True, append_images=[picture(42, 45, 30)], duration=70),
+        "animated.webp": encode(
+            picture(42, 45, 29), "WEBP", save_all=True, append_images=[picture(42, 45, 30)], duration=70
+        ),
         "bitmap.bmp": encode(picture(41, 42, 26), "BMP"),
         "misnamed.jpg": encode(picture(47, 43, 27), "PNG"),
     }
@@ -81,7 +96,10 @@ def unusual_files():
 def damaged_files():
     """Return files for which Pillow raises an error."""
     files = {**ordinary_files(), **unusual_files()}
-    cut = {f"truncated-{name}": files[name][: len(files[name]) * 3 // 4] for name in ("wide.jpg", "color.png", "lossy.webp")}
+    cut = {
+        f"truncated-{name}": files[name][: len(files[name]) * 3 // 4]
+        for name in ("wide.jpg", "color.png", "lossy.webp")
+    }
     return {**cut, "empty.jpg": b"", "text.jpg": b"not an image"}
 
 
@@ -109,7 +127,9 @@ class Witness:
         self.seen = []
 
     def __call__(self, image):
-        self.seen.append((describe(image), torch.rand(2).tolist(), torch.randn(1).item(), random.random(), numpy.random.rand()))
+        self.seen.append(
+            (describe(image), torch.rand(2).tolist(), torch.randn(1).item(), random.random(), numpy.random.rand())
+        )
         return image
 
     def __repr__(self):
@@ -147,7 +167,9 @@ class Recipes:
         return self._random.choice(self._versions)
 
     def _size(self):
-        return self._random.choice([self._random.randint(8, 72), (self._random.randint(1, 72), self._random.randint(1, 72)), 32])
+        return self._random.choice(
+            [self._random.randint(8, 72), (self._random.randint(1, 72), self._random.randint(1, 72)), 32]
+        )
 
     def _range(self, low, high):
         return tuple(sorted(round(self._random.uniform(low, high), 3) for _ in range(2)))
@@ -161,56 +183,75 @@ class Recipes:
     def _geometry(self):
         choice, module = self._random.choice, self._version()
         shorter = self._random.randint(8, 80)
-        return choice([
-            lambda: module.RandomResizedCrop(self._size(), interpolation=choice(FILTERS)),
-            lambda: module.RandomResizedCrop(self._size(), self._range(0.01, 1.3), self._range(0.2, 4), choice([0, 2, 3])),
-            lambda: module.Resize(self._size(), choice(FILTERS)),
-            lambda: module.Resize(shorter, choice(FILTERS), max_size=shorter + self._random.randint(1, 30)),
-            lambda: module.CenterCrop(self._size()),
-            lambda: module.RandomCrop(self._size(), pad_if_needed=True, fill=choice([0, 200])),
-            lambda: module.RandomCrop(
-                self._size(),
-                choice([None, 0, 4, (3, 9), (1, 0, 12, 5)]),
-                choice([True, True, False]),
-                choice([0, 99, [99] * self._channels]),
-                choice(["constant", "edge", "reflect", "symmetric"]),
-            ),
-            lambda: module.RandomHorizontalFlip(self._p()),
-            lambda: module.RandomVerticalFlip(self._p()),
-        ])()
+        return choice(
+            [
+                lambda: module.RandomResizedCrop(self._size(), interpolation=choice(FILTERS)),
+                lambda: module.RandomResizedCrop(
+                    self._size(), self._range(0.01, 1.3), self._range(0.2, 4), choice([0, 2, 3])
+                ),
+                lambda: module.Resize(self._size(), choice(FILTERS)),
+                lambda: module.Resize(shorter, choice(FILTERS), max_size=shorter + self._random.randint(1, 30)),
+                lambda: module.CenterCrop(self._size()),
+                lambda: module.RandomCrop(self._size(), pad_if_needed=True, fill=choice([0, 200])),
+                lambda: module.RandomCrop(
+                    self._size(),
+                    choice([None, 0, 4, (3, 9), (1, 0, 12, 5)]),
+                    choice([True, True, False]),
+                    choice([0, 99, [99] * self._channels]),
+                    choice(["constant", "edge", "reflect", "symmetric"]),
+                ),
+                lambda: module.RandomHorizontalFlip(self._p()),
+                lambda: module.RandomVerticalFlip(self._p()),
+            ]
+        )()
 
     def _any(self):
         choice, module = self._random.choice, self._version()
         bins = choice([31, 31, 2, 10, 64])
-        return choice([
-            self._geometry,
-            lambda: module.RandAugment(),
-            lambda: module.RandAugment(choice([0, 1, 3, 4]), self._random.randrange(bins), bins, choice(FILTERS), self._fill()),
-            lambda: module.TrivialAugmentWide(bins, choice(FILTERS), choice([None, self._fill()])),
-            lambda: module.ColorJitter(0.4, 0.4, 0.4, 0.1),
-            lambda: module.ColorJitter(*(choice([0, 0.3, 1.5, self._range(0, 3)]) for _ in range(3)), choice([0, 0.5, self._range(-0.5, 0.5)])),
-            lambda: module.RandomGrayscale(self._p()),
-            lambda: module.Grayscale(self._channels),
-            lambda: module.GaussianBlur(choice([1, 3, 9, (3, 7), 23]), choice([(0.1, 2.0), 1.5, self._range(0.1, 6)])),
-            lambda: module.RandomSolarize(choice([0, 128, 130.5, 255]), self._p()),
-            lambda: module.RandomApply([self._any() for _ in range(choice([1, 2]))], self._p()),
-            lambda: module.RandomApply(torch.nn.ModuleList([self._any()]), self._p()),
-        ])()
+        return choice(
+            [
+                self._geometry,
+                lambda: module.RandAugment(),
+                lambda: module.RandAugment(
+                    choice([0, 1, 3, 4]), self._random.randrange(bins), bins, choice(FILTERS), self._fill()
+                ),
+                lambda: module.TrivialAugmentWide(bins, choice(FILTERS), choice([None, self._fill()])),
+                lambda: module.ColorJitter(0.4, 0.4, 0.4, 0.1),
+                lambda: module.ColorJitter(
+                    *(choice([0, 0.3, 1.5, self._range(0, 3)]) for _ in range(3)),
+                    choice([0, 0.5, self._range(-0.5, 0.5)]),
+                ),
+                lambda: module.RandomGrayscale(self._p()),
+                lambda: module.Grayscale(self._channels),
+                lambda: module.GaussianBlur(
+                    choice([1, 3, 9, (3, 7), 23]), choice([(0.1, 2.0), 1.5, self._range(0.1, 6)])
+                ),
+                lambda: module.RandomSolarize(choice([0, 128, 130.5, 255]), self._p()),
+                lambda: module.RandomApply([self._any() for _ in range(choice([1, 2]))], self._p()),
+                lambda: module.RandomApply(torch.nn.ModuleList([self._any()]), self._p()),
+            ]
+        )()
 
     def _to_floats(self):
         if self._version() is v1:
-            return self._random.choice([[v1.ToTensor()], [v1.ToTensor()], [v1.PILToTensor(), v1.ConvertImageDtype(torch.float32)]])
+            return self._random.choice(
+                [[v1.ToTensor()], [v1.ToTensor()], [v1.PILToTensor(), v1.ConvertImageDtype(torch.float32)]]
+            )
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # that ToTensor is deprecated
             deprecated = v2.ToTensor()
         first = self._random.choice([v2.ToImage(), v2.PILToTensor()])
-        return self._random.choice([[first, v2.ToDtype(torch.float32, scale=True)], [first, v2.ConvertImageDtype()], [deprecated]])
+        return self._random.choice(
+            [[first, v2.ToDtype(torch.float32, scale=True)], [first, v2.ConvertImageDtype()], [deprecated]]
+        )
 
     def _on_floats(self):
         chance, steps = self._random.random, []
         if chance() < 0.8:
             count = self._random.choice([1, self._channels])
-            steps.append(self._version().Normalize([chance() for _ in range(count)], [0.1 + chance() for _ in range(count)]))
+            steps.append(
+                self._version().Normalize([chance() for _ in range(count)], [0.1 + chance() for _ in range(count)])
+            )
         steps += self._erasing()
         if chance() < 0.1:
             steps.append(self._version().RandomHorizontalFlip())

@@ -24,7 +24,18 @@ from torchvision import transforms as v1  # noqa: E402
 from torchvision.datasets import ImageFolder  # noqa: E402
 from torchvision.transforms import v2  # noqa: E402
 
-from image_folders import NORMALIZE, ROWS, engines, exact, in_python, make, picture, same_as_python, training, write_folder  # noqa: E402
+from image_folders import (
+    NORMALIZE,
+    ROWS,
+    engines,
+    exact,
+    in_python,
+    make,
+    picture,
+    same_as_python,
+    training,
+    write_folder,
+)  # noqa: E402
 from image_folders import no_warnings  # noqa: E402, F401
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._imaging import NativeRunner, Settings, stock  # noqa: E402
@@ -38,7 +49,14 @@ def root(tmp_path_factory):
 
 
 def draws():
-    return [torch.rand(()).item(), torch.randn(()).item(), random.random(), numpy.random.rand(), sample_seed(), torch.initial_seed()]
+    return [
+        torch.rand(()).item(),
+        torch.randn(()).item(),
+        random.random(),
+        numpy.random.rand(),
+        sample_seed(),
+        torch.initial_seed(),
+    ]
 
 
 def noisy(image):
@@ -53,7 +71,9 @@ def collate_with_draws(samples):
     return samples, draws()
 
 
-@pytest.mark.parametrize("options", [{}, {"num_workers": 2}, {"batch_size": None}, {"batch_size": None, "num_workers": 1}, {"batch_size": 5}])
+@pytest.mark.parametrize(
+    "options", [{}, {"num_workers": 2}, {"batch_size": None}, {"batch_size": None, "num_workers": 1}, {"batch_size": 5}]
+)
 def test_whole_recipe(root, options):
     stats = same_as_python(ImageFolder(root, training()), **options)
     names = ["RandomResizedCrop", "RandomHorizontalFlip", "ToTensor", "Normalize"]
@@ -89,7 +109,14 @@ def test_go_names_what_it_cant_run(root):
 
 
 def test_sizes_differ_before_the_rest(root):
-    transform = v1.Compose([v1.Resize(50), v1.Lambda(lambda image: image.rotate(90 * random.randrange(4))), v1.CenterCrop(48), v1.ToTensor()])
+    transform = v1.Compose(
+        [
+            v1.Resize(50),
+            v1.Lambda(lambda image: image.rotate(90 * random.randrange(4))),
+            v1.CenterCrop(48),
+            v1.ToTensor(),
+        ]
+    )
     stats = same_as_python(ImageFolder(root, transform), batch_size=ROWS)
     assert (stats["samples"], stats["transforms"]) == (ROWS, ["Resize"]) and "Lambda" in stats["reason"]
 
@@ -143,7 +170,11 @@ def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
 
 
 def test_concatenation_of_several_sizes(root):
-    parts = [ImageFolder(root, training()), ImageFolder(root, training(noisy, size=33)), ImageFolder(root, v1.RandomCrop(20))]
+    parts = [
+        ImageFolder(root, training()),
+        ImageFolder(root, training(noisy, size=33)),
+        ImageFolder(root, v1.RandomCrop(20)),
+    ]
     assert same_as_python(ConcatDataset(parts), collate_fn=collate_with_draws)["samples"] == 3 * ROWS
 
 
@@ -199,7 +230,9 @@ def smaller(worker):
 
 
 def test_workers_use_their_own_copies(root):
-    stats = same_as_python(ImageFolder(root, training()), 2, num_workers=2, persistent_workers=True, worker_init_fn=smaller)
+    stats = same_as_python(
+        ImageFolder(root, training()), 2, num_workers=2, persistent_workers=True, worker_init_fn=smaller
+    )
     assert stats["samples"] == 2 * ROWS
 
 
@@ -209,7 +242,11 @@ def test_a_patch_between_passes(root, monkeypatch):
     monkeypatch.setattr(v1.functional, "normalize", lambda tensor, *rest: tensor * 0)
     assert not any(images.any() for images, _ in loader)
     stats = loader.stats()
-    assert (stats["native"]["samples"], stats["native"]["python_samples"], stats["native"]["transforms"]) == (ROWS, ROWS, [])
+    assert (stats["native"]["samples"], stats["native"]["python_samples"], stats["native"]["transforms"]) == (
+        ROWS,
+        ROWS,
+        [],
+    )
     assert "normalize is patched" in stats["native"]["reason"] and "normalize is patched" in stats["advice"]
 
 
@@ -401,7 +438,9 @@ def test_a_killed_run_under_the_launcher_resumes_with_the_same_bits(root, tmp_pa
     (tmp_path / "train.py").write_text(PROGRAM, encoding="utf-8")
     command = [sys.executable, "-m", "shardfeed", tmp_path / "train.py", root, tmp_path / "saved"]
     # This returns when all have closed the pipes, so also the worker and its Go process.
-    done = subprocess.run(command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, timeout=200)
+    done = subprocess.run(
+        command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, timeout=200
+    )
     assert done.returncode == -signal.SIGKILL, done.stderr
     assert f"RandomErasing ran natively for {ROWS} samples" in done.stderr
     seen, state, stats = pickle.loads((tmp_path / "saved").read_bytes())
@@ -424,7 +463,9 @@ def test_a_trained_model_sees_the_same(tmp_path):
     if not weights and not os.environ.get("CI"):
         pytest.skip("timm/resnet18.a1_in1k isn't in Hugging Face's cache: .ci/run fetches it")
     model = timm.create_model("resnet18.a1_in1k", checkpoint_path=weights or "missing").eval()
-    transform = v1.Compose([v1.Resize(235, v1.InterpolationMode.BICUBIC), v1.CenterCrop(224), v1.ToTensor(), v1.Normalize(*NORMALIZE)])
+    transform = v1.Compose(
+        [v1.Resize(235, v1.InterpolationMode.BICUBIC), v1.CenterCrop(224), v1.ToTensor(), v1.Normalize(*NORMALIZE)]
+    )
     write_folder(tmp_path, lambda number: (500 - 20 * number, 375), "jpg")
     loader = DataLoader(Subset(ImageFolder(tmp_path, transform), range(4)), 4)
     with torch.no_grad():
@@ -468,7 +509,9 @@ def test_autocast_is_followed(root):
 
 def test_other_arguments_are_compared_again(root, monkeypatch):
     compared, compare = [], check.compare
-    monkeypatch.setattr(check, "compare", lambda plan, engine: compared.append(plan.shape.Height) or compare(plan, engine))
+    monkeypatch.setattr(
+        check, "compare", lambda plan, engine: compared.append(plan.shape.Height) or compare(plan, engine)
+    )
     dataset = ImageFolder(root, training())
     loader = make(dataset)
     for size in 40, 32, 40:
@@ -521,7 +564,11 @@ class Configured:
         return -image
 
 
-@pytest.mark.parametrize("rest", [lambda: [v1.ToTensor(), Lazy()], switching, lambda: [v1.ToTensor(), Configured()]], ids=["lazy", "switching", "getattr"])
+@pytest.mark.parametrize(
+    "rest",
+    [lambda: [v1.ToTensor(), Lazy()], switching, lambda: [v1.ToTensor(), Configured()]],
+    ids=["lazy", "switching", "getattr"],
+)
 def test_the_programs_own_transforms_run_as_they_are(root, rest):
     loader, oracle = (make(ImageFolder(root, v1.Compose([v1.Resize((8, 8)), *rest()]))) for _ in range(2))
     assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))

@@ -21,9 +21,10 @@ from torchvision.transforms import v2  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
 
 
-
 def augment(*rest):
-    return v1.Compose([v1.RandomCrop(16, 4), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize([0.4], [0.3]), *rest])
+    return v1.Compose(
+        [v1.RandomCrop(16, 4), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize([0.4], [0.3]), *rest]
+    )
 
 
 def with_draw(value):
@@ -51,7 +52,9 @@ def test_a_concatenation_in_which_only_one_part_draws():
 
 
 def test_unlabeled_and_v2():
-    data = build("STL10", v2.Compose([v2.ToImage(), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True)]), str)
+    data = build(
+        "STL10", v2.Compose([v2.ToImage(), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True)]), str
+    )
     data.labels = None
     assert same_as_python(data)["samples"] == ROWS
 
@@ -115,7 +118,9 @@ def replace_transforms(data):
 
 
 @pytest.mark.parametrize("name", ["MNIST", "CIFAR10"])
-@pytest.mark.parametrize("change", [invert_in_place, replace_data, relabel_in_place, replace_targets, replace_transforms])
+@pytest.mark.parametrize(
+    "change", [invert_in_place, replace_data, relabel_in_place, replace_targets, replace_transforms]
+)
 def test_the_loop_changes_the_dataset_between_batches(name, change):
     def run(change):
         loader, batches = make(build(name, augment())), []
@@ -141,7 +146,10 @@ def test_a_subclass_that_keeps_the_way_to_read_is_native(name):
     [
         ({"__getitem__": lambda self, row: (*datasets.CIFAR10.__getitem__(self, row), row)}, "own way"),
         ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "own way"),
-        ({"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)}, "defines targets"),
+        (
+            {"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)},
+            "defines targets",
+        ),
     ],
 )
 def test_a_subclass_with_its_own_way_to_read_runs_in_python(members, reason):

@@ -40,7 +40,11 @@ class Photos:
 
     def __getitem__(self, row):
         self.first()
-        return functional.to_tensor(ImageOps.mirror(Image.open(io.BytesIO(self.file)).convert("RGB").resize((90 + row, 90)).crop((0, 0, 80, 80))))
+        return functional.to_tensor(
+            ImageOps.mirror(
+                Image.open(io.BytesIO(self.file)).convert("RGB").resize((90 + row, 90)).crop((0, 0, 80, 80))
+            )
+        )
 
 
 def same_as_torch(loader, **options):
@@ -75,7 +79,9 @@ PATCHES = {
 @pytest.mark.parametrize("patch", PATCHES)
 def test_a_worker_notices_its_own_patch(patch, place):
     options = {"num_workers": 1, "worker_init_fn": (lambda _: PATCHES[patch]()) if place == "worker_init_fn" else None}
-    native = same_as_torch(DataLoader(Photos(PATCHES[patch]) if place == "Dataset" else Photos(), 2, **options), **options)
+    native = same_as_torch(
+        DataLoader(Photos(PATCHES[patch]) if place == "Dataset" else Photos(), 2, **options), **options
+    )
     assert native["samples"] == 0 and "is patched" in native["reason"]
 
 
@@ -98,7 +104,9 @@ def test_a_worker_has_the_programs_limit_of_tracebacks(monkeypatch, limit):
 def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
     searched, search = [], stock._search
     stock.changed()
-    monkeypatch.setattr(stock, "_search", lambda module, with_classes: searched.append(module.__name__) or search(module, with_classes))
+    monkeypatch.setattr(
+        stock, "_search", lambda module, with_classes: searched.append(module.__name__) or search(module, with_classes)
+    )
     assert stock.changed() == "" and searched == []
     monkeypatch.setattr(ImageOps, "note", "harmless", raising=False)
     assert stock.changed() == "" and searched == ["PIL.ImageOps"]

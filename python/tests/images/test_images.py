@@ -39,7 +39,11 @@ def noise(*shape, dtype="uint8"):
 
 
 def table(folder, **columns):
-    files = {name: [{"bytes": file, "path": ""} for file in column] for name, column in columns.items() if isinstance(column[0], bytes)}
+    files = {
+        name: [{"bytes": file, "path": ""} for file in column]
+        for name, column in columns.items()
+        if isinstance(column[0], bytes)
+    }
     info = json.dumps({"info": {"features": {name: {"_type": "Image"} for name in files}}})
     parquet.write_table(pyarrow.table({**columns, **files}, metadata={"huggingface": info}), folder / "data.parquet")
     return folder / "data.parquet"
@@ -57,7 +61,9 @@ def off(got, want):
 @pytest.mark.parametrize("interpolation", ["bilinear", "bicubic", "nearest"])
 def test_evaluation(tmp_path, interpolation):
     sizes = [(64, 90), (91, 48), (20, 23), (32, 47)]
-    files = [encoded(noise(*size, 3), turn=turn) for size in sizes for turn in range(1, 9)] + [encoded(noise(700, 810, 3), "JPEG")]
+    files = [encoded(noise(*size, 3), turn=turn) for size in sizes for turn in range(1, 9)] + [
+        encoded(noise(700, 810, 3), "JPEG")
+    ]
     path, images = table(tmp_path, image=files), Images((28, 25), resize=32, interpolation=interpolation)
     recipe = T.Compose([T.Resize(32, T.InterpolationMode(interpolation)), T.CenterCrop((28, 25))])
     for options in {}, dict(transform={"image": numpy.array}):
@@ -76,32 +82,47 @@ def test_normalized(tmp_path, layout, size):
         for k in range(2):
             want = T.Normalize(**NORM)(T.ToTensor()(batch["plain"][k].numpy()))
             for name in types:
-                torch.testing.assert_close(batch[name][k], (want if layout == "chw" else want.permute(1, 2, 0)).to(getattr(torch, name)))
+                torch.testing.assert_close(
+                    batch[name][k], (want if layout == "chw" else want.permute(1, 2, 0)).to(getattr(torch, name))
+                )
 
 
 @pytest.mark.parametrize("mode, pillows", [("gray", "L"), ("rgba", "RGBA")])
 def test_modes(tmp_path, mode, pillows):
     names = [name for name in sorted(GOOD.iterdir()) if "16" not in name.name]
     files = [name.read_bytes() for name in names]
-    batch = first(table(tmp_path, a=files, b=files), {"a": Images(mode=mode), "b": Images((9, 40), crop="whole", mode=mode)})
+    batch = first(
+        table(tmp_path, a=files, b=files), {"a": Images(mode=mode), "b": Images((9, 40), crop="whole", mode=mode)}
+    )
     for k, name in enumerate(names):
         want = opened(files[k]).convert(pillows)
         assert off(batch["a"][k].squeeze(), want).max() <= (3 if name.suffix == ".jpeg" else 0), name
-        wide = want.convert(pillows.replace("A", "a")).resize((40, want.height), Image.BILINEAR)  # Pillow may begin with either side
+        wide = want.convert(pillows.replace("A", "a")).resize(
+            (40, want.height), Image.BILINEAR
+        )  # Pillow may begin with either side
         assert off(batch["b"][k].squeeze(), wide.resize((40, 9), Image.BILINEAR).convert(pillows)).mean() < 0.4, name
 
 
 def test_16_bits(tmp_path):
     files = [encoded(noise(30, 41, dtype="uint16"), turn=turn) for turn in (1, 6)]
-    images = {"a": Images(mode="gray", dtype="uint16"), "b": Images(16, resize=20, dtype="float32", layout="chw"), "c": Images(mode="labels")}
+    images = {
+        "a": Images(mode="gray", dtype="uint16"),
+        "b": Images(16, resize=20, dtype="float32", layout="chw"),
+        "c": Images(mode="labels"),
+    }
     batch = first(table(tmp_path, a=files, b=files, c=files), images)
     for k, want in enumerate(map(opened, files)):
         assert off(batch["a"][k][..., 0], want).max() == 0
-        assert off(batch["c"][k], T.CenterCrop(16)(T.Resize(20, T.InterpolationMode.NEAREST)(want.convert("I")))).max() == 0
+        assert (
+            off(batch["c"][k], T.CenterCrop(16)(T.Resize(20, T.InterpolationMode.NEAREST)(want.convert("I")))).max()
+            == 0
+        )
         assert off(batch["b"][k][2] * 65535, T.CenterCrop(16)(T.Resize(20)(want.convert("F")))).max() < 1.1
 
 
-@pytest.mark.parametrize("geometry", [dict(size=(9, 14), crop="random", scale=(0.3, 0.6), ratio=(1, 2)), dict(size=10, resize=13), {}])
+@pytest.mark.parametrize(
+    "geometry", [dict(size=(9, 14), crop="random", scale=(0.3, 0.6), ratio=(1, 2)), dict(size=10, resize=13), {}]
+)
 @pytest.mark.parametrize("width", [24, 31])
 def test_masks_follow_their_photo(tmp_path, geometry, width):
     """The photo shows its classes, so nearest interpolation must give its mask."""
@@ -110,11 +131,20 @@ def test_masks_follow_their_photo(tmp_path, geometry, width):
     palettes = [Image.fromarray(mask).convert("P") for mask in masks]
     for each in palettes:
         each.putpalette(random.bytes(768))
-    columns = dict(palette=[*map(encoded, palettes)], gray=[encoded(Image.fromarray(m)) for m in masks], lists=[m.tolist() for m in masks])
+    columns = dict(
+        palette=[*map(encoded, palettes)],
+        gray=[encoded(Image.fromarray(m)) for m in masks],
+        lists=[m.tolist() for m in masks],
+    )
     if width == 24:
         columns["tensor"] = pyarrow.array(columns["lists"], pyarrow.list_(pyarrow.list_(pyarrow.uint8(), 24), 18))
-    path = table(tmp_path, **columns, bits=[encoded(Image.fromarray(m > 0)) for m in masks], photo=pyarrow.array(columns["gray"]))
-    images = {"photo": Images(**geometry, flip=True, interpolation="nearest", mode="rgb"), **dict.fromkeys([*columns, "bits"], LABELS)}
+    path = table(
+        tmp_path, **columns, bits=[encoded(Image.fromarray(m > 0)) for m in masks], photo=pyarrow.array(columns["gray"])
+    )
+    images = {
+        "photo": Images(**geometry, flip=True, interpolation="nearest", mode="rgb"),
+        **dict.fromkeys([*columns, "bits"], LABELS),
+    }
     for options in {}, dict(transform={"photo": numpy.array}):
         with warnings.catch_warnings():
             warnings.simplefilter("error", UserWarning)
@@ -213,13 +243,19 @@ def test_two_resolutions(tmp_path, large, small, options):
 @BATCHES_AND_ROWS
 def test_two_resolutions_with_an_array(tmp_path, options):
     mask = numpy.asarray(opened(ramp(64, 48)))[..., 0]
-    shardfeed.write(tmp_path / "a", [{"small": opened(ramp(64, 48)), "large": opened(ramp(256, 192)), "mask": mask}] * 100)
+    shardfeed.write(
+        tmp_path / "a", [{"small": opened(ramp(64, 48)), "large": opened(ramp(256, 192)), "mask": mask}] * 100
+    )
     batch, said = warned(tmp_path / "a", {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
     assert said == [] and off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
 
 
 def test_tokens_beside_photos(tmp_path):
-    row = {"image": opened(ramp(64, 48)), "input_ids": numpy.ones((5, 77), "int64"), "words": numpy.ones((1, 77), "int64")}
+    row = {
+        "image": opened(ramp(64, 48)),
+        "input_ids": numpy.ones((5, 77), "int64"),
+        "words": numpy.ones((1, 77), "int64"),
+    }
     shardfeed.write(tmp_path / "a", [row] * 4)
     assert warned(tmp_path / "a", TRAINING)[1] == []
 
@@ -243,7 +279,9 @@ def test_two_resolutions_in_a_list(tmp_path):
 def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
     values = numpy.asarray(opened(ramp(*size)))[..., 0].astype("uint16") * 200
     path = media(tmp_path, *[{"file_name": ramp(32, 24), "depth_file_name": encoded(Image.fromarray(values))}] * 20)
-    batch, said = warned(path, {"image": TRAINING, "depth": Images(16, mode="gray", dtype="uint16", **depth)}, **options)
+    batch, said = warned(
+        path, {"image": TRAINING, "depth": Images(16, mode="gray", dtype="uint16", **depth)}, **options
+    )
     if message:
         assert len(said) == 1 and message in said[0]
     else:
@@ -251,7 +289,9 @@ def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
         assert off(numpy.asarray(batch["depth"])[..., 0] / 200, numpy.asarray(batch["image"])[..., 0]).mean() < 1.5
 
 
-@pytest.mark.parametrize("options", [{}, dict(transform={"image": numpy.array}), ROWS], ids=["batches", "transform", "rows"])
+@pytest.mark.parametrize(
+    "options", [{}, dict(transform={"image": numpy.array}), ROWS], ids=["batches", "transform", "rows"]
+)
 @pytest.mark.parametrize(
     "fields, name",
     [
@@ -263,7 +303,10 @@ def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
         ({"truth": json.dumps({"words": [{"polygon": [1, 2, 3, 4]}]})}, "truth.words.polygon"),
         ({"bbox": "1 2 3 4"}, "bbox"),
         ({"xml": "<annotation><object><bndbox></bndbox></object></annotation>"}, "xml"),
-        ({"chat": [{"role": "user", "content": "What is in the box?"}], "meta": {"boxes_seen": 3, "tags": [1, 2]}}, None),
+        (
+            {"chat": [{"role": "user", "content": "What is in the box?"}], "meta": {"boxes_seen": 3, "tags": [1, 2]}},
+            None,
+        ),
         ({"tokens": {"attention_mask": [1, 1]}, "mask_source": "001.png"}, None),
     ],
 )
@@ -271,7 +314,14 @@ def test_coordinates_warn(tmp_path, fields, name, options):
     path = media(tmp_path, *[{"file_name": ramp(8, 6), **fields}] * 2)
     if not options:  # a batch has the lists of a struct as columns
         structs = {key: value for key, value in fields.items() if isinstance(value, dict)}
-        options = dict(pad={f"{key}.{field}": 0 for key in structs for field, value in structs[key].items() if isinstance(value, list)})
+        options = dict(
+            pad={
+                f"{key}.{field}": 0
+                for key in structs
+                for field, value in structs[key].items()
+                if isinstance(value, list)
+            }
+        )
     said = warned(path, TRAINING, **options)[1]
     assert [f'"{name}" looks like masks or coordinates' in message for message in said] == [True] * bool(name)
     assert warned(path, None, **options)[1] == []

@@ -38,7 +38,9 @@ READERS = {
     "transform": lambda path, **options: first_batch(path, transform={"image": np.array}, **options),
     "rows": lambda path, **options: [row["image"] for row in Dataset(path, **options)],
     "stream": lambda path, **options: first_batch(Stream(path, lanes=1, **options)),
-    "stream's transform": lambda path, **options: first_batch(Stream(path, lambda row: {"image": np.array(row["image"])}, lanes=1, **options)),
+    "stream's transform": lambda path, **options: first_batch(
+        Stream(path, lambda row: {"image": np.array(row["image"])}, lanes=1, **options)
+    ),
     "write": written,
 }
 

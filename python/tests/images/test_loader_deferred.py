@@ -115,7 +115,9 @@ def test_transform_of_files(folder, monkeypatch, workers):
 
 def test_dataset_of_hugging_face(folder, monkeypatch):
     datasets = pytest.importorskip("datasets")
-    data = datasets.Dataset.from_dict({"image": sorted(map(str, folder.glob("a/*.jpg")))}).cast_column("image", datasets.Image())
+    data = datasets.Dataset.from_dict({"image": sorted(map(str, folder.glob("a/*.jpg")))}).cast_column(
+        "image", datasets.Image()
+    )
     data.set_transform(lambda rows: {"pixels": [RECIPE(image.convert("RGB")) for image in rows["image"]]})
     assert compare(monkeypatch, data, num_workers=0)["samples"] == 2 * COUNT
 

@@ -27,7 +27,9 @@ ImageOps = pytest.importorskip("PIL.ImageOps")
 ROWS = 12
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 CROP = [T.RandomResizedCrop(24), T.RandomHorizontalFlip()]
-TRAIN = T.Compose([*CROP, T.RandAugment(), T.ColorJitter(0.4, 0.4, 0.4, 0.1), T.ToTensor(), T.Normalize(MEAN, STD), T.RandomErasing()])
+TRAIN = T.Compose(
+    [*CROP, T.RandAugment(), T.ColorJitter(0.4, 0.4, 0.4, 0.1), T.ToTensor(), T.Normalize(MEAN, STD), T.RandomErasing()]
+)
 EVALUATE = T.Compose([T.Resize(28), T.CenterCrop(24), T.ToTensor()])
 
 
@@ -79,7 +81,12 @@ def plain(value):
         return [plain(item) for item in value]
     if isinstance(value, (torch.Tensor, numpy.ndarray, Image.Image)):
         array = numpy.asarray(value)
-        return getattr(value, "mode", None) if isinstance(value, Image.Image) else type(value), array.dtype, array.shape, array.tobytes()
+        return (
+            getattr(value, "mode", None) if isinstance(value, Image.Image) else type(value),
+            array.dtype,
+            array.shape,
+            array.tobytes(),
+        )
     return value
 
 
@@ -102,7 +109,9 @@ def draws(value):
     return [value, torch.rand(1).item(), random.random(), numpy.random.rand(), shardfeed.sample_seed()]
 
 
-@pytest.mark.parametrize("options", [{}, {"num_workers": 2, "epochs": 2}, {"as_": "numpy"}, {"sampler": [3, 3, 0, 11, 5, 3]}], ids=str)
+@pytest.mark.parametrize(
+    "options", [{}, {"num_workers": 2, "epochs": 2}, {"as_": "numpy"}, {"sampler": [3, 3, 0, 11, 5, 3]}], ids=str
+)
 def test_a_whole_recipe(photos, options):
     stats = compare(photos, {"image": TRAIN}, **options)
     assert stats["transforms"] == [type(each).__name__ for each in TRAIN.transforms]
@@ -141,7 +150,15 @@ XMP = b'<x:xmpmeta><rdf:Description tiff:Orientation="6"/></x:xmpmeta>'
 
 @functools.cache
 def odd_files():
-    kinds = [("JPEG", "L"), ("JPEG", "CMYK"), ("WEBP", "RGB"), ("WEBP", "RGBA"), ("BMP", "RGB"), ("GIF", "P"), ("TIFF", "RGB")]
+    kinds = [
+        ("JPEG", "L"),
+        ("JPEG", "CMYK"),
+        ("WEBP", "RGB"),
+        ("WEBP", "RGBA"),
+        ("BMP", "RGB"),
+        ("GIF", "P"),
+        ("TIFF", "RGB"),
+    ]
     kinds += [("PNG", mode) for mode in ("RGB", "RGBA", "L", "P", "1")]
     files = [encoded(n, *kind) for n, kind in enumerate(kinds)]
     files += [encoded(1, format, orientation=6) for format in ("PNG", "WEBP", "TIFF")]
@@ -165,13 +182,19 @@ def test_modes_and_orientations(tmp_path, kind):
     assert stats["samples"] + stats["python_samples"] == len(odd_files())
 
 
-@pytest.mark.parametrize("options", [{"image_size": 32, "image_crop": "random", "image_flip": True}, {"images": Images(flip=True, mode="rgb")}], ids=str)
+@pytest.mark.parametrize(
+    "options",
+    [{"image_size": 32, "image_crop": "random", "image_flip": True}, {"images": Images(flip=True, mode="rgb")}],
+    ids=str,
+)
 def test_images_come_first(photos, options):
     assert compare(photos, {"image": TRAIN}, epochs=2, **options)["samples"] == 2 * ROWS
 
 
 def test_an_image_that_does_not_fit_among_those_of_go(tmp_path):
-    data = write_tar(tmp_path / "0.tar", [{"png": encoded(n, "PNG", mode)} for n, mode in enumerate(["RGB", "L", "RGB"])])
+    data = write_tar(
+        tmp_path / "0.tar", [{"png": encoded(n, "PNG", mode)} for n, mode in enumerate(["RGB", "L", "RGB"])]
+    )
     assert compare(data, {"png": v2.Compose([v2.Resize((8, 8)), v2.ToImage()])})["samples"] == 2
 
 
@@ -179,7 +202,9 @@ def test_sizes_may_differ(photos):
     assert compare(photos, {"image": T.Compose([T.RandomHorizontalFlip(), T.ToTensor()])})["samples"] == ROWS
 
 
-@pytest.mark.parametrize("collator", [torch.utils.data.default_collate, lambda rows: rows[::-1]], ids=["default", "reversed"])
+@pytest.mark.parametrize(
+    "collator", [torch.utils.data.default_collate, lambda rows: rows[::-1]], ids=["default", "reversed"]
+)
 def test_collators(photos, collator):
     large = T.Compose([T.RandomResizedCrop(64), T.ToTensor()])  # which travels in shared memory
     assert compare(photos, {"image": large}, collate_rows=collator, num_workers=1)["samples"] == ROWS
@@ -216,10 +241,15 @@ def test_bad_files(tmp_path):
 def test_a_remote_mixture(pairs, tmp_path):
     for name in "a.tar", "b.tar":
         shutil.copy(pairs, tmp_path / name)
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+    with http.server.ThreadingHTTPServer(
+        ("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+    ) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            sources = [shardfeed.Dataset(f"http://127.0.0.1:{server.server_port}/{name}", columns=["jpg", "cls"]) for name in ("a.tar", "b.tar")]
+            sources = [
+                shardfeed.Dataset(f"http://127.0.0.1:{server.server_port}/{name}", columns=["jpg", "cls"])
+                for name in ("a.tar", "b.tar")
+            ]
             assert compare(shardfeed.mix(sources, [0.7, 0.3]), {"jpg": TRAIN}, num_workers=1)["samples"] == 2 * ROWS
         finally:
             server.shutdown()
@@ -277,7 +307,12 @@ def with_orientation(kind, value):
 
 def test_an_unusual_orientation_is_left_to_python(tmp_path):
     as_long, as_byte = with_orientation(4, b"\0\0\0\x06"), with_orientation(1, b"\0\x06\0\0")
-    files = [encoded(0, size=(1100, 1000), exif=as_long), encoded(1, "PNG", exif=as_long), encoded(2, "PNG", exif=as_byte), encoded(3, "PNG")]
+    files = [
+        encoded(0, size=(1100, 1000), exif=as_long),
+        encoded(1, "PNG", exif=as_long),
+        encoded(2, "PNG", exif=as_byte),
+        encoded(3, "PNG"),
+    ]
     data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
     assert "orientation" in compare(data, {"png": EVALUATE})["refused"].lower()
 

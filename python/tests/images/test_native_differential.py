@@ -19,7 +19,17 @@ import shardfeed
 torchvision = pytest.importorskip("torchvision")
 
 import torch  # noqa: E402
-from native_cases import FILTERS, Recipes, Witness, damaged_files, describe, encode, ordinary_files, unusual_files, write_folder  # noqa: E402
+from native_cases import (
+    FILTERS,
+    Recipes,
+    Witness,
+    damaged_files,
+    describe,
+    encode,
+    ordinary_files,
+    unusual_files,
+    write_folder,
+)  # noqa: E402
 from PIL import Image, ImageFile  # noqa: E402
 from torch.utils.data import ConcatDataset, Subset  # noqa: E402
 from torchvision import transforms as v1  # noqa: E402
@@ -63,7 +73,9 @@ def one_pass(dataset, native, seed=0, **options):
                 batch = next(iterator)
             except Exception as error:
                 # A worker's message begins with its traceback, and Pillow's may have an address.
-                batches.append(f"{type(error).__name__}: {re.sub('0x[0-9a-f]+', '', str(error).strip().splitlines()[-1])}")
+                batches.append(
+                    f"{type(error).__name__}: {re.sub('0x[0-9a-f]+', '', str(error).strip().splitlines()[-1])}"
+                )
                 continue
             if options.get("collate_fn") is not list:
                 batch = [(batch[0], batch[1])]
@@ -117,10 +129,16 @@ def test_random_recipes(roots, seed):
     compose = chance.choice([v1.Compose, v2.Compose]) if steps else v1.Compose
     ordinary, unusual, damaged = (folder_of(roots[kind], steps, compose) for kind in ("ordinary", "unusual", "damaged"))
     print(ordinary.transform)
-    dataset = ConcatDataset([ordinary, Subset(unusual, chance.sample(range(len(unusual)), 7)), Subset(damaged, [seed % len(damaged)])])
+    dataset = ConcatDataset(
+        [ordinary, Subset(unusual, chance.sample(range(len(unusual)), 7)), Subset(damaged, [seed % len(damaged)])]
+    )
     gives_tensors = any("Tensor" in repr(each) or "ToImage" in repr(each) for each in steps)
-    options = {"batch_size": 1} if gives_tensors and seed % 3 else {"batch_size": chance.choice([1, 2]), "collate_fn": list}
-    batches, stats = compare(dataset, tolerance_of(ordinary.transform), seed=seed, num_workers=int(seed % 12 == 11), **options)
+    options = (
+        {"batch_size": 1} if gives_tensors and seed % 3 else {"batch_size": chance.choice([1, 2]), "collate_fn": list}
+    )
+    batches, stats = compare(
+        dataset, tolerance_of(ordinary.transform), seed=seed, num_workers=int(seed % 12 == 11), **options
+    )
 
     assert isinstance(batches[-1], str)
     made = sum(len(batch) for batch in batches[: len(ordinary) // options["batch_size"]] if not isinstance(batch, str))
@@ -132,7 +150,9 @@ def test_random_recipes(roots, seed):
         return
     if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
         assert 0 < len(stats["transforms"]) < expected
-    elif made == 0 or "comparison" in stats["reason"]:  # the recipe raises errors, also for the pictures of the comparison
+    elif (
+        made == 0 or "comparison" in stats["reason"]
+    ):  # the recipe raises errors, also for the pictures of the comparison
         assert made < len(ordinary)
         return
     else:
@@ -150,7 +170,12 @@ def extremes(module):
         yield module.RandomResizedCrop(40, (0.0001, 0.002), (0.05, 20), interpolation), 12
     yield module.RandAugment(3, 0), 30
     for factor in (0, 0.001, 2, 300):
-        yield module.RandomApply([module.ColorJitter(**{name: (factor, factor)}) for name in ("contrast", "saturation", "brightness")], 1), 6
+        yield (
+            module.RandomApply(
+                [module.ColorJitter(**{name: (factor, factor)}) for name in ("contrast", "saturation", "brightness")], 1
+            ),
+            6,
+        )
         yield module.ColorJitter(contrast=(factor, factor)), 6
         yield module.ColorJitter(saturation=(factor, factor)), 6
     for shift in (-0.5, -0.004, 0.001, 0.5):
@@ -176,21 +201,39 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
     parts = {}  # by their tolerance, and the reason that they give
     for transform, count in extremes(module):
         folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
-        is_noise = any(step.value in ("random", None) for step in getattr(transform, "transforms", []) if hasattr(step, "value"))
-        reason = "RandomErasing: Go's noise has torch's last bits only with AVX2" if is_noise and not has_same_noise else ""
-        parts.setdefault((tolerance_of(folder.transform), reason), []).append(Subset(folder, [row % len(folder) for row in range(count)]))
+        is_noise = any(
+            step.value in ("random", None) for step in getattr(transform, "transforms", []) if hasattr(step, "value")
+        )
+        reason = (
+            "RandomErasing: Go's noise has torch's last bits only with AVX2" if is_noise and not has_same_noise else ""
+        )
+        parts.setdefault((tolerance_of(folder.transform), reason), []).append(
+            Subset(folder, [row % len(folder) for row in range(count)])
+        )
     for (tolerance, reason), subsets in parts.items():
         dataset = ConcatDataset(subsets)
         batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
         assert not any(isinstance(batch, str) for batch in batches)
         assert stats["reason"] == reason
-        assert stats["python_samples"] <= 3 * ("normal value" in stats["refused"])  # for noise in a box of under 16 values
+        assert stats["python_samples"] <= 3 * (
+            "normal value" in stats["refused"]
+        )  # for noise in a box of under 16 values
 
 
 def usual_recipe(module):
     to_floats = [v1.ToTensor()] if module is v1 else [v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
-    augmentation = [module.RandomResizedCrop(32), module.RandomHorizontalFlip(), module.RandAugment(), module.ColorJitter(0.4, 0.4, 0.4, 0.1)]
-    return [*augmentation, *to_floats, module.Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225)), module.RandomErasing()]
+    augmentation = [
+        module.RandomResizedCrop(32),
+        module.RandomHorizontalFlip(),
+        module.RandAugment(),
+        module.ColorJitter(0.4, 0.4, 0.4, 0.1),
+    ]
+    return [
+        *augmentation,
+        *to_floats,
+        module.Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225)),
+        module.RandomErasing(),
+    ]
 
 
 @both_versions
@@ -205,7 +248,9 @@ def test_every_file_in_stacked_batches(roots, module, workers):
 
 def test_an_unknown_transform_sees_the_info_of_every_file(roots):
     steps = [v1.Resize(20), v1.CenterCrop(20), Witness(), v1.ToTensor()]
-    batches, stats = compare(ConcatDataset([folder_of(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1)
+    batches, stats = compare(
+        ConcatDataset([folder_of(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1
+    )
     assert stats["transforms"] == ["Resize", "CenterCrop"]
     assert any("a profile" in label and "exif" in label for ((_, _, label),) in batches)
 
@@ -237,7 +282,9 @@ def test_samples_may_have_any_kind_of_path(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     photo = ordinary_files()["wide.jpg"]
     dataset = folder_of(write_folder(Path("photos"), {"ü.jpg": photo, "\udcff.jpg": photo}), usual_recipe(v1))
-    dataset.samples = [(kind(path), target) for path, target in dataset.samples for kind in (str, Path, os.path.abspath)]
+    dataset.samples = [
+        (kind(path), target) for path, target in dataset.samples for kind in (str, Path, os.path.abspath)
+    ]
     dataset.samples.append(("photos/missing.jpg", 0))
     batches, stats = compare(dataset, batch_size=1)
     assert batches[-1].startswith("FileNotFoundError")
@@ -246,10 +293,16 @@ def test_samples_may_have_any_kind_of_path(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     "owner, name, reason",
-    [(v1.RandomResizedCrop, "forward", "RandomResizedCrop.forward"), (Image, "open", "Image.open"), (torch, "rand", "torch.rand")],
+    [
+        (v1.RandomResizedCrop, "forward", "RandomResizedCrop.forward"),
+        (Image, "open", "Image.open"),
+        (torch, "rand", "torch.rand"),
+    ],
 )
 def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
-    dataset = ImageFolder(roots["ordinary"], v1.Compose([v1.RandomResizedCrop(8), v1.RandomHorizontalFlip(), v1.ToTensor()]))
+    dataset = ImageFolder(
+        roots["ordinary"], v1.Compose([v1.RandomResizedCrop(8), v1.RandomHorizontalFlip(), v1.ToTensor()])
+    )
     original, calls = getattr(owner, name), []
 
     @functools.wraps(original)
@@ -260,6 +313,8 @@ def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
     with mock.patch.object(owner, name, patch):
         _, stats = one_pass(dataset, True, batch_size=2)
         assert (len(calls), stats["transforms"]) == (len(dataset), [])
-        with mock.patch("shardfeed._deferred.cost.CostEstimate.is_hopeless", return_value=True):  # deferred images need no reason
+        with mock.patch(
+            "shardfeed._deferred.cost.CostEstimate.is_hopeless", return_value=True
+        ):  # deferred images need no reason
             _, stats = one_pass(dataset, True, batch_size=2)
     assert f"{reason} is patched" in stats["reason"]

@@ -28,7 +28,9 @@ def root(tmp_path):
 
 @pytest.mark.parametrize("loader", [io.read_image, AS_RGB])
 def test_a_whole_recipe(root, loader):
-    recipe = v2.Compose([v2.RandomCrop(40), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True), v2.Normalize(*NORMALIZE)])
+    recipe = v2.Compose(
+        [v2.RandomCrop(40), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True), v2.Normalize(*NORMALIZE)]
+    )
     stats = same_as_python(ImageFolder(root, recipe, loader=loader))
     assert (stats["samples"], len(stats["transforms"])) == (ROWS, 4)
 
@@ -43,7 +45,9 @@ def test_other_files_keep_their_pixels_and_modes(root, loader):
     image.convert("L").save(root / "0/gray.jpg")
     image.convert("CMYK").save(root / "0/cmyk.jpg")
     image.convert("RGBA").save(root / "0/alpha.png")
-    same_as_python(ImageFolder(root, CROP, loader=loader), batch_size=None, collate_fn=lambda sample: sample[0].contiguous())
+    same_as_python(
+        ImageFolder(root, CROP, loader=loader), batch_size=None, collate_fn=lambda sample: sample[0].contiguous()
+    )
 
 
 def test_a_file_that_is_cut_short_raises_the_error_of_torchvision(root):

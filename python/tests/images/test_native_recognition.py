@@ -55,8 +55,17 @@ PATCHES = pytest.mark.parametrize(
 
 
 def test_the_imagenet_example_is_translated():
-    steps = translate(v1.Compose([v1.RandomResizedCrop(224), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(MEAN, STD)]))
-    crop = {"Height": 224, "Width": 224, "Scale": [0.08, 1], "Ratio": [3 / 4, 4 / 3], "Interpolation": "bilinear", "V2": False}
+    steps = translate(
+        v1.Compose([v1.RandomResizedCrop(224), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(MEAN, STD)])
+    )
+    crop = {
+        "Height": 224,
+        "Width": 224,
+        "Scale": [0.08, 1],
+        "Ratio": [3 / 4, 4 / 3],
+        "Interpolation": "bilinear",
+        "V2": False,
+    }
     assert steps.ops == [
         {"Op": "RandomResizedCrop", **crop, "WidthFirst": mock.ANY},
         {"Op": "RandomHorizontalFlip", "P": 0.5, "V2": False},
@@ -70,7 +79,9 @@ def test_the_imagenet_example_is_translated():
 def test_the_reference_presets_are_translated_whole(module):
     bilinear = InterpolationMode.BILINEAR
     to_floats = v2.ToDtype(torch.float, scale=True) if module is v2 else v1.ConvertImageDtype(torch.float)
-    end = [module.PILToTensor(), to_floats, module.Normalize(MEAN, STD), module.RandomErasing(0.1)] + [v2.ToPureTensor()] * (module is v2)
+    end = [module.PILToTensor(), to_floats, module.Normalize(MEAN, STD), module.RandomErasing(0.1)] + [
+        v2.ToPureTensor()
+    ] * (module is v2)
     crop = [module.RandomResizedCrop(176, interpolation=bilinear, antialias=True), module.RandomHorizontalFlip(0.5)]
     for start in (
         [*crop, module.TrivialAugmentWide(interpolation=bilinear)],
@@ -110,9 +121,14 @@ def test_a_function_in_the_middle_is_named():
 def test_containers_are_flattened(module):
     flip, crop, blur = module.RandomHorizontalFlip(), module.Resize(8), module.GaussianBlur(3)
     apply = module.RandomApply([module.Compose([blur, flip])], 0.25)
-    steps = translate(module.Compose([v1.Compose([crop, torch.nn.Sequential(flip, torch.nn.Identity())]), v1.Compose([]), apply]))
+    steps = translate(
+        module.Compose([v1.Compose([crop, torch.nn.Sequential(flip, torch.nn.Identity())]), v1.Compose([]), apply])
+    )
     assert names(steps)[:4] == ["Resize", "RandomHorizontalFlip", "Identity", "Identity"]
-    assert [op["Op"] for op in translate(v1.Compose([apply, v1.ToTensor()])).ops[0]["Then"]] == ["GaussianBlur", "RandomHorizontalFlip"]
+    assert [op["Op"] for op in translate(v1.Compose([apply, v1.ToTensor()])).ops[0]["Then"]] == [
+        "GaussianBlur",
+        "RandomHorizontalFlip",
+    ]
     assert translate(None).transforms == []
 
 
@@ -132,7 +148,9 @@ def test_attributes_are_read_anew(module):
         assert "ratio was changed" in translate(recipe).reason
 
 
-@pytest.mark.parametrize("mean", [0.5, [0.5], numpy.full(3, 0.5), torch.full((3,), 0.5), list(torch.full((3,), 0.5))], ids=repr)
+@pytest.mark.parametrize(
+    "mean", [0.5, [0.5], numpy.full(3, 0.5), torch.full((3,), 0.5), list(torch.full((3,), 0.5))], ids=repr
+)
 def test_means_come_in_many_types(mean):
     assert translate(v1.Compose([v1.ToTensor(), v1.Normalize(mean, STD)])).ops[1]["Mean"] == [0.5] * 3
 
@@ -202,7 +220,9 @@ def test_the_next_transform_gets_what_python_would_give_it(root):
 
 def test_info_is_that_of_the_decoded_file(root):
     for path in root.glob("*/*"):
-        assert metadata.info_of(path) == metadata.info_of(path.read_bytes()) == folder.default_loader(path).info, path.name
+        assert metadata.info_of(path) == metadata.info_of(path.read_bytes()) == folder.default_loader(path).info, (
+            path.name
+        )
 
 
 def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws(root):
@@ -211,7 +231,17 @@ def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws
     steps = translate(v1.Compose([*start, Witness()]))
     assert len(steps.ops) == 3
     refused = {name for name, path in paths.items() if not steps.admits(3, path)}
-    assert refused == {"rotated.jpg", "tall.jpg", "cmyk.jpg", "color.png", "keyed.png", "late-text.png", "transparent.png", "animated.webp", "bitmap.bmp"}
+    assert refused == {
+        "rotated.jpg",
+        "tall.jpg",
+        "cmyk.jpg",
+        "color.png",
+        "keyed.png",
+        "late-text.png",
+        "transparent.png",
+        "animated.webp",
+        "bitmap.bmp",
+    }
     assert not steps.admits(3, root / "missing.jpg")
     for certain in (start[:1], [*start, v1.GaussianBlur(3)], [*start, v1.RandomRotation(5), v1.ToTensor()]):
         steps = translate(v1.Compose([*certain, Witness()]))
@@ -404,7 +434,10 @@ def test_a_module_that_is_replaced_in_its_package_is_named():
 
 
 def test_one_function_of_a_library_in_place_of_another_is_named():
-    for owner, name, other in (v2.functional, "resize", v1.functional.resize), (v1._functional_tensor, "conv2d", torch.conv1d):
+    for owner, name, other in (
+        (v2.functional, "resize", v1.functional.resize),
+        (v1._functional_tensor, "conv2d", torch.conv1d),
+    ):
         with mock.patch.object(owner, name, other):
             assert stock.changed() == f"{owner.__name__}.{name} is patched"
 
@@ -415,12 +448,18 @@ def test_other_replacements_are_named():
 
     kernels = v2.functional._utils._KERNEL_REGISTRY[v2.functional.resize]
     for change, reason in (
-        (mock.patch.object(v2.functional, "horizontal_flip", v2.functional.vertical_flip), "horizontal_flip is patched"),
+        (
+            mock.patch.object(v2.functional, "horizontal_flip", v2.functional.vertical_flip),
+            "horizontal_flip is patched",
+        ),
         (mock.patch.object(ImageEnhance, "Brightness", Brightness), "Brightness is patched"),
         (mock.patch.object(folder, "open", wrapping(open), create=True), "folder.open is patched"),
         (mock.patch.dict(kernels, {Image.Image: wrapping(kernels[Image.Image])}), "a kernel is registered for resize"),
         (mock.patch.dict(Image.OPEN, JPEG=(lambda file, name: None, JpegImagePlugin._accept)), "plug-in JPEG"),
-        (mock.patch.dict(Image.OPEN, FAST=(lambda file, name: None, lambda prefix: prefix.startswith(b"\x89PNG"))), "plug-in FAST"),
+        (
+            mock.patch.dict(Image.OPEN, FAST=(lambda file, name: None, lambda prefix: prefix.startswith(b"\x89PNG"))),
+            "plug-in FAST",
+        ),
         (mock.patch.dict(Image.OPEN, ANY=(lambda file, name: None, None)), "plug-in ANY"),
         (mock.patch.dict(Image.DECODERS, jpeg=ImageFile.PyDecoder), "decoder jpeg"),
         (mock.patch.object(torchvision, "_image_backend", "accimage"), "backend is accimage"),
@@ -444,8 +483,12 @@ def test_common_settings_stay_native(monkeypatch):
     monkeypatch.setattr(Image, "ANTIALIAS", Image.Resampling.LANCZOS, raising=False)
     monkeypatch.setitem(Image.OPEN, "HEIF", (lambda file, name: None, lambda prefix: prefix[4:8] == b"ftyp"))
     monkeypatch.setattr(torch.nn.Module, "__init__", wrapping(torch.nn.Module.__init__))  # as torch.compile does
-    monkeypatch.setattr(torch.nn.functional, "interpolate", wrapping(torch.nn.functional.interpolate))  # torchvision has the original
-    monkeypatch.setitem(sys.modules, "torchvision.transforms.functional_tensor", v1.functional)  # for packages that import a removed module
+    monkeypatch.setattr(
+        torch.nn.functional, "interpolate", wrapping(torch.nn.functional.interpolate)
+    )  # torchvision has the original
+    monkeypatch.setitem(
+        sys.modules, "torchvision.transforms.functional_tensor", v1.functional
+    )  # for packages that import a removed module
     with torch.device("cpu"):
         assert stock.changed() == ""
     assert translate(v2.Resize(8)).reason == ""
@@ -484,8 +527,18 @@ def paths(root, monkeypatch):
 
 def test_rows_are_located_as_python_reads_them(paths):
     first, second, other = paths(), paths(), [((None, ""), 0)] * 3
-    inner = ConcatDataset([Subset(first, numpy.array([4, -2, 0])), other, Subset(second, torch.tensor([-1, 7])), Subset(first, ()), second])
-    dataset = Subset(ConcatDataset([Subset(inner, range(-1, -len(inner) - 1, -1)), inner]), list(torch.arange(-2 * len(inner), 12)))
+    inner = ConcatDataset(
+        [
+            Subset(first, numpy.array([4, -2, 0])),
+            other,
+            Subset(second, torch.tensor([-1, 7])),
+            Subset(first, ()),
+            second,
+        ]
+    )
+    dataset = Subset(
+        ConcatDataset([Subset(inner, range(-1, -len(inner) - 1, -1)), inner]), list(torch.arange(-2 * len(inner), 12))
+    )
     for index in range(-len(dataset), len(dataset)):
         (leaf, path), _ = dataset[index]
         want = None if leaf is None else (leaf, [each for each, _ in leaf.samples].index(path))

@@ -25,7 +25,9 @@ TRAIN = "rows/train.jsonl"
 
 
 def config(value):
-    return omegaconf.OmegaConf.create(value, flags={"allow_objects": True}) if isinstance(value, (list, dict)) else value
+    return (
+        omegaconf.OmegaConf.create(value, flags={"allow_objects": True}) if isinstance(value, (list, dict)) else value
+    )
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +35,10 @@ def root(tmp_path_factory):
     root = tmp_path_factory.mktemp("data")
     write_folder(root / "photos")
     (root / "rows").mkdir()
-    rows = [{"a": k, "b": k / 2 if k % 3 == 0 else None, "kind": "xy"[k % 2], "ids": [k, k], "more": [[k, 1]]} for k in range(8)]
+    rows = [
+        {"a": k, "b": k / 2 if k % 3 == 0 else None, "kind": "xy"[k % 2], "ids": [k, k], "more": [[k, 1]]}
+        for k in range(8)
+    ]
     for split in "train", "test":
         (root / f"rows/{split}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     (root / "table.csv").write_text("junk\na,b\n1,?\n2,3\n")
@@ -74,7 +79,11 @@ LOADERS = {
     "csv": lambda c: Loader("table.csv", 4, csv=c({"na_values": ["?"], "skiprows": [0]}), fill=0),
     "image_size": lambda c: Loader("photos", 4, image_size=c([8, 12])),
     "images": lambda c: Loader(
-        "photos", 4, images=Images(c([8, 12]), "random", scale=c([0.5, 1]), ratio=c([1, 2]), dtype="float32", mean=c([0.5] * 3), std=c([2] * 3))
+        "photos",
+        4,
+        images=Images(
+            c([8, 12]), "random", scale=c([0.5, 1]), ratio=c([1, 2]), dtype="float32", mean=c([0.5] * 3), std=c([2] * 3)
+        ),
     ),
     "transform": lambda c: Loader(TRAIN, 4, transform=c({"a": str}), **A),
     "sampler": lambda c: Loader(TRAIN, 4, sampler=c([3, 1, 2]), **A),
@@ -100,7 +109,10 @@ WRITES = {
 
 
 def first(loader):
-    return {name: [np.asarray(row).tolist() for row in values] if np.iterable(values) else values for name, values in next(iter(loader)).items()}
+    return {
+        name: [np.asarray(row).tolist() for row in values] if np.iterable(values) else values
+        for name, values in next(iter(loader)).items()
+    }
 
 
 @pytest.mark.parametrize("name", LOADERS)
@@ -122,7 +134,12 @@ def test_all_reading_options_with_lists_or_dicts_are_tested():
 
 TRANSFORMS = {
     "crop": lambda t, c: [t.RandomResizedCrop(c([24, 32]), scale=c([0.3, 1.0]), ratio=c([0.5, 2.0])), t.ToTensor()],
-    "resize": lambda t, c: [t.Resize(c([40, 48])), t.CenterCrop(c([24, 32])), t.ToTensor(), t.Normalize(c([0.5] * 3), c([0.2, 0.3, 0.4]))],
+    "resize": lambda t, c: [
+        t.Resize(c([40, 48])),
+        t.CenterCrop(c([24, 32])),
+        t.ToTensor(),
+        t.Normalize(c([0.5] * 3), c([0.2, 0.3, 0.4])),
+    ],
     "apply": lambda t, c: [t.RandomCrop(c([24, 32])), t.RandomApply(c([t.Grayscale(3)])), t.ToTensor()],
     "jitter": lambda t, c: [t.RandomCrop(24), t.ColorJitter(c([0.5, 1.5])), t.ToTensor()],
     "padding": lambda t, c: [t.RandomCrop(24, c([1, 2])), t.ToTensor()],
@@ -165,7 +182,9 @@ def test_a_sequence_that_shuffles_its_transforms_stays_in_python():
     same_as_python(datasets.ImageFolder("photos", transforms.Compose([inner, transforms.ToTensor()])))
 
 
-@pytest.mark.parametrize(("text", "size"), [("123", 123), ("4GB", 4 * 10**9), ("1.5 MB", 1_500_000), ("2KB", 2000), ("7B", 7)])
+@pytest.mark.parametrize(
+    ("text", "size"), [("123", 123), ("4GB", 4 * 10**9), ("1.5 MB", 1_500_000), ("2KB", 2000), ("7B", 7)]
+)
 def test_sizes_take_units(monkeypatch, text, size):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
     assert bytes_in("SHARDFEED_WORKER_BYTES") == size

@@ -29,7 +29,9 @@ FUSED = {"affine", "color", "contrast", "resize", "sharpness"}  # the operations
 
 
 def output_of(*arguments, **variables):
-    return subprocess.run(arguments, env={**os.environ, **variables}, check=True, stdout=subprocess.PIPE, text=True).stdout
+    return subprocess.run(
+        arguments, env={**os.environ, **variables}, check=True, stdout=subprocess.PIPE, text=True
+    ).stdout
 
 
 def test_processors(command):
@@ -58,7 +60,12 @@ def test_deferred_images_leave_the_fused_operations_to_pillow(root, computed, ot
 
 
 def test_a_plan_ends_before_a_fused_operation(root, other_command):  # noqa: F811
-    steps = [v1.RandomCrop(100), v1.ColorJitter(brightness=0.4, hue=0.1), v1.ColorJitter(saturation=(1.7, 1.7)), v1.ToTensor()]
+    steps = [
+        v1.RandomCrop(100),
+        v1.ColorJitter(brightness=0.4, hue=0.1),
+        v1.ColorJitter(saturation=(1.7, 1.7)),
+        v1.ToTensor(),
+    ]
     stats = same_as_python(ImageFolder(root, v1.Compose(steps)))
     assert (stats["samples"], stats["transforms"]) == (ROWS, ["RandomCrop", "ColorJitter"])
 
@@ -80,20 +87,29 @@ print(json.dumps(rows))
 def write_documents(folder):
     folder.mkdir()
     for file in range(3):
-        rows = [{"id": i, "score": i / 7, "input_ids": [i] * (1 + i * i % 13)} for i in range(40 * file, 40 * file + 40)]
+        rows = [
+            {"id": i, "score": i / 7, "input_ids": [i] * (1 + i * i % 13)} for i in range(40 * file, 40 * file + 40)
+        ]
         (folder / f"{file}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     return folder
 
 
 def files_in(folder):
     """Return the inode and the content of each file, so that one that is written again shows."""
-    files = [path for path in folder.rglob("*") if path.is_file() and path.name != ".shardfeed-budget"]  # each reader changes that
+    files = [
+        path for path in folder.rglob("*") if path.is_file() and path.name != ".shardfeed-budget"
+    ]  # each reader changes that
     return {path.relative_to(folder): (path.stat().st_ino, path.read_bytes()) for path in files}
 
 
 @pytest.mark.parametrize("writer, reader", [("arm64", "amd64"), ("amd64", "arm64")])
 def test_one_reads_what_the_other_has_written(tmp_path, writer, reader):
-    documents, shards, index, cache = write_documents(tmp_path / "documents"), tmp_path / "shards", tmp_path / "data.index", tmp_path / "cache"
+    documents, shards, index, cache = (
+        write_documents(tmp_path / "documents"),
+        tmp_path / "shards",
+        tmp_path / "data.index",
+        tmp_path / "cache",
+    )
 
     def read(processor):
         variables = {"SHARDFEED_COMMAND": COMMANDS[processor], "SHARDFEED_CACHE": str(cache)}
@@ -116,6 +132,17 @@ def test_both_write_the_same_shards(tmp_path):
     documents = write_documents(tmp_path / "documents")
     written = []
     for processor, command in COMMANDS.items():
-        output_of(command, "convert", documents, "--out", tmp_path / processor, "--rows", "50", "--shuffle", "--split", "test=0.15")
+        output_of(
+            command,
+            "convert",
+            documents,
+            "--out",
+            tmp_path / processor,
+            "--rows",
+            "50",
+            "--shuffle",
+            "--split",
+            "test=0.15",
+        )
         written.append({path: content for path, (_, content) in files_in(tmp_path / processor).items()})
     assert written[0] and written[0] == written[1]

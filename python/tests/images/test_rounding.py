@@ -45,7 +45,9 @@ class EachCall:
         return 4
 
     def __getitem__(self, row):
-        return [v1.functional.pil_to_tensor(call(Image.open(self.paths[row]).convert("RGB"))) for call in CALLS.values()]
+        return [
+            v1.functional.pil_to_tensor(call(Image.open(self.paths[row]).convert("RGB"))) for call in CALLS.values()
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -103,10 +105,18 @@ def test_go_resizes_what_pillow_has_to_decode(root, computed, monkeypatch):
     assert (stats["transforms"], computed) == ([], {"resize"})
 
 
-@pytest.mark.parametrize("name, count", [("resize", 1), ("contrast", 2), ("hue", 2), ("nearest affine", 3), ("sharpness", 3), ("affine", 5)])
+@pytest.mark.parametrize(
+    "name, count", [("resize", 1), ("contrast", 2), ("hue", 2), ("nearest affine", 3), ("sharpness", 3), ("affine", 5)]
+)
 def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
     change_one_bit(monkeypatch, name)
-    steps = [v1.CenterCrop(120), v1.Resize(50), v1.RandomApply([v1.ColorJitter(contrast=0.4, hue=0.1)]), v1.RandAugment(), v1.ToTensor()]
+    steps = [
+        v1.CenterCrop(120),
+        v1.Resize(50),
+        v1.RandomApply([v1.ColorJitter(contrast=0.4, hue=0.1)]),
+        v1.RandAugment(),
+        v1.ToTensor(),
+    ]
     stats = same_as_python(ImageFolder(root, v1.Compose(steps)))
     assert (stats["samples"], stats["transforms"]) == (ROWS, [type(step).__name__ for step in steps[:count]])
     assert (rounding.reason(name) in stats["reason"]) == (count < len(steps))
@@ -116,7 +126,9 @@ def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
 @pytest.mark.parametrize("jitter", ["brightness", "contrast", "saturation", "hue"])
 def test_each_part_of_a_jitter_has_its_own_comparison(root, monkeypatch, jitter, name):
     change_one_bit(monkeypatch, name)
-    stats = same_as_python(ImageFolder(root, v1.Compose([v1.CenterCrop(40), v1.ColorJitter(**{jitter: 0.3}), v1.ToTensor()])))
+    stats = same_as_python(
+        ImageFolder(root, v1.Compose([v1.CenterCrop(40), v1.ColorJitter(**{jitter: 0.3}), v1.ToTensor()]))
+    )
     assert ("ColorJitter" in stats["transforms"]) == (name != jitter.replace("saturation", "color"))
 
 

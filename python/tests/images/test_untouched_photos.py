@@ -63,10 +63,14 @@ def use_some(row):
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
 @pytest.mark.parametrize("workers", [0, 1])
-@pytest.mark.parametrize("images", [None, Images(80, crop="random", flip=True), {"jpg": Images((40, 50), resize=60, mode="gray")}])
+@pytest.mark.parametrize(
+    "images", [None, Images(80, crop="random", flip=True), {"jpg": Images((40, 50), resize=60, mode="gray")}]
+)
 def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, workers):
     def read():
-        with Loader(Stream(photos, use_some, images=images, skip_bad=200), 50, num_workers=workers, as_="numpy") as loader:
+        with Loader(
+            Stream(photos, use_some, images=images, skip_bad=200), 50, num_workers=workers, as_="numpy"
+        ) as loader:
             return list(itertools.islice(loader, 8))
 
     got = read()
@@ -110,11 +114,17 @@ def captions(rows):
 @pytest.mark.filterwarnings("ignore:.*skipping")
 @pytest.mark.parametrize(
     ("transform", "options"),
-    [(twice, {"num_workers": 0}), (captions, {"num_workers": 0}), (captions, {"num_workers": 1, "multiprocessing_context": "spawn"})],
+    [
+        (twice, {"num_workers": 0}),
+        (captions, {"num_workers": 0}),
+        (captions, {"num_workers": 1, "multiprocessing_context": "spawn"}),
+    ],
 )
 def test_generators_and_batched_transforms(photos, monkeypatch, transform, options):
     def read():
-        stream = Stream(photos, transform, batched=transform is captions, images=Images(80, crop="random"), skip_bad=200)
+        stream = Stream(
+            photos, transform, batched=transform is captions, images=Images(80, crop="random"), skip_bad=200
+        )
         with Loader(stream, 50, as_="numpy", **options) as loader:
             return [row for batch in itertools.islice(loader, 12) for row in zip(batch["txt"], batch["jpg"])]
 
@@ -130,7 +140,12 @@ def test_generators_and_batched_transforms(photos, monkeypatch, transform, optio
 def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
     def stored(name):
         stream = Stream(photos, images=Images(112), skip_bad=200)
-        write(str(tmp_path / name), stream, transform=lambda row: {"jpg": row["jpg"], "txt": row["txt"]}, num_workers=workers)
+        write(
+            str(tmp_path / name),
+            stream,
+            transform=lambda row: {"jpg": row["jpg"], "txt": row["txt"]},
+            num_workers=workers,
+        )
         return [(row["txt"], row["jpg"].tobytes()) for row in Dataset(str(tmp_path / name))]
 
     got = stored("lazy")
@@ -139,12 +154,16 @@ def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-@pytest.mark.parametrize("images", [None, Images(112, crop="random", flip=True), {"jpg": Images((180, 190), resize=200, mode="gray")}])
+@pytest.mark.parametrize(
+    "images", [None, Images(112, crop="random", flip=True), {"jpg": Images((180, 190), resize=200, mode="gray")}]
+)
 def test_counted_rows_have_the_same_images_and_bad_rows(photos, monkeypatch, images, workers):
     def read():
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            with Loader(photos, 50, transform=use_some, images=images, skip_bad=200, num_workers=workers, as_="numpy") as loader:
+            with Loader(
+                photos, 50, transform=use_some, images=images, skip_bad=200, num_workers=workers, as_="numpy"
+            ) as loader:
                 return list(loader), [str(each.message) for each in caught if "skipping" in str(each.message)]
 
     got, skipped = read()

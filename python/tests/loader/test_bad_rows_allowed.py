@@ -78,7 +78,9 @@ def test_a_replacement_is_the_next_allowed_row(read):
         with read(**options) as loader:
             for _ in range(2):
                 assert sorted(ids(loader)) == [0, 3, 9, 9, 12, 15, 18]
-    with read(batch_sampler=data_utils.BatchSampler(data_utils.WeightedRandomSampler(weights, 400), 50, True)) as loader:
+    with read(
+        batch_sampler=data_utils.BatchSampler(data_utils.WeightedRandomSampler(weights, 400), 50, True)
+    ) as loader:
         assert set(ids(loader)) == set(THIRDS) - {BAD}
 
 
@@ -125,7 +127,10 @@ def test_an_endless_sampler_runs_ahead_only_after_a_bad_row(read):
 
 
 def test_no_other_row_is_allowed(read):
-    with read(batch_size=1, sampler=[BAD]) as loader, pytest.raises((OSError, ValueError), match="no (other row|sample) can be read"):
+    with (
+        read(batch_size=1, sampler=[BAD]) as loader,
+        pytest.raises((OSError, ValueError), match="no (other row|sample) can be read"),
+    ):
         list(loader)
 
 
@@ -133,7 +138,9 @@ def test_weights_and_sources(photos):
     data = Dataset(photos, columns=["id"], skip_bad=1)
     first, second = data.select(range(BAD + 1)), data.select(range(10, ROWS))
     code = {"transform": {"id": checked}, "num_workers": 0}
-    assert set(ids(Loader(data.weighted([float(row in THIRDS) for row in range(ROWS)], 400), 50, **code))) == set(THIRDS) - {BAD}
+    assert set(ids(Loader(data.weighted([float(row in THIRDS) for row in range(ROWS)], 400), 50, **code))) == set(
+        THIRDS
+    ) - {BAD}
     assert sorted(ids(Loader(mix([first, second], [1, 0], 7), 7, **code))) == [0, 0, 1, 2, 3, 4, 5]
     for batch in Loader(concat([first, second]), 4, **code):
         assert (batch["id"] >= 10).tolist() == (batch.sources == 1).tolist()
@@ -142,7 +149,9 @@ def test_weights_and_sources(photos):
 def test_a_mixture_with_a_stream(photos, tmp_path):
     (tmp_path / "rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(100, 200)))
     counted = Dataset(photos, columns=["id"], skip_bad=1).select(range(BAD + 1))
-    with Loader(mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": checked}, num_workers=0) as loader:
+    with Loader(
+        mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": checked}, num_workers=0
+    ) as loader:
         batch = next(iter(loader))
     assert (batch["id"] >= 100).tolist() == (batch.sources == 1).tolist()
     assert batch.sources.sum() == 22  # twice, the first sample of the stream replaces the row before it
@@ -170,7 +179,9 @@ def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
         shardfeed.DataLoader(thirds, **options),
         shardfeed.DataLoader(data, sampler=THIRDS, **options),
         shardfeed.DataLoader(data, sampler=data_utils.SubsetRandomSampler(THIRDS), **options),
-        shardfeed.DataLoader(data_utils.Subset(data, range(ROWS)[::-1]), sampler=[ROWS - 1 - row for row in THIRDS], **options),
+        shardfeed.DataLoader(
+            data_utils.Subset(data, range(ROWS)[::-1]), sampler=[ROWS - 1 - row for row in THIRDS], **options
+        ),
         shardfeed.DataLoader(data_utils.Subset(data_utils.Subset(data, range(0, ROWS)), THIRDS), **options),
         shardfeed.DataLoader(data_utils.Subset(data, THIRDS[:3]) + data_utils.Subset(data, THIRDS[3:]), **options),
         shardfeed.DataLoader(data, batch_sampler=[THIRDS, [0]], collate_fn=ids_of, num_workers=workers),

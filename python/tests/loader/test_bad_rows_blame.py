@@ -97,11 +97,22 @@ def test_errors_of_rows():
 
 def test_errors_of_the_surroundings():
     errors = [OSError(number, "") for number in (errno.ENOMEM, errno.ENOSPC, errno.EMFILE, errno.EIO, errno.ESTALE)]
-    errors += [ConnectionResetError(), socket.timeout(), subprocess.TimeoutExpired("ffmpeg", 1), http(503), asyncio.CancelledError()]
+    errors += [
+        ConnectionResetError(),
+        socket.timeout(),
+        subprocess.TimeoutExpired("ffmpeg", 1),
+        http(503),
+        asyncio.CancelledError(),
+    ]
     errors += [KeyboardInterrupt(), SystemExit(), RuntimeError("can't start new thread"), torch.cuda.OutOfMemoryError()]
     errors += [sqlite3.OperationalError("database is locked"), subprocess.CalledProcessError(-signal.SIGKILL, "ffmpeg")]
     fails = [lambda error=error: throw(error) for error in errors]
-    fails += [lambda: numpy.empty(2**60, "u1"), lambda: torch.empty(2**60), lambda: __import__("no_such_decoder"), signalled]
+    fails += [
+        lambda: numpy.empty(2**60, "u1"),
+        lambda: torch.empty(2**60),
+        lambda: __import__("no_such_decoder"),
+        signalled,
+    ]
     for fail in fails:
         assert not verdict(fail) and not verdict(lambda: wrapped(fail))  # noqa: B023
 
@@ -133,7 +144,12 @@ def read(request, tmp_path):
         elif request.param == "stream":
             data, options = Stream(path, transform=transform, skip_bad=skip_bad, lanes=1), {}
         else:
-            data, options = Stream(path, transform=lambda rows: list(map(transform, rows)), batched=True, skip_bad=skip_bad, lanes=1), {}
+            data, options = (
+                Stream(
+                    path, transform=lambda rows: list(map(transform, rows)), batched=True, skip_bad=skip_bad, lanes=1
+                ),
+                {},
+            )
         with Loader(data, 8, num_workers=workers, **options) as loader:
             return set(next(iter(loader))["id"].tolist())
 
@@ -176,7 +192,9 @@ shardfeed.write("out", shardfeed.Stream("rows.jsonl", skip_bad=10), transform=tr
 """
 
 
-@pytest.mark.parametrize("minutes", [60, 5], ids=["preempted", "time limit"])  # submitit takes the last ten for the time limit
+@pytest.mark.parametrize(
+    "minutes", [60, 5], ids=["preempted", "time limit"]
+)  # submitit takes the last ten for the time limit
 def test_submitit_requeues_a_task(tmp_path, minutes):
     pytest.importorskip("submitit")
     subprocess.run([sys.executable, "-c", SUBMITIT, str(minutes)], cwd=tmp_path, check=True, timeout=300)
@@ -186,7 +204,9 @@ def test_submitit_requeues_a_task(tmp_path, minutes):
 
 def archive_without(path, member):
     with tarfile.open(path, "w") as archive:
-        for key, (extension, content) in itertools.product(range(10), [("png", png()), ("txt", b"a photo"), ("cls", b"3")]):
+        for key, (extension, content) in itertools.product(
+            range(10), [("png", png()), ("txt", b"a photo"), ("cls", b"3")]
+        ):
             if (key, extension) != (7, member):
                 info = tarfile.TarInfo(f"{key}.{extension}")
                 info.size = len(content)

@@ -113,7 +113,13 @@ def test_a_part_checks_the_first_block_of_another(tmp_path, raw, transform, call
 @pytest.mark.filterwarnings("ignore:skipping")
 def test_a_batched_call_that_fails(tmp_path, raw, transform, calls, monkeypatch):
     monkeypatch.setenv("FAIL_AT", "127")
-    write(tmp_path / "out", Dataset(raw, skip_bad=1), transform=functools.partial(in_batches, transform), batched=True, num_workers=2)
+    write(
+        tmp_path / "out",
+        Dataset(raw, skip_bad=1),
+        transform=functools.partial(in_batches, transform),
+        batched=True,
+        num_workers=2,
+    )
     assert calls() == {**ONCE, **dict.fromkeys(range(64, 128), 2)}
 
 
@@ -132,7 +138,9 @@ def repeated(counts):
 @pytest.mark.parametrize("form", ["rows", "batched", "packed", "mixed"])
 def test_only_a_packed_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers, form):
     batched = form == "batched"
-    stream = Stream(long, functools.partial(in_batches, transform) if batched else transform, batched=batched, window=50)
+    stream = Stream(
+        long, functools.partial(in_batches, transform) if batched else transform, batched=batched, window=50
+    )
     if form in ("packed", "mixed"):
         stream = stream.pack(4)
     if form == "mixed":

@@ -48,7 +48,12 @@ def test_a_run_changes_its_sources_and_resumes_on_other_ranks(sources, order):
     web, code, math = sources.values()
     first = load(mix([web, code], [3, 1]), order=order)
     seen = flat(steps(first, 10))
-    second = load(mix({"web": web, "code": code, "math": math}, [1, 1, 2]), state=first.state_dict(), order=order, allow_changes=True)
+    second = load(
+        mix({"web": web, "code": code, "math": math}, [1, 1, 2]),
+        state=first.state_dict(),
+        order=order,
+        allow_changes=True,
+    )
     seen += flat(steps(second, 10))
     last = mix({"math": math, "web": web}, {"web": 2, "math": 1}, 600)
     third = load(last, state=second.state_dict(), order=order, allow_changes=True)
@@ -86,7 +91,9 @@ def test_a_loader_that_has_read_ahead_takes_a_change(sources):
 def test_a_change_takes_effect_where_the_state_was(sources):
     first = load(mix(sources, [1, 1, 4], 48))
     steps(first, 1)
-    skipping, reading = (load(mix(sources, [4, 1, 1], 48), state=first.state_dict(), allow_changes=True) for _ in range(2))
+    skipping, reading = (
+        load(mix(sources, [4, 1, 1], 48), state=first.state_dict(), allow_changes=True) for _ in range(2)
+    )
     skipping.set_epoch(1)
     steps(reading)
     assert steps(skipping) == steps(reading)
@@ -123,7 +130,9 @@ def test_files_are_appended_between_epochs(tmp_path, inside_loop):
 def test_packed_sources_go_on(tmp_path):
     packed = {}
     for i, name in enumerate(["web", "code"]):
-        pq.write_table(pa.table({"input_ids": [[1000 * i + k] * 4 for k in range(1, 121)]}), tmp_path / f"{name}.parquet")
+        pq.write_table(
+            pa.table({"input_ids": [[1000 * i + k] * 4 for k in range(1, 121)]}), tmp_path / f"{name}.parquet"
+        )
         packed[name] = tmp_path / f"{name}.parquet"
     first = load(mix(packed, [3, 1]).pack(8), 4)
     tokens = [t for batch in islice(first, 10) for t in batch["input_ids"].flat]
@@ -156,7 +165,9 @@ def test_a_python_dataset_grows_between_epochs():
     first = load(list(range(24)), num_workers=0)
     list(first)
     second = load(list(range(30)), state=first.state_dict(), num_workers=0, allow_changes=True)
-    assert [batch.tolist() for batch in second] == [batch.tolist() for batch in load(list(range(30)), num_workers=0).epoch(1)]
+    assert [batch.tolist() for batch in second] == [
+        batch.tolist() for batch in load(list(range(30)), num_workers=0).epoch(1)
+    ]
 
 
 def test_a_state_that_is_loaded_during_a_pass_holds_for_the_next(sources):

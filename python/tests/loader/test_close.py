@@ -24,7 +24,10 @@ WIDTH = 4096  # so that the batches of workers are in shared memory
 @pytest.fixture(scope="module")
 def data(tmp_path_factory):
     folder = tmp_path_factory.mktemp("close")
-    shardfeed.write(folder / "rows", {"id": numpy.arange(ROWS), "x": numpy.arange(ROWS, dtype="int32").repeat(WIDTH).reshape(ROWS, -1)})
+    shardfeed.write(
+        folder / "rows",
+        {"id": numpy.arange(ROWS), "x": numpy.arange(ROWS, dtype="int32").repeat(WIDTH).reshape(ROWS, -1)},
+    )
     (folder / "rows.jsonl").write_text("".join(json.dumps({"id": i}) + "\n" for i in range(ROWS)))
     (folder / "photos/a").mkdir(parents=True)
     for i in range(16):
@@ -49,8 +52,12 @@ KINDS = {
     "stream": lambda data: Loader(Stream(data / "rows.jsonl", widen), 4, num_workers=1),
     "stream in the loop": lambda data: Loader(Stream(data / "rows.jsonl", widen), 4, num_workers=0),
     "DataLoader": lambda data: shardfeed.DataLoader(torch.utils.data.Subset(Dataset(data / "rows"), range(ROWS)), 4),
-    "DataLoader with workers": lambda data: shardfeed.DataLoader([widen({"id": i}) for i in range(ROWS)], 4, num_workers=2),
-    "persistent DataLoader": lambda data: shardfeed.DataLoader([widen({"id": i}) for i in range(ROWS)], 4, num_workers=1, persistent_workers=True),
+    "DataLoader with workers": lambda data: shardfeed.DataLoader(
+        [widen({"id": i}) for i in range(ROWS)], 4, num_workers=2
+    ),
+    "persistent DataLoader": lambda data: shardfeed.DataLoader(
+        [widen({"id": i}) for i in range(ROWS)], 4, num_workers=1, persistent_workers=True
+    ),
 }
 
 
@@ -116,7 +123,11 @@ def test_native_process_and_pinning_thread(data, left, monkeypatch):
         for loop in loops:
             next(loop)
         assert native.stats()["native"]["samples"] == 4
-        assert sorted(each.split()[0] for each in left() if each.startswith(("child", "thread"))) == ["child", "child", "thread"]
+        assert sorted(each.split()[0] for each in left() if each.startswith(("child", "thread"))) == [
+            "child",
+            "child",
+            "thread",
+        ]
     assert not left()
 
 
@@ -221,11 +232,20 @@ def test_repr(data, left, monkeypatch):
     next(iter(torch_like))
     expected = [
         (dataset, "<Dataset('rows'), 64 rows, columns=['id', 'x']>"),
-        (mix([dataset, dataset], [1, 2], 1000), "<mix([Dataset('rows'), Dataset('rows')], [1.0, 2.0], length=1000), 1,000 rows, columns=['id', 'x']>"),
+        (
+            mix([dataset, dataset], [1, 2], 1000),
+            "<mix([Dataset('rows'), Dataset('rows')], [1.0, 2.0], length=1000), 1,000 rows, columns=['id', 'x']>",
+        ),
         (loader, "<Loader of Dataset('rows'), 64 rows, batch_size=4, rank 1 of 2, at epoch 0, batch 1>"),
         (Loader([1], batch_sampler=[[0]]), "<Loader of list, 1 row, batch_sampler, rank 0 of 1, at epoch 0, batch 0>"),
-        (Loader(Stream("rows.jsonl"), 2), "<Loader of Stream('rows.jsonl'), endless, batch_size=2, rank 0 of 1, at epoch 0, batch 0>"),
-        (torch_like, "<DataLoader of Dataset('rows'), 64 rows, batch_size=4, num_workers=0, rank 1 of 2, at epoch 0, batch 1>"),
+        (
+            Loader(Stream("rows.jsonl"), 2),
+            "<Loader of Stream('rows.jsonl'), endless, batch_size=2, rank 0 of 1, at epoch 0, batch 0>",
+        ),
+        (
+            torch_like,
+            "<DataLoader of Dataset('rows'), 64 rows, batch_size=4, num_workers=0, rank 1 of 2, at epoch 0, batch 1>",
+        ),
     ]
     copy = pickle.loads(pickle.dumps(loader))
     running = left()

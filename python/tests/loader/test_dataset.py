@@ -22,20 +22,28 @@ def photos(tmp_path):
 
 
 def test_rows_and_columns(tmp_path):
-    (tmp_path / "a.jsonl").write_text('{"a": 1, "b": [1, 2, 3], "c": null, "d": {"e": "x"}}\n{"a": 2, "b": [], "c": 5, "d": {"e": "y"}}\n')
+    (tmp_path / "a.jsonl").write_text(
+        '{"a": 1, "b": [1, 2, 3], "c": null, "d": {"e": "x"}}\n{"a": 2, "b": [], "c": 5, "d": {"e": "y"}}\n'
+    )
     before = left()
     data = Dataset(tmp_path, max_length=2)
     rows = [{"a": 1, "b": [1, 2], "c": None, "d": {"e": "x"}}, {"a": 2, "b": [], "c": 5, "d": {"e": "y"}}]
     assert list(data) == data.__getitems__([-2, numpy.int64(1)]) == list(pickle.loads(pickle.dumps(data))) == rows
     assert (len(data), data.columns, data.classes) == (2, list("abcd"), None)
-    same([data.column(name) for name in "abcd"], [numpy.array([1, 2]), *([row[name] for row in rows] for name in "bcd")])
+    same(
+        [data.column(name) for name in "abcd"], [numpy.array([1, 2]), *([row[name] for row in rows] for name in "bcd")]
+    )
     del data
     assert left() == before
 
 
 def test_loader_takes_the_fast_path(photos):
     data = Dataset(photos, image_size=8)
-    assert (data.classes, data.column("label").tolist(), data[0]["image"].size) == (["cat", "dog"], [0, 0, 0, 1, 1, 1], (8, 8))
+    assert (data.classes, data.column("label").tolist(), data[0]["image"].size) == (
+        ["cat", "dog"],
+        [0, 0, 0, 1, 1, 1],
+        (8, 8),
+    )
     before, loader = left()[0], Loader(data, 4, image_flip=True)
     same(list(loader), list(Loader(photos, 4, image_size=8, image_flip=True)))
     assert loader.dataset is data and len(children()) == before + 1
@@ -44,7 +52,10 @@ def test_loader_takes_the_fast_path(photos):
 
 def test_transform_gets_the_pixels_of_the_fast_path(photos):
     options = dict(image_size=8, image_crop="random", image_flip=True)
-    same(list(Loader(photos, 4, transform={"image": numpy.array}, **options).epoch(2)), list(Loader(photos, 4, **options).epoch(2)))
+    same(
+        list(Loader(photos, 4, transform={"image": numpy.array}, **options).epoch(2)),
+        list(Loader(photos, 4, **options).epoch(2)),
+    )
     data = Dataset(photos, **options)
     assert len({data[0]["image"].tobytes() for _ in range(9)}) > 1
 
@@ -82,5 +93,9 @@ def test_clipped_image_warns(photos, side):
 
 def test_nested_lists_keep_nan_and_infinity(tmp_path):
     rows = [[[numpy.nan], [numpy.inf, -numpy.inf, None]], [[1.5]]]
-    pytest.importorskip("pyarrow.parquet").write_table(pytest.importorskip("pyarrow").table({"x": rows}), tmp_path / "a.parquet")
-    assert repr(next(iter(Loader(tmp_path, 2, shuffle=False)))["x"]) == repr(Dataset(tmp_path).column("x")) == repr(rows)
+    pytest.importorskip("pyarrow.parquet").write_table(
+        pytest.importorskip("pyarrow").table({"x": rows}), tmp_path / "a.parquet"
+    )
+    assert (
+        repr(next(iter(Loader(tmp_path, 2, shuffle=False)))["x"]) == repr(Dataset(tmp_path).column("x")) == repr(rows)
+    )

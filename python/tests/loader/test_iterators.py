@@ -111,7 +111,9 @@ def test_a_loop_ends_if_it_loads_at_its_last_batch(kind, path):
 
 
 @pytest.mark.parametrize("kind", LOADERS)
-@pytest.mark.parametrize("disturb", [lambda loader: take(loader, 3), lambda loader: loader.set_epoch(3)], ids=["loop", "set_epoch"])
+@pytest.mark.parametrize(
+    "disturb", [lambda loader: take(loader, 3), lambda loader: loader.set_epoch(3)], ids=["loop", "set_epoch"]
+)
 def test_the_state_returns_to_the_loop(kind, disturb, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)

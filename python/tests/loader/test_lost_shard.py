@@ -39,7 +39,9 @@ def server(tmp_path, monkeypatch):
 def put_parquet(folder, first=0):
     folder.mkdir()
     for i in range(FILES):
-        pyarrow.parquet.write_table(pyarrow.table({"id": numpy.arange(ROWS) + first + i * ROWS}), folder / f"{i}.parquet")
+        pyarrow.parquet.write_table(
+            pyarrow.table({"id": numpy.arange(ROWS) + first + i * ROWS}), folder / f"{i}.parquet"
+        )
 
 
 @pytest.fixture
@@ -47,7 +49,11 @@ def indexed(server, command, tmp_path):
     """Return an index of remote Parquet files, of which one is gone."""
     put_parquet(tmp_path / "data")
     index = tmp_path / "data.index"
-    subprocess.run([command, "index", f"{server.url}/data/{{0..{FILES - 1}}}.parquet", "--out", index], check=True, capture_output=True)
+    subprocess.run(
+        [command, "index", f"{server.url}/data/{{0..{FILES - 1}}}.parquet", "--out", index],
+        check=True,
+        capture_output=True,
+    )
     (tmp_path / f"data/{LOST}.parquet").unlink()
     return index
 
@@ -122,11 +128,16 @@ def put_rows(path, rows):
                 archive.addfile(member, io.BytesIO(text))
 
 
-@pytest.mark.parametrize("ending, files, more", [("jsonl", 3, 1), ("jsonl", 3, {"a": 1}), ("tar", 3, {"a": 1}), ("parquet", 1, 1)])
+@pytest.mark.parametrize(
+    "ending, files, more", [("jsonl", 3, 1), ("jsonl", 3, {"a": 1}), ("tar", 3, {"a": 1}), ("parquet", 1, 1)]
+)
 def test_a_dataset_downloads_once(server, tmp_path, ending, files, more):
     random = numpy.random.default_rng(0)
     for i in range(files):
-        put_rows(tmp_path / f"{i}.{ending}", [{"id": 50 * i + k, "text": random.bytes(2000).hex(), "more": more} for k in range(50)])
+        put_rows(
+            tmp_path / f"{i}.{ending}",
+            [{"id": 50 * i + k, "text": random.bytes(2000).hex(), "more": more} for k in range(50)],
+        )
     size = sum(file.stat().st_size for file in tmp_path.glob(f"*.{ending}"))
     data = Dataset(f"{server.url}/{{0..{files - 1}}}.{ending}")
     rows = data.select(data.column("id") % 2 == 0) if "id" in data.columns else data.select(range(0, len(data), 2))

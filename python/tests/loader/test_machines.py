@@ -112,7 +112,9 @@ if __name__ == "__main__":
 
 def test_sigterm_with_a_handler_and_without(tmp_path):
     (tmp_path / "main.py").write_text(PREEMPTED)
-    with subprocess.Popen([sys.executable, tmp_path / "main.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as python:
+    with subprocess.Popen(
+        [sys.executable, tmp_path / "main.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+    ) as python:
         assert python.stdout.readline() == b"started\n"
         job = descendants(python.pid)
         [server] = [pid for pid in job if descendants(pid)]
@@ -169,7 +171,11 @@ except TypeError as error:
 @pytest.mark.parametrize(
     "how, code, want",
     [
-        ("-c", UNGUARDED + 'multiprocessing.set_start_method("forkserver", force=True)' + WITHOUT_MAIN, "fork none server True"),
+        (
+            "-c",
+            UNGUARDED + 'multiprocessing.set_start_method("forkserver", force=True)' + WITHOUT_MAIN,
+            "fork none server True",
+        ),
         ("-", UNGUARDED, "fork none"),
         ("file", UNGUARDED, "fork none"),
         ("file", GUARDED, "imported server fork"),
@@ -200,7 +206,12 @@ SLURM = {"SLURM_STEP_NUM_TASKS": 8, "SLURM_STEP_TASKS_PER_NODE": 8}
         ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 96, 96, 12),  # not bound
         ({**SLURM, "SLURM_CPUS_ON_NODE": 16}, 16, 96, 2),  # a part of the node, for all tasks
         (SLURM, 12, 96, 12),
-        ({"SLURM_STEP_TASKS_PER_NODE": 1, "SLURM_CPUS_PER_TASK": 96, "LOCAL_WORLD_SIZE": 8}, 96, 96, 12),  # srun torchrun
+        (
+            {"SLURM_STEP_TASKS_PER_NODE": 1, "SLURM_CPUS_PER_TASK": 96, "LOCAL_WORLD_SIZE": 8},
+            96,
+            96,
+            12,
+        ),  # srun torchrun
         ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 12, 96, 12),
         ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 48, 96, 12),  # bound to a socket
         ({"LOCAL_WORLD_SIZE": 8}, 11, 96, 11),  # taskset for each rank
@@ -216,7 +227,9 @@ def test_bound_ranks_get_their_cores(monkeypatch, variables, mine, of_launcher, 
 
 
 def test_a_script_between_launcher_and_rank_is_no_launcher(monkeypatch):
-    with subprocess.Popen(["sh", "-c", "echo; read line"], env={"LOCAL_SIZE": "8"}, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as script:
+    with subprocess.Popen(
+        ["sh", "-c", "echo; read line"], env={"LOCAL_SIZE": "8"}, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as script:
         script.stdout.readline()
         monkeypatch.setenv("LOCAL_SIZE", "8")
         monkeypatch.setattr(os, "getppid", lambda: script.pid)

@@ -70,7 +70,9 @@ def random_files(rng):
 
 def random_cases(rng):
     """Return cases that have each value of each dimension at least once."""
-    columns = [rng.sample(list(itertools.islice(itertools.cycle(values), CASES)), CASES) for values in DIMENSIONS.values()]
+    columns = [
+        rng.sample(list(itertools.islice(itertools.cycle(values), CASES)), CASES) for values in DIMENSIONS.values()
+    ]
     return [SimpleNamespace(**dict(zip(DIMENSIONS, values))) for values in zip(*columns)]
 
 
@@ -176,7 +178,10 @@ class Run:
             self.seen["events"].add("a write kept rows")
 
     def compare(self, sample, row):
-        row = {**row, **{f"json.{key}": value for key, value in row.get("json", {}).items()}}  # rows keep a tar file's JSON whole
+        row = {
+            **row,
+            **{f"json.{key}": value for key, value in row.get("json", {}).items()},
+        }  # rows keep a tar file's JSON whole
         got = {column: plain(row[name]) for column, name in self.names.items()}
         assert got == {column: self.rows[sample][column] for column in self.names}, f"row {sample}"
 
@@ -206,7 +211,14 @@ class Run:
     def loaders(self, path, ranks, options, state=None):
         """Return a Loader for each rank."""
         case = self.case
-        options = {**options, "order": case.order, "tail": case.tail, "seed": self.order_seed, "as_": "numpy", "world_size": ranks}
+        options = {
+            **options,
+            "order": case.order,
+            "tail": case.tail,
+            "seed": self.order_seed,
+            "as_": "numpy",
+            "world_size": ranks,
+        }
         if case.reading == "rows":
             options.update(collate_rows=list, num_workers=0)
         else:
@@ -260,7 +272,9 @@ class Run:
         assert sorted(itertools.chain(*steps)) == list(range(len(self.rows)))
         if case.order in ("sequential", "shuffled", "torch"):  # the others depend on the shard boundaries
             samples = range(len(self.rows))
-            alone = shardfeed.Loader(samples, GLOBAL_BATCH, order=case.order, seed=self.order_seed, collate_fn=sorted, num_workers=0)
+            alone = shardfeed.Loader(
+                samples, GLOBAL_BATCH, order=case.order, seed=self.order_seed, collate_fn=sorted, num_workers=0
+            )
             assert steps == list(alone)
         self.note("ranks", "order", "tail", "resume")
 
@@ -335,4 +349,6 @@ def test_same_rows(seed, tmp_path, command, server, monkeypatch):
             raise AssertionError(f"seed {seed}, case {number} in {folder}: {vars(case)}") from error
         shutil.rmtree(folder)
     events = {"a write kept rows", "a repair", "an eviction"}
-    assert seen == {"events": events, **{dimension: set(values) for dimension, values in DIMENSIONS.items()}}, f"seed {seed}"
+    assert seen == {"events": events, **{dimension: set(values) for dimension, values in DIMENSIONS.items()}}, (
+        f"seed {seed}"
+    )

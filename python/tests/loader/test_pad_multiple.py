@@ -55,11 +55,16 @@ def test_one_length_from_the_options_of_a_dataset(path, transform):
     data = Dataset(path, pad=PAD, pad_multiple=16, max_length=16)
     assert data[2] == ROWS[2]
     assert data.column("n").tolist() == list(range(1, 31))
-    assert {batch["input_ids"].shape for batch in Loader(data, 2, transform=transform, as_="numpy", num_workers=0)} == {(2, 16)}
+    assert {batch["input_ids"].shape for batch in Loader(data, 2, transform=transform, as_="numpy", num_workers=0)} == {
+        (2, 16)
+    }
 
 
 def test_the_state_stays(path):
-    assert Loader(path, 2, pad=PAD, pad_multiple=8, as_="numpy").state_dict() == Loader(path, 2, pad=PAD, as_="numpy").state_dict()
+    assert (
+        Loader(path, 2, pad=PAD, pad_multiple=8, as_="numpy").state_dict()
+        == Loader(path, 2, pad=PAD, as_="numpy").state_dict()
+    )
 
 
 def test_errors(path):

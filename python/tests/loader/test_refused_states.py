@@ -9,10 +9,16 @@ from stream_data import load
 def test_another_global_batch_is_explained(accumulation, product):
     with load(range(100), 4) as first, load(range(100), 5, accumulation=accumulation) as second:
         next(iter(first))
-        with pytest.raises(ValueError, match=rf"^the state is at position 4 .*\(the global batch is batch_size \* world_size{product}\)$"):
+        with pytest.raises(
+            ValueError,
+            match=rf"^the state is at position 4 .*\(the global batch is batch_size \* world_size{product}\)$",
+        ):
             second.load_state_dict(first.state_dict())
 
 
 def test_the_words_of_an_order_get_no_explanation():
-    with load(range(100), 4) as loader, pytest.raises(ValueError, match=r"^the state is from another run: .*now keyed/1\(100\)$"):
+    with (
+        load(range(100), 4) as loader,
+        pytest.raises(ValueError, match=r"^the state is from another run: .*now keyed/1\(100\)$"),
+    ):
         loader.load_state_dict({**loader.state_dict(), "order": "neighbours/1(100, global batch 4)"})

@@ -12,7 +12,9 @@ from test_workers import Samples, data_utils, draw, same, torch
 @pytest.fixture(params=["files", "transform", "dataset"])
 def make(request, table):
     data = [{"label": i} for i in range(100)] if request.param == "dataset" else table(100)
-    return lambda *args, **options: Loader(data, *args, transform=dict if request.param == "transform" else None, **options)
+    return lambda *args, **options: Loader(
+        data, *args, transform=dict if request.param == "transform" else None, **options
+    )
 
 
 def rows(batches):
@@ -85,7 +87,10 @@ def test_replay_is_checked_within_long_keys():
 def test_samplers_and_datasets_of_torch():
     part, generator = data_utils.TensorDataset(torch.eye(10), torch.arange(10)), torch.Generator()
     data = data_utils.ConcatDataset([part, data_utils.Subset(part, [7, 2])])
-    for sampler in data_utils.RandomSampler(data, generator=generator), data_utils.WeightedRandomSampler(range(12), 30, True, generator):
+    for sampler in (
+        data_utils.RandomSampler(data, generator=generator),
+        data_utils.WeightedRandomSampler(range(12), 30, True, generator),
+    ):
         runs = []
         for kind in Loader, data_utils.DataLoader:
             generator.manual_seed(1)

@@ -12,7 +12,11 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 def make(request, tmp_path):
     """Return a function that makes a Loader. An epoch has 10 batches."""
     write_files(tmp_path)
-    data = Dataset(tmp_path).select(range(20)) if request.param == "dataset" else Stream(tmp_path, length=20 if request.param == "epochs" else None)
+    data = (
+        Dataset(tmp_path).select(range(20))
+        if request.param == "dataset"
+        else Stream(tmp_path, length=20 if request.param == "epochs" else None)
+    )
     return lambda: load(data, 2, accumulation=2)
 
 

@@ -23,7 +23,9 @@ def stats(data, size, work=lambda: None, **options):
     return loader.stats()
 
 
-@pytest.mark.parametrize("options", [dict(transform=busy), dict(collate_rows=busy, num_workers=0), dict(collate_fn=busy)])
+@pytest.mark.parametrize(
+    "options", [dict(transform=busy), dict(collate_rows=busy, num_workers=0), dict(collate_fn=busy)]
+)
 def test_user_code(table, options):
     got = stats(table(10), 2, **options)
     assert got["bottleneck"] == "user code" and "num_workers" in str(got) and got["wait_share"] > 0.5
@@ -54,7 +56,9 @@ def test_download(tmp_path, monkeypatch):
         """It obeys Range. Otherwise the look at the file's format would fetch all of it, which stats doesn't count."""
 
         def do_HEAD(self):
-            first, last = map(int, self.headers.get("Range", f"bytes=0-{len(content) - 1}").removeprefix("bytes=").split("-"))
+            first, last = map(
+                int, self.headers.get("Range", f"bytes=0-{len(content) - 1}").removeprefix("bytes=").split("-")
+            )
             self.send_response(206 if "Range" in self.headers else 200)
             self.send_header("Content-Range", f"bytes {first}-{last}/{len(content)}")
             self.send_header("Content-Length", last + 1 - first)

@@ -42,7 +42,11 @@ def store(tmp_path, monkeypatch):
 
 @pytest.fixture
 def index(store, command, tmp_path):
-    subprocess.run([command, "index", store.url + "/{0..1}.parquet", "--out", tmp_path / "a.index"], check=True, capture_output=True)
+    subprocess.run(
+        [command, "index", store.url + "/{0..1}.parquet", "--out", tmp_path / "a.index"],
+        check=True,
+        capture_output=True,
+    )
     return tmp_path / "a.index"
 
 
@@ -82,7 +86,9 @@ def test_reading(store, index, options):
 @pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])
 def test_opening_a_dataset(store, make):
     store.fault = outage
-    with pytest.raises(RuntimeError, match="the Dataset timed out after 0.2 s while it opened the data, waiting for .*0.parquet"):
+    with pytest.raises(
+        RuntimeError, match="the Dataset timed out after 0.2 s while it opened the data, waiting for .*0.parquet"
+    ):
         make(store.url + "/0.parquet", timeout=0.2)
     store.fault = lambda request: False
     assert make(store.url + "/0.parquet", timeout=60)[0] == {"x": 0}
@@ -115,7 +121,9 @@ def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
     ]:
         requests.clear()
         make()
-        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests if "Lost" not in request} == {(seconds * 10**9,) * 2}
+        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests if "Lost" not in request} == {
+            (seconds * 10**9,) * 2
+        }
     with pytest.raises(ValueError, match="timeout is -1"):
         Dataset(path, timeout=-1)
 
@@ -169,12 +177,16 @@ def test_work_is_no_wait(store, tmp_path):
     assert len(loader) == 4
 
 
-@pytest.mark.parametrize("status, text", [(403, "the store refuses the files"), (404, "no other file of the data was found either")])
+@pytest.mark.parametrize(
+    "status, text", [(403, "the store refuses the files"), (404, "no other file of the data was found either")]
+)
 def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp_path, status, text):
     (tmp_path / "data").mkdir()
     for name in "0.parquet", "1.parquet":
         (tmp_path / name).rename(tmp_path / "data" / name)
-    subprocess.run([command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True, capture_output=True)
+    subprocess.run(
+        [command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True, capture_output=True
+    )
     store.fault = lambda request: ".parquet" in request.path and (request.send_error(status) or True)
     with pytest.raises(OSError, match=text) as caught:
         Dataset(store.url + "/data.index")[0]

@@ -50,7 +50,9 @@ def test_loss_mask(tmp_path, kind, length, strategy):
         for options in {}, {"transform": dict, "num_workers": 0}:
             for got, whole in zip(epochs(masked, **options), plain, strict=True):
                 assert np.array_equal(got["labels"], np.where(whole["input_ids"] % 100 > 3, whole["labels"], -100))
-                assert np.array_equal(got["input_ids"], whole["input_ids"]) and np.array_equal(got["answer"], whole["answer"])
+                assert np.array_equal(got["input_ids"], whole["input_ids"]) and np.array_equal(
+                    got["answer"], whole["answer"]
+                )
 
 
 def test_loss_mask_of_one_source(tmp_path):
@@ -78,7 +80,15 @@ def test_masks_that_change_nothing(tmp_path):
     repeated = [[7, 7, 7, *document[3:]] for document in DOCUMENTS]
     with warns_once():
         epochs(parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT).pack(32))
-        epochs(parquet(tmp_path / "b.parquet", input_ids=repeated, loss_mask=ones, attention_mask=ones, special_tokens_mask=PROMPT).pack(32))
+        epochs(
+            parquet(
+                tmp_path / "b.parquet",
+                input_ids=repeated,
+                loss_mask=ones,
+                attention_mask=ones,
+                special_tokens_mask=PROMPT,
+            ).pack(32)
+        )
         inverse = [[1 - x for x in row] for row in PROMPT]
         epochs(parquet(tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse).pack(32))
         epochs(parquet(tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse).pack(32))
@@ -90,7 +100,11 @@ def test_padded_rows(tmp_path, left, stored):
     def padded(values):  # only the last rows
         return [row if i < 38 else [0] * 3 * left + row + [0] * 3 * (not left) for i, row in enumerate(values)]
 
-    data = parquet(tmp_path / "a.parquet", input_ids=padded(DOCUMENTS), attention_mask=padded([[1] * len(row) for row in DOCUMENTS]))
+    data = parquet(
+        tmp_path / "a.parquet",
+        input_ids=padded(DOCUMENTS),
+        attention_mask=padded([[1] * len(row) for row in DOCUMENTS]),
+    )
     if stored:
         write(tmp_path / "shards", data)
         data = Dataset(tmp_path / "shards")
@@ -192,7 +206,9 @@ class Lazy:
 def test_a_generator_that_is_made_or_used_late():
     for transform in Lazy(), lambda i: i == 9 and SHARED.random():
         with warns_once("generator of its own"):
-            list(Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy"))
+            list(
+                Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy")
+            )
     with warns_once():
         lazy = Lazy()
         epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
@@ -202,7 +218,9 @@ def test_a_generator_that_is_made_or_used_late():
 def test_generators_that_do_no_harm():
     data = Noise(np.random.default_rng())
     with warns_once():
-        epochs(data, collate_fn=list, num_workers=2, worker_init_fn=lambda worker: reseed(data.parts["noise"][0], worker))
+        epochs(
+            data, collate_fn=list, num_workers=2, worker_init_fn=lambda worker: reseed(data.parts["noise"][0], worker)
+        )
 
         def transform(i):
             return random.random() + np.random.random() + np.random.default_rng(sample_seed()).random() + bool(SHARED)
@@ -307,7 +325,13 @@ def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
                 raise OSError("the disk went away")
             return None if row["n"] % 350 in seen else seen.add(row["n"] % 350) or row
 
-        write(tmp_path / "out", [{"n": n} for n in range(400)], transform=first_of_its_kind, resume=True, num_workers=workers)
+        write(
+            tmp_path / "out",
+            [{"n": n} for n in range(400)],
+            transform=first_of_its_kind,
+            resume=True,
+            num_workers=workers,
+        )
 
     with pytest.raises(OSError, match="went away"):
         run()
@@ -334,7 +358,9 @@ def test_two_writes_of_a_random_dataset(tmp_path, workers):
         default = values("a")
     with warns_once():
         assert values("b", seed=0) == default
-        assert values("c", seed=1).isdisjoint(default) and values("d", seed=1, resume=True) == set(Dataset(tmp_path / "c").column("x"))
+        assert values("c", seed=1).isdisjoint(default) and values("d", seed=1, resume=True) == set(
+            Dataset(tmp_path / "c").column("x")
+        )
         write(tmp_path / "e", Frames(), num_workers=workers)
     for other in None, 2:
         with pytest.raises(ValueError, match="seed"):
@@ -353,7 +379,13 @@ def test_write_follows_an_own_iter(tmp_path):
 def test_parts_whose_arguments_have_their_number(tmp_path):
     def run(name, part, scale):
         args = argparse.Namespace(part=part, scale=scale)
-        write(tmp_path / name, range(20_000), transform=lambda n: n * args.scale if n == 5000 else n, part=(part, 2), num_workers=0)
+        write(
+            tmp_path / name,
+            range(20_000),
+            transform=lambda n: n * args.scale if n == 5000 else n,
+            part=(part, 2),
+            num_workers=0,
+        )
 
     with warns_once():
         run("a", 0, 2), run("a", 1, 2), run("b", 0, 2)

@@ -68,7 +68,9 @@ def structured(i):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-@pytest.mark.parametrize("options", [{}, {"collate_fn": list}, {"collate_fn": data_utils.default_collate}, {"batch_size": None}])
+@pytest.mark.parametrize(
+    "options", [{}, {"collate_fn": list}, {"collate_fn": data_utils.default_collate}, {"batch_size": None}]
+)
 def test_batches_are_those_of_dataloader(workers, options):
     data, options = Samples(23, structured), {"batch_size": 4, **options}
     sampler = data_utils.DistributedSampler(data, 2, 1, seed=5)
@@ -86,7 +88,14 @@ def test_unusual_values_cross_the_process():
     def make(i):
         boxes = tv.BoundingBoxes(torch.ones(i, 4), format="XYXY", canvas_size=(9, 9))
         image = torch.arange(30000.0).reshape(1, 3, 100, 100).contiguous(memory_format=torch.channels_last)
-        return boxes, image, torch.eye(3).to_sparse(), "long" * 100000, numpy.array(["a", None]), torch.ones(1).expand(9000)
+        return (
+            boxes,
+            image,
+            torch.eye(3).to_sparse(),
+            "long" * 100000,
+            numpy.array(["a", None]),
+            torch.ones(1).expand(9000),
+        )
 
     for i, [got] in enumerate(Loader(Samples(3, make), shuffle=False, collate_fn=list)):
         same(got, make(i))
@@ -117,7 +126,12 @@ def test_seeds_stay():
 
 def test_generators_of_the_loop_stay():
     def state():
-        return random.getstate(), numpy.random.get_state()[1].tolist(), torch.get_rng_state().tolist(), torch.get_num_threads()
+        return (
+            random.getstate(),
+            numpy.random.get_state()[1].tolist(),
+            torch.get_rng_state().tolist(),
+            torch.get_num_threads(),
+        )
 
     before = state()
     assert all(state() == before for _ in Loader(Samples(9, draw), 2, num_workers=0))
@@ -125,7 +139,9 @@ def test_generators_of_the_loop_stay():
 
 def test_subset_and_datasets_are_seeded_by_sample():
     datasets = pytest.importorskip("datasets")
-    noisy = datasets.Dataset.from_dict({"i": range(12)}).with_transform(lambda b: {"i": [i + random.random() for i in b["i"]]})
+    noisy = datasets.Dataset.from_dict({"i": range(12)}).with_transform(
+        lambda b: {"i": [i + random.random() for i in b["i"]]}
+    )
     for data in noisy, data_utils.Subset(Samples(20, draw), range(3, 15)):
         assert sum(Loader(data, 3, collate_fn=list), []) == sum(Loader(data, 4, collate_fn=list, num_workers=0), [])
 
@@ -136,7 +152,9 @@ def test_getitems_and_collators_repeat():
             return {"rows": rows, "noise": random.random()}
 
     def run(workers):
-        return list(Loader(Together(8, None), 2, num_workers=workers, collate_fn=lambda b: (b["noise"], random.random())))
+        return list(
+            Loader(Together(8, None), 2, num_workers=workers, collate_fn=lambda b: (b["noise"], random.random()))
+        )
 
     assert run(0) == run(2) and len(set(sum(run(0), ()))) == 8
 
@@ -146,7 +164,9 @@ def test_workers_look_like_torchs(persistent, processes):
     def init(number):
         data_utils.get_worker_info().dataset.make = lambda i: (os.getpid(), number, data_utils.get_worker_info().id)
 
-    loader = Loader(Samples(40, None), None, num_workers=2, worker_init_fn=init, persistent_workers=persistent, collate_fn=tuple)
+    loader = Loader(
+        Samples(40, None), None, num_workers=2, worker_init_fn=init, persistent_workers=persistent, collate_fn=tuple
+    )
     seen = {*itertools.islice(loader, 3), *loader, *loader}
     assert len(seen) == processes and {row[1:] for row in seen} == {(0, 0), (1, 1)}
 
@@ -166,11 +186,15 @@ def test_each_worker_starts_with_its_own_seeds():
 
 
 def test_collator_needs_no_dev_shm():
-    assert list(Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())) == [False]
+    assert list(
+        Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())
+    ) == [False]
 
 
 def test_kept_tensors_stay_and_memory_is_reused():
-    loader = Loader(Samples(200, lambda i: torch.full((9000 + i // 2,), i)), 2, shuffle=False, num_workers=2, prefetch_factor=2)
+    loader = Loader(
+        Samples(200, lambda i: torch.full((9000 + i // 2,), i)), 2, shuffle=False, num_workers=2, prefetch_factor=2
+    )
     kept = [batch[1, 5:] for batch in loader]
     assert len({batch.data_ptr() for _ in range(3) for batch in loader}) < 20
     del loader
@@ -205,7 +229,11 @@ def test_dataset_that_grows():
     loader = Loader(data, 4, shuffle=False, collate_fn=list)
     assert list(loader) == [[0, 1, 2, 3]]
     data.append(9)
-    assert list(pickle.loads(pickle.dumps(Loader(data, 4, shuffle=False, collate_fn=list)))) == list(loader) == [[0, 1, 2, 3], [9]]
+    assert (
+        list(pickle.loads(pickle.dumps(Loader(data, 4, shuffle=False, collate_fn=list))))
+        == list(loader)
+        == [[0, 1, 2, 3], [9]]
+    )
 
 
 WITHOUT_TORCH = """
@@ -236,9 +264,19 @@ def test_transform_gives_a_batch(tmp_path):
 
     def transform(row):
         ids = list(row["text"].encode())
-        return {**row, "ids": ids, "flat": ids, "ragged": ids, "pair": [1.5, 2], "big": 2**63 + 1 if ids else 1, "array": numpy.ones(2, "f")}
+        return {
+            **row,
+            "ids": ids,
+            "flat": ids,
+            "ragged": ids,
+            "pair": [1.5, 2],
+            "big": 2**63 + 1 if ids else 1,
+            "array": numpy.ones(2, "f"),
+        }
 
-    [batch] = Loader(tmp_path / "a.jsonl", 3, shuffle=False, transform=transform, pad={"ids": -1, "flat": None}, max_length=3)
+    [batch] = Loader(
+        tmp_path / "a.jsonl", 3, shuffle=False, transform=transform, pad={"ids": -1, "flat": None}, max_length=3
+    )
     assert (batch.samples.tolist(), batch.epoch, batch.index, batch.padded) == ([0, 1, 2], 0, 0, 0)
     want = {
         "text": ["", "ab", "abab"],
@@ -255,7 +293,9 @@ def test_transform_gives_a_batch(tmp_path):
 
 
 def test_untouched_columns_stay(table):
-    changed = Loader(table(10), 4, transform={"label": lambda label: label + 1000}, collate_fn=lambda batch: (batch, os.getpid()))
+    changed = Loader(
+        table(10), 4, transform={"label": lambda label: label + 1000}, collate_fn=lambda batch: (batch, os.getpid())
+    )
     for (got, pid), want in zip(changed, Loader(table(10), 4)):
         same([got["image"], got["label"], pid], [want["image"], want["label"].long() + 1000, os.getpid()])
 
@@ -319,5 +359,8 @@ class Pinnable(list):
 def test_pinning_is_off_the_thread(monkeypatch):
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     loader = Loader(range(5), shuffle=False, pin_memory=True, collate_fn=Pinnable)
-    got = [(row, thread is threading.current_thread(), loader.samples, loader.state_dict()["batch"]) for row, thread in loader]
+    got = [
+        (row, thread is threading.current_thread(), loader.samples, loader.state_dict()["batch"])
+        for row, thread in loader
+    ]
     assert got == [(i, False, [i], i + 1) for i in range(5)]

@@ -71,7 +71,10 @@ def test_bad_row_of_getitems_and_of_files(table):
         def __getitems__(self, rows):
             return [1 // (row - 5) for row in rows]
 
-    for data, options in (Together(10, None), {}), (table(10), {"transform": {"label": lambda label: 1 // (label - 5)}}):
+    for data, options in (
+        (Together(10, None), {}),
+        (table(10), {"transform": {"label": lambda label: 1 // (label - 5)}}),
+    ):
         with pytest.raises(ZeroDivisionError, match="row 5"):
             list(Loader(data, 10, **options))
         loader = Loader(data, 10, shuffle=False, skip_bad=1, **options)
@@ -86,7 +89,11 @@ def crash():
 
 @pytest.mark.parametrize(
     "fail, message",
-    [(crash, "SIGSEGV. in row 13"), (lambda: signal.raise_signal(9), "SIGKILL. in row 13"), (lambda: os._exit(3), "status 3 in row 13")],
+    [
+        (crash, "SIGSEGV. in row 13"),
+        (lambda: signal.raise_signal(9), "SIGKILL. in row 13"),
+        (lambda: os._exit(3), "status 3 in row 13"),
+    ],
 )
 def test_dead_worker(fail, message):
     before = left()
@@ -186,7 +193,9 @@ except KeyboardInterrupt:
 
 
 def test_signals_to_the_group_are_for_the_loop():
-    done = subprocess.run([sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, start_new_session=True, timeout=60)
+    done = subprocess.run(
+        [sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, start_new_session=True, timeout=60
+    )
     assert (done.stdout, done.stderr) == ("preempted\n[17] [18] [19]\n", "")
 
 

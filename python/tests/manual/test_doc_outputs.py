@@ -5,7 +5,11 @@ import pytest
 from pages import OF_TEST_DOCS, ROOT, examples_of, is_shown, run_examples
 
 PAGES = [path.relative_to(ROOT).as_posix() for path in sorted((ROOT / "docs").rglob("*.md"))]
-WORKED = {page: [example for example in examples_of(page) if example.shown is not None] for page in PAGES if page not in OF_TEST_DOCS}
+WORKED = {
+    page: [example for example in examples_of(page) if example.shown is not None]
+    for page in PAGES
+    if page not in OF_TEST_DOCS
+}
 
 
 def test_only_what_is_marked_may_differ():

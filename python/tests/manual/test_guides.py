@@ -71,9 +71,15 @@ class Guide:
         for rank in range(world):
             env = {}
             if line.startswith("torchrun"):
-                env.update(RANK=rank, WORLD_SIZE=world, LOCAL_WORLD_SIZE=local, MASTER_ADDR="127.0.0.1", MASTER_PORT=port)
+                env.update(
+                    RANK=rank, WORLD_SIZE=world, LOCAL_WORLD_SIZE=local, MASTER_ADDR="127.0.0.1", MASTER_PORT=port
+                )
                 env.update(GLOO_SOCKET_IFNAME="lo", SHARDFEED_CACHE=Path(f"cache-{rank // local}").absolute())
-            ranks.append(multiprocessing.get_context("fork").Process(target=run_rank, args=(line.split()[-1], rank, env, kill_after)))
+            ranks.append(
+                multiprocessing.get_context("fork").Process(
+                    target=run_rank, args=(line.split()[-1], rank, env, kill_after)
+                )
+            )
             ranks[-1].start()
         try:
             for process in ranks:
@@ -239,7 +245,9 @@ def test_pretraining(guide, torch):
     texts = {name: [f"{name} {i // 100} {i % 100} " * (1 + i % 20) for i in range(900)] for name in ("web", "code")}
     for name in texts:
         Path("raw", name).mkdir(parents=True)
-        Path("raw", name, "0.jsonl.gz").write_bytes(gzip.compress("\n".join(json.dumps({"text": text}) for text in texts[name]).encode()))
+        Path("raw", name, "0.jsonl.gz").write_bytes(
+            gzip.compress("\n".join(json.dumps({"text": text}) for text in texts[name]).encode())
+        )
 
     page.python(prepare)
     for name in texts:
@@ -259,7 +267,9 @@ def test_pretraining(guide, torch):
     _, resumed = page.python(train_on_three)
     assert min(resumed) == (0, 0, 10)
     assert {**killed, **resumed} == whole
-    torch.testing.assert_close(torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0.005)  # ranks weigh tokens differently
+    torch.testing.assert_close(
+        torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0.005
+    )  # ranks weigh tokens differently
 
 
 def test_tables(guide, torch):

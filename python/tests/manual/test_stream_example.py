@@ -39,7 +39,9 @@ def test_kill_on_two_ranks_and_resume_on_three(command, tmp_path, monkeypatch, c
     if not isinstance(cached, str):
         (pytest.fail if os.environ.get("CI") else pytest.skip)("GPT-2's tokenizer is missing: .ci/run fetches it")
     tokenizer = tokenizers.Tokenizer.from_file(cached)
-    monkeypatch.setattr(tokenizers, "Tokenizer", SimpleNamespace(from_pretrained={"distilbert/distilgpt2": tokenizer}.get))
+    monkeypatch.setattr(
+        tokenizers, "Tokenizer", SimpleNamespace(from_pretrained={"distilbert/distilgpt2": tokenizer}.get)
+    )
     monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(EXAMPLE.parent)

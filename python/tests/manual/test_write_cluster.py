@@ -111,7 +111,9 @@ def proxy_of(store):
 def cluster():
     """Yield the scheduler's address, and a function that scales the cluster and returns its workers."""
     Path("cluster.py").write_text(CLUSTER)
-    with subprocess.Popen([sys.executable, "cluster.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [sys.executable, "cluster.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
 
         def scale(count):
             print(count, file=process.stdin, flush=True)
@@ -131,7 +133,9 @@ def make_corpus(bucket):
     """Store the texts and a tokenizer. Return the size of each file."""
     tokenizers = pytest.importorskip("tokenizers")
     words = [f"w{n}" for n in range(63)]
-    tokenizer = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: n for n, word in enumerate([*words, "<|endoftext|>"])}, "w0"))
+    tokenizer = tokenizers.Tokenizer(
+        tokenizers.models.WordLevel({word: n for n, word in enumerate([*words, "<|endoftext|>"])}, "w0")
+    )
     tokenizer.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
     tokenizer.save("tokenizer.json")
     draw, sizes = random.Random(1), {}

@@ -74,7 +74,10 @@ def check_dataset():
     assert len(with_operations.weighted([1, 0, 0, 1], 6)) == 6
     documents = shardfeed.Dataset("rows.jsonl", columns=["input_ids"])
     assert int(first(shardfeed.Loader(documents.pack(36), as_="numpy"))["input_ids"].sum()) == 168
-    assert sum(len(batch.samples) for batch in shardfeed.Loader(documents.bucket(16), as_="numpy", pad={"input_ids": 0})) == 8
+    assert (
+        sum(len(batch.samples) for batch in shardfeed.Loader(documents.bucket(16), as_="numpy", pad={"input_ids": 0}))
+        == 8
+    )
 
 
 def check_loader_and_batch_and_stats():
@@ -91,7 +94,9 @@ def check_loader_and_batch_and_stats():
 
 
 def check_loader_in_a_spawned_worker():
-    loader = shardfeed.Loader("images.parquet", transform=measure, num_workers=1, multiprocessing_context="spawn", **NUMPY)
+    loader = shardfeed.Loader(
+        "images.parquet", transform=measure, num_workers=1, multiprocessing_context="spawn", **NUMPY
+    )
     assert first(loader)["number"].tolist() == ROWS
 
 
@@ -109,7 +114,10 @@ def check_stream_in_the_loop():
 
 def check_stream_in_a_worker_of_a_forkserver():
     stream = shardfeed.Stream("images.parquet", measure, length=8)
-    assert first(shardfeed.Loader(stream, num_workers=1, multiprocessing_context="forkserver", **NUMPY))["number"].tolist() == ROWS
+    assert (
+        first(shardfeed.Loader(stream, num_workers=1, multiprocessing_context="forkserver", **NUMPY))["number"].tolist()
+        == ROWS
+    )
 
 
 def check_concat_and_mix():

@@ -68,7 +68,10 @@ def everything(folder):
         batches = list(loader)
     result["own"] = [batch["x"].sum(1).tolist() for batch in batches]
     shardfeed.write(os.path.join(os.environ["SHARDFEED_CACHE"], "written"), folder, transform=noisy, num_workers=2)
-    result["written"] = [[row["id"], sum(row["noise"])] for row in shardfeed.Dataset(os.path.join(os.environ["SHARDFEED_CACHE"], "written"))]
+    result["written"] = [
+        [row["id"], sum(row["noise"])]
+        for row in shardfeed.Dataset(os.path.join(os.environ["SHARDFEED_CACHE"], "written"))
+    ]
     return {**result, "how": batches[0]["how"][0]}
 
 
@@ -82,13 +85,22 @@ def photos(folder):
     loader = shardfeed.DataLoader(dataset, 4, num_workers=1)
     got = torch.cat([images for images, _ in loader])
     want = torch.stack([image for image, _ in dataset])
-    return {"equal": torch.equal(got, want), "native": loader.stats()["native"]["samples"], "how": multiprocessing.get_start_method()}
+    return {
+        "equal": torch.equal(got, want),
+        "native": loader.stats()["native"]["samples"],
+        "how": multiprocessing.get_start_method(),
+    }
 
 
 def remembered(folder, how):
     """Return the first documents of a Stream whose transform drops those that it has seen, and the warnings."""
     lock = threading.Lock()  # which no pickle can hold
-    transform = {"loop": unseen, "worker": needs_init, "lambda": lambda row: unseen(row), "lock": lambda row: lock and unseen(row)}[how]
+    transform = {
+        "loop": unseen,
+        "worker": needs_init,
+        "lambda": lambda row: unseen(row),
+        "lock": lambda row: lock and unseen(row),
+    }[how]
     options = {"num_workers": 1, "worker_init_fn": init} if how == "worker" else {}
     data = shardfeed.Stream(os.path.join(folder, "part-1.jsonl.gz"), transform, window=22).pack(4)
     with warnings.catch_warnings(record=True) as caught, load(data, 2, shuffle=False, **options) as loader:

@@ -80,14 +80,18 @@ def write_data(folder):
     rows = [{"time": datetime.datetime(2020, 1, k + 1), "price": Decimal(k) / 4, "audio": audio} for k in ROWS]
     write_parquet(folder / "values.parquet", rows, {"audio": {"_type": "Audio"}})
 
-    (folder / "rows.jsonl").write_text("".join(json.dumps({"label": k, "input_ids": [k] * (k + 1)}) + "\n" for k in ROWS))
+    (folder / "rows.jsonl").write_text(
+        "".join(json.dumps({"label": k, "input_ids": [k] * (k + 1)}) + "\n" for k in ROWS)
+    )
     numpy.save(folder / "tokens.npy", numpy.arange(64, dtype="uint16").reshape(8, 8))
 
 
 def write_saved_objects(folder):
     photos = shardfeed.Dataset(folder / "photos")
     stream = shardfeed.Stream(folder / "photos", fresh_programs.measure, length=8)
-    with shardfeed.Loader(shardfeed.concat([photos, photos]), 2, shuffle=False, transform=fresh_programs.measure, num_workers=0) as loader:
+    with shardfeed.Loader(
+        shardfeed.concat([photos, photos]), 2, shuffle=False, transform=fresh_programs.measure, num_workers=0
+    ) as loader:
         next(iter(loader))
         (folder / "state.json").write_text(json.dumps(loader.state_dict()))
         for name, value in ("dataset", photos), ("stream", stream), ("loader", loader):
@@ -104,7 +108,9 @@ def run(tmp_path_factory, command):
     variables = dict(os.environ, PYTHONPATH=path, SHARDFEED_COMMAND=str(command))
 
     def run(*arguments):
-        done = subprocess.run([sys.executable, *arguments], cwd=folder, env=variables, capture_output=True, text=True, timeout=600)
+        done = subprocess.run(
+            [sys.executable, *arguments], cwd=folder, env=variables, capture_output=True, text=True, timeout=600
+        )
         assert done.returncode == 0, done.stderr
 
     return run
@@ -127,4 +133,7 @@ def test_launcher(run):
 @pytest.mark.parametrize("name", [*shardfeed.__all__, "DataLoader"])
 def test_public_name_has_a_program(name):
     """The program must be named after it, since one that only uses it late may have imported what it lacks."""
-    assert any(f"_{name.lower()}_" in f"{program}_" and name in function.__code__.co_names for program, function in PROGRAMS.items())
+    assert any(
+        f"_{name.lower()}_" in f"{program}_" and name in function.__code__.co_names
+        for program, function in PROGRAMS.items()
+    )

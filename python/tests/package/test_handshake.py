@@ -92,7 +92,9 @@ def test_other_builds(command, tmp_path, monkeypatch):
     program(copy, content.replace(f'__version__ = "{VERSION}"'.encode(), f'__version__ = "{newer}"'.encode()))
     assert f"is v{newer}" in refusal(monkeypatch, copy)
 
-    vax = program(tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:])  # a CPU that no emulator claims
+    vax = program(
+        tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:]
+    )  # a CPU that no emulator claims
     assert "for another kind of machine" in refusal(monkeypatch, vax)
 
     refusal(monkeypatch, program(tmp_path / "short", content[:30]))

@@ -42,7 +42,9 @@ def write(name, text):
 
 
 def python(*arguments, input="", **options):
-    return subprocess.run([sys.executable, *arguments], input=input, capture_output=True, text=True, timeout=120, **options)
+    return subprocess.run(
+        [sys.executable, *arguments], input=input, capture_output=True, text=True, timeout=120, **options
+    )
 
 
 def add_to_path(monkeypatch, folder):
@@ -76,7 +78,9 @@ def test_rank_of_old_launchers_goes_to_the_program(rank, program):
 
 def test_signals_reach_the_program():
     write("train.py", "import os, sys; print(os.getpid(), flush=True); sys.stdin.read()")
-    with subprocess.Popen([sys.executable, *LAUNCHER, "train.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [sys.executable, *LAUNCHER, "train.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
         assert int(process.stdout.readline()) == process.pid
         process.terminate()
         assert process.wait() == -signal.SIGTERM
@@ -129,14 +133,19 @@ def test_child_without_shardfeed_keeps_its_iterator():
     """The child has a stand-in for torch, since a Python without shardfeed has no packages here."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", "other"], check=True)
     write("torch/utils/data/dataloader.py", "class DataLoader:\n    def _get_iterator(self): return 'stock'")
-    write("child.py", "from torch.utils.data.dataloader import DataLoader as D; print(D()._get_iterator(), D()._get_iterator())")
+    write(
+        "child.py",
+        "from torch.utils.data.dataloader import DataLoader as D; print(D()._get_iterator(), D()._get_iterator())",
+    )
     program = f"import os, subprocess; os.environ['PYTHONPATH'] = {STARTUP!r}; subprocess.run(['other/bin/python', 'child.py'], check=True)"
     done = python(*LAUNCHER, "-c", program)
     assert (done.returncode, done.stdout) == (0, "stock stock\n")
     assert done.stderr.count("keeps PyTorch's iterator: No module named 'shardfeed'") == 1
 
 
-@pytest.mark.parametrize("options", [["--seeds=pytorch"], ["--seeds", "pytorch"], ["--local-rank=1", "--seeds=pytorch"]])
+@pytest.mark.parametrize(
+    "options", [["--seeds=pytorch"], ["--seeds", "pytorch"], ["--local-rank=1", "--seeds=pytorch"]]
+)
 def test_seeds_reach_the_program_and_its_own_option_stays(options):
     write("train.py", "import os, sys; print(os.environ['SHARDFEED_SEEDS'], *sys.argv[1:])")
     done = python(*LAUNCHER, *options, "train.py", "--seeds=3")

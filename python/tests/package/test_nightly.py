@@ -8,7 +8,10 @@ import pytest
 from nightly import variants_for_every_change
 
 VALUES = {"workers": [0, 2], "options": [{}, {"shuffle": True}, {"drop_last": True}], "seed": list(range(5))}
-VARIANTS = [SimpleNamespace(callspec=SimpleNamespace(params=dict(zip(VALUES, values)))) for values in itertools.product(*VALUES.values())]
+VARIANTS = [
+    SimpleNamespace(callspec=SimpleNamespace(params=dict(zip(VALUES, values))))
+    for values in itertools.product(*VALUES.values())
+]
 
 
 def test_each_value_keeps_every_value_of_every_parameter():

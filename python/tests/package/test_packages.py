@@ -13,9 +13,32 @@ from shardfeed._workers.reach import origin
 ROOT = Path(shardfeed.__file__).parent
 # Each may import only those before it.
 LAYERS = [
-    "_version", "_base", "_random", "_handshake", "_command", "_options", "_pace", "_batches", "_feed", "_imaging", "_data", "_workers",
-    "_deferred", "_native", "_transforms", "_running", "_frameworks", "_loading", "_dataloader", "_writing", "_consumed", "_all_ranks",
-    "_pickles", "__init__", "_launcher", "__main__",
+    "_version",
+    "_base",
+    "_random",
+    "_handshake",
+    "_command",
+    "_options",
+    "_pace",
+    "_batches",
+    "_feed",
+    "_imaging",
+    "_data",
+    "_workers",
+    "_deferred",
+    "_native",
+    "_transforms",
+    "_running",
+    "_frameworks",
+    "_loading",
+    "_dataloader",
+    "_writing",
+    "_consumed",
+    "_all_ranks",
+    "_pickles",
+    "__init__",
+    "_launcher",
+    "__main__",
 ]
 
 
@@ -42,7 +65,12 @@ def imported_layers(file):
 def test_imports_go_one_way():
     files = sorted(ROOT.rglob("*.py"))
     assert {layer_of(file) for file in files} == set(LAYERS)
-    upward = [(str(file), other) for file in files for other in imported_layers(file) if LAYERS.index(other) > LAYERS.index(layer_of(file))]
+    upward = [
+        (str(file), other)
+        for file in files
+        for other in imported_layers(file)
+        if LAYERS.index(other) > LAYERS.index(layer_of(file))
+    ]
     assert not upward
 
 
@@ -77,6 +105,8 @@ def test_a_package_may_be_installed_into_any_folder(tmp_path, monkeypatch):
 
 
 def test_an_open_iterator_is_silent_at_exit():
-    program = "import shardfeed\ndef f(): pass\nit = iter(shardfeed.Loader(list(range(12)), 4, num_workers=0))\nnext(it)"
+    program = (
+        "import shardfeed\ndef f(): pass\nit = iter(shardfeed.Loader(list(range(12)), 4, num_workers=0))\nnext(it)"
+    )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")

@@ -103,8 +103,12 @@ def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
 
 
 def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_path):
-    (tmp_path / "script.py").write_text("import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n")
-    done = subprocess.run([sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True)
+    (tmp_path / "script.py").write_text(
+        "import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n"
+    )
+    done = subprocess.run(
+        [sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True
+    )
     assert done.stdout == "once\n" and 'need a loop that starts under if __name__ == "__main__"' in done.stderr
 
 
@@ -137,27 +141,48 @@ if __name__ == "__main__":
 def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path):
     pytest.importorskip("cloudpickle")
     (tmp_path / "script.py").write_text(SET_UP_LATER)
-    (tmp_path / "settings.py").write_text("MASKS = False\ndef labels(): return {'labels': [-100, -100, 3, 3]} if MASKS else {}\n")
+    (tmp_path / "settings.py").write_text(
+        "MASKS = False\ndef labels(): return {'labels': [-100, -100, 3, 3]} if MASKS else {}\n"
+    )
     command, environment = [sys.executable, tmp_path / "script.py", folder, tmp_path / "runs"], variables(tmp_path)
     assert json.loads(subprocess.check_output([*command, "30"], env=environment)) == [[[0.5] * 4], [[-100, -100, 3, 3]]]
     assert (tmp_path / "runs").read_text() == "once"
-    done = subprocess.run([*command, "5"], env=environment, capture_output=True, text=True)  # a library's setting doesn't travel
-    assert done.returncode == 1 and "have the keys ['extra', 'input_ids', 'labels', 'weight'], but had ['input_ids'" in done.stderr
+    done = subprocess.run(
+        [*command, "5"], env=environment, capture_output=True, text=True
+    )  # a library's setting doesn't travel
+    assert (
+        done.returncode == 1
+        and "have the keys ['extra', 'input_ids', 'labels', 'weight'], but had ['input_ids'" in done.stderr
+    )
 
 
 @pytest.mark.parametrize("how", ["files", "workers"])
 def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
-    small = ["unshare", "--map-root-user", "--mount", "sh", "-ec", 'mount -t tmpfs -o size=1m tmpfs "$TMPDIR"; exec "$@"', "sh"]
+    small = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-ec",
+        'mount -t tmpfs -o size=1m tmpfs "$TMPDIR"; exec "$@"',
+        "sh",
+    ]
     environment = variables(tmp_path)
     if not shutil.which("unshare") or subprocess.run([*small, "true"], env=environment).returncode:
         pytest.skip("a small disk needs a mount namespace")
-    done = subprocess.run([*small, *PROGRAMS, "large_batches", how], env=environment, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 1 and re.search("OSError: .*o space left on device.*set TMPDIR to another folder", done.stderr), done.stderr
+    done = subprocess.run(
+        [*small, *PROGRAMS, "large_batches", how], env=environment, capture_output=True, text=True, timeout=300
+    )
+    assert done.returncode == 1 and re.search(
+        "OSError: .*o space left on device.*set TMPDIR to another folder", done.stderr
+    ), done.stderr
 
 
 def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):
     monkeypatch.setattr("shardfeed._transforms.trial.TrialProcess.call", lambda *_: None)
-    data = shardfeed.Stream(f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}).pack(4)
+    data = shardfeed.Stream(
+        f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}
+    ).pack(4)
     with load(data, 28, shuffle=False) as loader:
         assert sorted(next(iter(loader))["input_ids"][:, 0].tolist()) == list(range(3, 31))
 
@@ -175,7 +200,9 @@ def await_exit(pid):
     """Report whether a process that isn't our child ends within a minute."""
     try:
         if hasattr(select, "kqueue"):
-            return bool(select.kqueue().control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 1, 60))
+            return bool(
+                select.kqueue().control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 1, 60)
+            )
         with open(os.pidfd_open(pid)) as process:
             return bool(select.select([process], [], [], 60)[0])
     except ProcessLookupError:
@@ -186,7 +213,10 @@ def await_exit(pid):
 def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
     environment = dict(variables(tmp_path), READY=str(tmp_path / "ready"))
     os.mkfifo(tmp_path / "ready")
-    with open(tmp_path / "ready", "r+b", 0) as ready, subprocess.Popen([*PROGRAMS, "hanging", folder, how], env=environment) as loop:
+    with (
+        open(tmp_path / "ready", "r+b", 0) as ready,
+        subprocess.Popen([*PROGRAMS, "hanging", folder, how], env=environment) as loop,
+    ):
         try:
             assert select.select([ready], [], [], 120)[0]
             family = descendants(loop.pid)

@@ -21,17 +21,23 @@ HINTS = ast.parse((ROOT / "python/shardfeed/_options/hints.py").read_text(encodi
 def declared(name="Options"):
     """Return the annotation of each field of a class in hints."""
     classes = [node for node in HINTS.body if getattr(node, "name", "") in (name, "_SharedOptions")]
-    return {field.target.id: field.annotation for each in classes for field in each.body if isinstance(field, ast.AnnAssign)}
+    return {
+        field.target.id: field.annotation for each in classes for field in each.body if isinstance(field, ast.AnnAssign)
+    }
 
 
 def words(annotation):
-    return [node.value for node in ast.walk(annotation) if isinstance(node, ast.Constant) and isinstance(node.value, str)]
+    return [
+        node.value for node in ast.walk(annotation) if isinstance(node, ast.Constant) and isinstance(node.value, str)
+    ]
 
 
 def test_mypy():
     pytest.importorskip("mypy")
     pytest.importorskip("torch")
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shardfeed-mypy"  # shared with .ci/lint-python
+    cache = (
+        Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shardfeed-mypy"
+    )  # shared with .ci/lint-python
     programs = sorted((ROOT / "python/tests/package/testdata/typing").glob("*.py"))
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     command = [sys.executable, "-m", "mypy", "--cache-dir", cache, *programs]
@@ -55,20 +61,26 @@ def test_orients_are_those_of_go(tmp_path):
 def test_literals_of_images_are_accepted():
     hints = typing.get_type_hints(Images.__init__)
     for name in "crop", "interpolation", "mode":
-        choices = [each for each in (hints[name], *typing.get_args(hints[name])) if typing.get_origin(each) is typing.Literal]
+        choices = [
+            each for each in (hints[name], *typing.get_args(hints[name])) if typing.get_origin(each) is typing.Literal
+        ]
         for word in typing.get_args(choices[0]):
             images = Images(2, **{name: word})
             Loader(ROOT / "internal/compat/testdata/462510b/data/images", images={"image": images}, as_="numpy").close()
 
 
 def test_types_are_not_imported():
-    program = "import sys, shardfeed; print({'torch', 'typing_extensions', 'shardfeed._options.hints'} & set(sys.modules))"
+    program = (
+        "import sys, shardfeed; print({'torch', 'typing_extensions', 'shardfeed._options.hints'} & set(sys.modules))"
+    )
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "set()\n"
 
 
 @pytest.mark.skipif(sys.version_info < (3, 10), reason="annotations such as int | None need Python 3.10")
 @pytest.mark.parametrize("kind", [Dataset, Images, Loader, shardfeed.Stream])
 def test_annotations_resolve_at_run_time(kind):
-    methods = [each for name, each in vars(kind).items() if inspect.isfunction(each) and (name == "__init__" or name[0] != "_")]
+    methods = [
+        each for name, each in vars(kind).items() if inspect.isfunction(each) and (name == "__init__" or name[0] != "_")
+    ]
     for function in [*methods, shardfeed.concat, shardfeed.mix, shardfeed.write]:
         assert typing.get_type_hints(function).keys() == function.__annotations__.keys()

@@ -10,7 +10,9 @@ import pytest
 
 from shardfeed import Dataset, Loader, Stream, consumed, mix
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*(has to replay|ranks share|too few or too uneven|repeat|shards of the data)")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore:.*(has to replay|ranks share|too few or too uneven|repeat|shards of the data)"
+)
 
 ROWS = 60  # in each folder
 
@@ -30,7 +32,9 @@ def folders(tmp_path_factory):
 
 
 def packed(folders, weights, length=None):
-    return mix({name: Stream(folders[name], tokens, window=10).pack(16) for name in weights}, list(weights.values()), length)
+    return mix(
+        {name: Stream(folders[name], tokens, window=10).pack(16) for name in weights}, list(weights.values()), length
+    )
 
 
 def load(data, size=4, **options):
@@ -55,7 +59,11 @@ class Counted:
 
     def check(self, states):
         got = consumed(json.loads(json.dumps(states)))
-        without_passes = {name: {key: n for key, n in counts.items() if key != "passes"} for name, counts in got.items() if counts["rows"] != 0}
+        without_passes = {
+            name: {key: n for key, n in counts.items() if key != "passes"}
+            for name, counts in got.items()
+            if counts["rows"] != 0
+        }
         assert without_passes == {name: dict(counts) for name, counts in self.sources.items()}
         return got
 
@@ -66,14 +74,19 @@ def test_counts_go_through_resumes_and_changes(folders, seed):
     length = [None, 47, 47][seed]
     for _ in range(3):
         weights = {name: draw.randint(1, 3) for name in draw.sample("abc", 2)}
-        world, options = draw.choice([1, 2]), {"allow_changes": True, "tail": ["pad", "pad", "drop"][seed], "accumulation": 2}
+        world, options = (
+            draw.choice([1, 2]),
+            {"allow_changes": True, "tail": ["pad", "pad", "drop"][seed], "accumulation": 2},
+        )
         saved, states, steps = states, [], 2 * draw.randint(1, 9)
         for rank in range(world):
             with load(packed(folders, weights, length), 4 // world, rank=rank, world_size=world, **options) as loader:
                 if saved:
                     loader.load_state_dict(saved)
                     counted_before = consumed(loader.state_dict())
-                    assert all(counted_before[name]["rows"] == counts["rows"] for name, counts in consumed(saved).items())
+                    assert all(
+                        counted_before[name]["rows"] == counts["rows"] for name, counts in consumed(saved).items()
+                    )
                 batches = (batch for _ in range(9) for batch in loader)
                 counted.take(batches, list(weights), steps)
                 states.append(loader.state_dict())
@@ -148,7 +161,10 @@ def test_lost_counts_give_none(folders):
     assert consumed(later)["a"]["tokens"] > consumed(states)["a"]["tokens"] > 0
     with pytest.raises(ValueError, match="batch=6.*give consumed the states"):
         consumed([states[0], later[1]])
-    released = [{**state, "bookmarks": " ".join(word for word in state["bookmarks"].split() if word[0] != "#")} for state in states]
+    released = [
+        {**state, "bookmarks": " ".join(word for word in state["bookmarks"].split() if word[0] != "#")}
+        for state in states
+    ]
     assert consumed(released) == {"a": {"rows": 12, "passes": 0, "tokens": None, "padding": None}}
     for saved in released, [states[0]] * 2:
         assert consumed(run(saved)) == {"a": {**consumed(later)["a"], "rows": 24, "tokens": None, "padding": None}}
@@ -158,7 +174,11 @@ def test_lost_counts_give_none(folders):
 def test_mixtures_of_datasets_are_computed(folders, order):
     counted, state = Counted(), None
     for weights, steps in ({"a": 1, "b": 3}, 37), ({"b": 1, "c": 2}, 11):
-        loader = load(mix({name: Dataset(folders[name]) for name in weights}, list(weights.values()), 50), order=order, allow_changes=True)
+        loader = load(
+            mix({name: Dataset(folders[name]) for name in weights}, list(weights.values()), 50),
+            order=order,
+            allow_changes=True,
+        )
         if state:
             loader.load_state_dict(state)
         counted.take((batch for _ in range(9) for batch in loader), list(weights), steps)
@@ -180,7 +200,12 @@ def test_states_without_names(folders):
 def test_states_that_cannot_tell(folders):
     state = load(folders["a"]).state_dict()
     own = load(folders["a"], sampler=range(8)).state_dict()
-    for bad, message in ([], "empty"), (own, "sampler of your own"), ({"version": 1, "position": ""}, "DataLoader"), ({"epoch": 0}, "has no"):
+    for bad, message in (
+        ([], "empty"),
+        (own, "sampler of your own"),
+        ({"version": 1, "position": ""}, "DataLoader"),
+        ({"epoch": 0}, "has no"),
+    ):
         with pytest.raises(ValueError, match=message):
             consumed(bad)
     with pytest.raises(ValueError, match="damaged"):

@@ -45,7 +45,11 @@ def write(folder, suffix, first=1, damaged=False):
         elif suffix == "arrow":
             pyarrow.feather.write_feather(table, path, "uncompressed", chunksize=7)
         elif suffix == "jsonl":
-            path.write_text("".join(('{"id": oops}' if k in bad else json.dumps(row)) + "\n" for k, row in enumerate(table.to_pylist())))
+            path.write_text(
+                "".join(
+                    ('{"id": oops}' if k in bad else json.dumps(row)) + "\n" for k, row in enumerate(table.to_pylist())
+                )
+            )
         elif suffix == "csv":
             path.write_text("id,x\n" + "".join(f"{n},1{',2,3' * (k in bad[1:])}\n" for k, n in enumerate(numbers)))
         elif suffix == "txt":
@@ -72,7 +76,10 @@ def stored(file):
     with open(file, errors="replace") as lines:
         if suffix == "csv":
             return [int(row["id"]) for row in csv.DictReader(lines)]
-        return [None if "oops" in line or "\ufffd" in line else int(line) if suffix == "txt" else json.loads(line)["id"] for line in lines]
+        return [
+            None if "oops" in line or "\ufffd" in line else int(line) if suffix == "txt" else json.loads(line)["id"]
+            for line in lines
+        ]
 
 
 def numbers_at(origins):
@@ -82,7 +89,10 @@ def numbers_at(origins):
 def numbers_in(batch):
     """Return the numbers of the documents in each row."""
     if "position_ids" in batch:
-        return [[int(n) for n in ids[positions == 0] if n] for ids, positions in zip(batch["input_ids"], batch["position_ids"])]
+        return [
+            [int(n) for n in ids[positions == 0] if n]
+            for ids, positions in zip(batch["input_ids"], batch["position_ids"])
+        ]
     column = next(name for name in ("id", "text", "cls") if name in batch)
     return [[int(n)] for n in batch[column]]
 
@@ -212,7 +222,9 @@ VIEWS = {
     "concat": lambda a, b: shardfeed.concat([a, b]),
     "mix": lambda a, b: shardfeed.mix([a, b], [1, 2]),
     "pack": lambda a, b: a.pack(LENGTH),
-    "pack of a selection": lambda a, b: shardfeed.concat([a, b]).select(range(1, 150, 2)).pack(LENGTH, strategy="concat"),
+    "pack of a selection": lambda a, b: (
+        shardfeed.concat([a, b]).select(range(1, 150, 2)).pack(LENGTH, strategy="concat")
+    ),
     "mix of packed": lambda a, b: shardfeed.mix([a.pack(LENGTH), b.pack(LENGTH)], [1, 1]),
     "bucket": lambda a, b: shardfeed.concat([a, b]).bucket(64),
 }
@@ -222,7 +234,10 @@ VIEWS = {
 @pytest.mark.parametrize("transform", [None, same])
 def test_origins_follow_the_operations_of_datasets(tmp_path, view, transform):
     columns = None if "pack" in view or view == "bucket" else ["id"]
-    a, b = Dataset(write(tmp_path / "a", "parquet"), columns=columns), Dataset(write(tmp_path / "b", "parquet", 1001), columns=columns)
+    a, b = (
+        Dataset(write(tmp_path / "a", "parquet"), columns=columns),
+        Dataset(write(tmp_path / "b", "parquet", 1001), columns=columns),
+    )
     for batch in check(load(VIEWS[view](a, b), 1 if view == "bucket" else 4, transform=transform)):
         for source, file, _ in sum(batch.origins, []):
             assert source == file.startswith(str(tmp_path / "b"))
@@ -240,14 +255,21 @@ def test_a_replacement_has_its_own_origin(tmp_path, kind, workers):
     check(load(data, transform=fails_for_some, num_workers=workers))
 
 
-@pytest.mark.parametrize(("transform", "batched", "workers"), [(one_by_one, False, 0), (one_by_one, False, 1), (together_and_named, True, 0)])
+@pytest.mark.parametrize(
+    ("transform", "batched", "workers"), [(one_by_one, False, 0), (one_by_one, False, 1), (together_and_named, True, 0)]
+)
 def test_a_named_mixture_of_packed_streams(tmp_path, transform, batched, workers):
     sources = {
-        "web": Stream(write(tmp_path / "web", "jsonl", damaged=True), transform, batched=batched, skip_bad=20).pack(LENGTH),
+        "web": Stream(write(tmp_path / "web", "jsonl", damaged=True), transform, batched=batched, skip_bad=20).pack(
+            LENGTH
+        ),
         "books": Dataset(write(tmp_path / "books", "parquet", 1001)).pack(LENGTH),
     }
     batches = check(load(shardfeed.mix(sources, {"web": 3, "books": 1}), num_workers=workers), 60)
-    assert {(source, file.split("/")[-2]) for batch in batches for row in batch.origins for source, file, _ in row} == {("web", "web"), ("books", "books")}
+    assert {(source, file.split("/")[-2]) for batch in batches for row in batch.origins for source, file, _ in row} == {
+        ("web", "web"),
+        ("books", "books"),
+    }
 
 
 def test_the_key_of_a_batched_transform_is_no_column(tmp_path):
@@ -280,7 +302,9 @@ def test_a_batched_transform_that_does_not_say_gets_candidates(tmp_path):
         assert not next(iter(loader)).origins[0][0].exact  # although the counts are equal
 
 
-@pytest.mark.parametrize("last", [numpy.array([5, 5], "int64"), [5, 5], numpy.array([5, 0, 5, 0], "int32")[::2], numpy.array([5, 5], ">i4")])
+@pytest.mark.parametrize(
+    "last", [numpy.array([5, 5], "int64"), [5, 5], numpy.array([5, 0, 5, 0], "int32")[::2], numpy.array([5, 5], ">i4")]
+)
 def test_a_batched_transform_may_return_unlike_arrays(tmp_path, last):
     def arrays(rows):
         return [{"input_ids": numpy.array([7], "int32")} for _ in range(LENGTH - 2)] + [{"input_ids": last}]
@@ -291,7 +315,9 @@ def test_a_batched_transform_may_return_unlike_arrays(tmp_path, last):
 
 def test_origins_can_be_turned_on_after_a_checkpoint(tmp_path):
     folder = write(tmp_path, "jsonl", damaged=True)
-    with Loader(Stream(folder, together, batched=True, window=9, skip_bad=20).pack(LENGTH), 4, as_="numpy", num_workers=0) as loader:
+    with Loader(
+        Stream(folder, together, batched=True, window=9, skip_bad=20).pack(LENGTH), 4, as_="numpy", num_workers=0
+    ) as loader:
         batches = iter(loader)
         list(islice(batches, 7))
         state = loader.state_dict()

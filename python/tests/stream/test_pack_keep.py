@@ -72,7 +72,11 @@ def numbers_in(batch):
 
 def check(batch, make=document, names=KEEP):
     for name in names:
-        values = [np.atleast_1d(value) for number in numbers_in(batch) if (value := make(number).get(name)) is not None and np.size(value)]
+        values = [
+            np.atleast_1d(value)
+            for number in numbers_in(batch)
+            if (value := make(number).get(name)) is not None and np.size(value)
+        ]
         if values:
             np.testing.assert_array_equal(np.asarray(batch[name]), np.concatenate(values), strict=True)
         else:
@@ -99,14 +103,18 @@ def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flat
         check(batch)
 
 
-@pytest.mark.parametrize(("nothing", "batched"), [("missing", False), ("missing", True), (None, True), (np.zeros((0, 9)), False)], ids=str)
+@pytest.mark.parametrize(
+    ("nothing", "batched"), [("missing", False), ("missing", True), (None, True), (np.zeros((0, 9)), False)], ids=str
+)
 def test_the_first_documents_may_have_no_image(tmp_path, nothing, batched):
     def make(number):
         if number > 600:
             return document(number)
         return text(number) if isinstance(nothing, str) else {**text(number), **dict.fromkeys(KEEP, nothing)}
 
-    read = batches(stream(tmp_path, make, range(1, 701), batched, window=100).pack(LENGTH, keep=KEEP), 18, 8, order="sequential")
+    read = batches(
+        stream(tmp_path, make, range(1, 701), batched, window=100).pack(LENGTH, keep=KEEP), 18, 8, order="sequential"
+    )
     assert "pixel_values" not in read[0] and "pixel_values" in read[-1]
     for batch in read:
         check(batch, make)
@@ -132,11 +140,17 @@ def test_nulls_and_nested_lists_of_parquet(tmp_path):
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
 
     def make(number):
-        return {**document(number), "size": np.array([number, 2], "int32") if number % 3 else None, "weight": np.float32(number)}
+        return {
+            **document(number),
+            "size": np.array([number, 2], "int32") if number % 3 else None,
+            "weight": np.float32(number),
+        }
 
     def column(name, kind):
         values = [make(number)[name] for number in range(1, 61)]
-        return pa.array([None if value is None or not np.size(value) else np.asarray(value).tolist() for value in values], kind)
+        return pa.array(
+            [None if value is None or not np.size(value) else np.asarray(value).tolist() for value in values], kind
+        )
 
     kinds = {"pixel_values": pa.list_(pa.list_(pa.float32())), "size": pa.list_(pa.int32(), 2), "weight": pa.float32()}
     table = pa.table({name: column(name, kind) for name, kind in {"input_ids": pa.list_(pa.int32()), **kinds}.items()})
@@ -175,7 +189,9 @@ def test_tensors_keep_their_types(tmp_path, options):
         images = torch.arange(number % 3 * 12).reshape(-1, 2, 3, 2).permute(0, 2, 3, 1) + number
         return {**text(number), "list": list(images), **{name: images.to(dtype) for name, dtype in types.items()}}
 
-    for batch in batches(stream(tmp_path, make).pack(LENGTH, keep=["list", *types]), as_="torch", device="cpu", **options):
+    for batch in batches(
+        stream(tmp_path, make).pack(LENGTH, keep=["list", *types]), as_="torch", device="cpu", **options
+    ):
         want = torch.cat([make(number)["torch.uint8"] for number in numbers_in(batch)])
         for name, dtype in {"list": torch.int64, **types}.items():
             assert batch[name].dtype == dtype and torch.equal(batch[name], want.to(dtype))
@@ -220,7 +236,9 @@ def test_positions_stay_with_their_tokens(tmp_path, source, axes, form, flatten,
     plain = source(tmp_path, text, range(2001, 2040)).pack(LENGTH, flatten=flatten)
     for batch in batches(mix([plain, own], [2, 1]), **options):
         runs = [(number, len(list(run))) for row in batch["input_ids"].reshape(2, -1) for number, run in groupby(row)]
-        parts = [positions_of(number, axes) if 0 < number < 1000 else np.tile(np.arange(n), (axes, 1)) for number, n in runs]
+        parts = [
+            positions_of(number, axes) if 0 < number < 1000 else np.tile(np.arange(n), (axes, 1)) for number, n in runs
+        ]
         shape = batch["input_ids"].shape if axes == 1 else (axes, *batch["input_ids"].shape)
         np.testing.assert_array_equal(batch["position_ids"], np.concatenate(parts, 1).reshape(shape), strict=True)
         assert np.diff(batch["cu_seq_lens_q"]).tolist() == [n for _, n in runs]
@@ -246,10 +264,14 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
 @pytest.mark.parametrize("keep", [KEEP, []])
 def test_long_documents_are_dropped(tmp_path, source, keep):
     with pytest.warns(UserWarning, match="pack leaves out") as caught:
-        read = batches(source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8)
+        read = batches(
+            source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8
+        )
     [dropped] = [str(each.message) for each in caught if "longer than a row" in str(each.message)]
     assert source is not stored or "6 of 60 documents" in dropped
-    assert {number for batch in read for number in numbers_in(batch)} == {number for number in range(1, 61) if number % 10}
+    assert {number for batch in read for number in numbers_in(batch)} == {
+        number for number in range(1, 61) if number % 10
+    }
     for batch in read:
         check(batch, names=keep)
 
@@ -262,7 +284,12 @@ def test_pack_warns_once_of_what_it_changes(tmp_path, source):
 
     messages = said(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), "pack ", steps=20)
     assert len(messages) == 4
-    for part in 'out column "pixel_values"', 'out column "image_grid_thw"', 'replaces column "position_ids"', "splits a document":
+    for part in (
+        'out column "pixel_values"',
+        'out column "image_grid_thw"',
+        'replaces column "position_ids"',
+        "splits a document",
+    ):
         assert sum(part in message for message in messages) == 1
 
 
@@ -278,7 +305,10 @@ def test_a_resume_notices_dropping(tmp_path, source):
     with load(source(tmp_path, text).pack(LENGTH), 2) as first:
         next(iter(first))
         state = first.state_dict()
-    with load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second, pytest.raises(ValueError, match="longer than a row"):
+    with (
+        load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second,
+        pytest.raises(ValueError, match="longer than a row"),
+    ):
         second.load_state_dict(state)
 
 
@@ -286,7 +316,10 @@ def test_other_pixels_are_no_change_for_a_resume(tmp_path):
     def brighter(number):
         return {**document(number), "pixel_values": document(number)["pixel_values"].astype("uint8") + 1}
 
-    with load(stream(tmp_path).pack(LENGTH, keep=KEEP), 2) as first, load(stream(tmp_path, brighter).pack(LENGTH, keep=KEEP), 2) as second:
+    with (
+        load(stream(tmp_path).pack(LENGTH, keep=KEEP), 2) as first,
+        load(stream(tmp_path, brighter).pack(LENGTH, keep=KEEP), 2) as second,
+    ):
         loop = iter(first)
         next(loop)
         second.load_state_dict(first.state_dict())
@@ -325,8 +358,12 @@ def test_an_odd_document_is_named(tmp_path, odd, why, window):
 
 def test_sources_with_other_axes_are_refused(tmp_path):
     first = stored(tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 6), "float32")})
-    other = stored(tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 5), "float32")}, range(101, 110))
-    with pytest.raises(ValueError, match=r"source 1 .*pixel_values.* has the shape \[5\] after its first axis, and \[6\]"):
+    other = stored(
+        tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 5), "float32")}, range(101, 110)
+    )
+    with pytest.raises(
+        ValueError, match=r"source 1 .*pixel_values.* has the shape \[5\] after its first axis, and \[6\]"
+    ):
         mix([source.pack(LENGTH, keep=["pixel_values"]) for source in (first, other)], [1, 1])
 
 

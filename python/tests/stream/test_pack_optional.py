@@ -87,11 +87,16 @@ def test_all_token_types_have_one_length(source, kind):
 
 
 @pytest.mark.parametrize("kind", ["transform", "written", "written stream"])
-@pytest.mark.parametrize("nothing, dtype, every", [(None, "int64", 11), ([], "int32", 3), (None, "uint8", 3), (None, "bool", 3)])
+@pytest.mark.parametrize(
+    "nothing, dtype, every", [(None, "int64", 11), ([], "int32", 3), (None, "uint8", 3), (None, "bool", 3)]
+)
 def test_arrays_beside_empty_values(source, kind, nothing, dtype, every):
     rows = documents(has=lambda n: n % every == 0)
     for row in rows.values():
-        row.update(input_ids=numpy.array(row["input_ids"]), token_type_ids=numpy.array(row[TYPES], dtype) if TYPES in row else nothing)
+        row.update(
+            input_ids=numpy.array(row["input_ids"]),
+            token_type_ids=numpy.array(row[TYPES], dtype) if TYPES in row else nothing,
+        )
     check(source(kind, rows).pack(32), rows, num_workers=2 * (kind == "transform"))
 
 
@@ -202,7 +207,13 @@ def test_mixture_needs_fill_for_other_columns(source, kind, filled):
 @pytest.mark.parametrize("fill", [0, 1])
 def test_a_filled_loss_mask(source, kind, fill):
     both = documents("answer", has=lambda n: n > 40), documents(has=lambda n: False, first=1000)
-    data = mix([source(one, rows, fill={"answer": fill}).pack(32, loss_mask="answer") for one, rows in zip([kind, "transform"], both)], [1, 1])
+    data = mix(
+        [
+            source(one, rows, fill={"answer": fill}).pack(32, loss_mask="answer")
+            for one, rows in zip([kind, "transform"], both)
+        ],
+        [1, 1],
+    )
     check(data, {**both[0], **both[1]}, "answer", fill)
     for batch in batches(data):
         counts = (batch["answer"] > 0) & (batch["position_ids"] > 0)
@@ -219,7 +230,9 @@ def test_a_position_from_before_the_column_was_packed(source):
         row[TYPES] = types[n]
     with Loader(data, 2, as_="numpy", num_workers=0) as loader:
         loader.load_state_dict(steps[2][1])
-        assert [batch["input_ids"].tolist() for batch in islice(loader, 6) if TYPES in batch] == [ids for ids, _ in steps[3:]]
+        assert [batch["input_ids"].tolist() for batch in islice(loader, 6) if TYPES in batch] == [
+            ids for ids, _ in steps[3:]
+        ]
 
 
 @pytest.mark.parametrize("column", ["input_ids", "labels", TYPES, "weights"])
@@ -233,7 +246,11 @@ def test_arrays_with_an_axis_for_the_batch_are_not_dropped_in_silence(column, tm
 
 
 @pytest.mark.parametrize(
-    "kind, form", [*product(["json", "json stream"], ["booleans", "null", "scalar", "short"]), *product(["written", "written stream"], ["batch axis", "short"])]
+    "kind, form",
+    [
+        *product(["json", "json stream"], ["booleans", "null", "scalar", "short"]),
+        *product(["written", "written stream"], ["batch axis", "short"]),
+    ],
 )
 def test_a_mixture_does_not_fill_over_stored_values(source, kind, form):
     warnings.filterwarnings("ignore", ".*pack leaves out")
@@ -241,7 +258,13 @@ def test_a_mixture_does_not_fill_over_stored_values(source, kind, form):
     stored = {}
     for n, row in odd.items():
         ones = [1] * len(row["input_ids"])
-        forms = {"booleans": [True] * len(ones), "null": [*ones[1:], None], "batch axis": numpy.array([ones]), "scalar": 1, "short": ones[1:]}
+        forms = {
+            "booleans": [True] * len(ones),
+            "null": [*ones[1:], None],
+            "batch axis": numpy.array([ones]),
+            "scalar": 1,
+            "short": ones[1:],
+        }
         stored[n] = {**row, TYPES: forms[form]}
     other = source(kind, good).pack(32)
     with pytest.raises(Exception, match=f"{TYPES}.*(a number for each token|values for .* tokens)"):
@@ -289,7 +312,10 @@ def test_a_source_takes_only_a_fill_on_which_the_others_agree(source, kind):
     weighted, text = documents("weights", has=lambda n: True), documents(has=lambda n: False, first=1000)
 
     def mixture(*fills):
-        return mix([source(kind, text).pack(32), *(source(kind, weighted, fill={"weights": fill}).pack(32) for fill in fills)], [1, 1, 1])
+        return mix(
+            [source(kind, text).pack(32), *(source(kind, weighted, fill={"weights": fill}).pack(32) for fill in fills)],
+            [1, 1, 1],
+        )
 
     with pytest.raises(ValueError, match="sources differ.*only in the sources that have the column"):
         batches(mixture(3, 4))

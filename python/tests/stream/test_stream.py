@@ -14,7 +14,19 @@ import pytest
 import shardfeed
 from shardfeed import Dataset, Images, Stream, mix
 from shardfeed._transforms.pickled import digest
-from stream_data import FEW_LANES, SIZES, flat, load, on_ranks, take, text_of, together, tokenize, tokens_of, write_files
+from stream_data import (
+    FEW_LANES,
+    SIZES,
+    flat,
+    load,
+    on_ranks,
+    take,
+    text_of,
+    together,
+    tokenize,
+    tokens_of,
+    write_files,
+)
 
 ROWS = sum(SIZES)
 
@@ -116,7 +128,11 @@ def test_constructors_run_no_transform(web):
 
 
 def noisy(row):
-    return None if row["id"] % 5 == 0 else {"input_ids": [1000 + row["id"], random.randrange(1000), numpy.random.randint(1000)]}
+    return (
+        None
+        if row["id"] % 5 == 0
+        else {"input_ids": [1000 + row["id"], random.randrange(1000), numpy.random.randint(1000)]}
+    )
 
 
 @pytest.mark.parametrize("packed", [False, True])
@@ -132,7 +148,9 @@ def test_steps_are_the_same_on_any_ranks_and_workers(web, code, packed):
 def documents(batch):
     """Return the documents of a packed batch, and check the other columns by them."""
     found = []
-    for tokens, positions, labels in zip(*(batch[name].tolist() for name in ("input_ids", "position_ids", "labels")), strict=True):
+    for tokens, positions, labels in zip(
+        *(batch[name].tolist() for name in ("input_ids", "position_ids", "labels")), strict=True
+    ):
         used = [token for token in tokens if token != -1]
         starts = [at for at, token in enumerate(used) if token >= 1000]
         row = [used[start:end] for start, end in zip(starts, [*starts[1:], None], strict=True)]
@@ -149,8 +167,13 @@ def test_packed_rows_have_each_document_once(web, tmp_path):
     assert sorted(flat(map(documents, batches))[: len(want)]) == want
     shardfeed.write(tmp_path / "tokens", [{"input_ids": tokens} for tokens in want])
     for flatten in False, True:
-        ours, theirs = (next(iter(load(data.pack(32, flatten=flatten)))) for data in (Stream(web, tokenize), Dataset(tmp_path / "tokens")))
-        assert {name: type(value) for name, value in ours.items()} == {name: type(value) for name, value in theirs.items()}
+        ours, theirs = (
+            next(iter(load(data.pack(32, flatten=flatten))))
+            for data in (Stream(web, tokenize), Dataset(tmp_path / "tokens"))
+        )
+        assert {name: type(value) for name, value in ours.items()} == {
+            name: type(value) for name, value in theirs.items()
+        }
         assert (ours["input_ids"].shape, ours["labels"].dtype) == (theirs["input_ids"].shape, theirs["labels"].dtype)
 
 
@@ -248,7 +271,9 @@ def test_the_next_epoch_goes_on_where_one_ended(web):
     want = take(load(Stream(web, window=10)), 12)
     loader = load(Stream(web, length=24, window=10))
     assert len(loader) == 4
-    assert [(batch.epoch, batch["id"].tolist()) for _ in range(3) for batch in loader] == [(k // 4, ids) for k, ids in enumerate(want)]
+    assert [(batch.epoch, batch["id"].tolist()) for _ in range(3) for batch in loader] == [
+        (k // 4, ids) for k, ids in enumerate(want)
+    ]
     loader.set_epoch(1)
     assert take(loader, 4) == want[4:8]
     assert len(load(Stream(web, tokenize, 30).pack(16))) == 5
@@ -261,7 +286,10 @@ def test_ranks_take_equally_many_steps(web, transform):
     want = take(load(stream), 8)
     assert list(map(len, want)) == [6, 6, 6, 2] * 2
     ranks = [[*loader, *loader] for loader in on_ranks(stream, 3)]
-    assert [flat(batch["id"][: len(batch["id"]) - batch.padded].tolist() for batch in step) for step in zip(*ranks, strict=True)] == want
+    assert [
+        flat(batch["id"][: len(batch["id"]) - batch.padded].tolist() for batch in step)
+        for step in zip(*ranks, strict=True)
+    ] == want
 
 
 @pytest.mark.parametrize("transform", [None, dict])
@@ -278,10 +306,19 @@ def test_mix_takes_streams_beside_datasets_and_paths(web, code, tmp_path, transf
 
 
 def test_each_stream_of_a_mixture_has_its_transform(web, code):
-    data = mix([Stream(web, lambda row: {**row, "text": "first"}), Stream(web), Stream(code, lambda row: {**row, "text": "last"})], [1, 1, 1])
+    data = mix(
+        [
+            Stream(web, lambda row: {**row, "text": "first"}),
+            Stream(web),
+            Stream(code, lambda row: {**row, "text": "last"}),
+        ],
+        [1, 1, 1],
+    )
     batch = next(iter(load(data, 24)))
     assert set(batch.sources) == {0, 1, 2}
-    assert batch["text"] == [("first", text_of(number), "last")[source] for number, source in zip(batch["id"], batch.sources, strict=True)]
+    assert batch["text"] == [
+        ("first", text_of(number), "last")[source] for number, source in zip(batch["id"], batch.sources, strict=True)
+    ]
 
 
 def test_the_length_of_a_mixture(web, code):
@@ -307,4 +344,7 @@ def test_repr(web, code):
     packed = Stream(web, tokenize, 100).pack(16)
     assert repr(packed) == f"Stream('{web}', transform=tokenize, length=100).pack(16)"
     data = mix({"web": Stream(web, lanes=2), "code": Dataset(code).select([1])}, [3, 1], 40)
-    assert repr(data) == f"mix({{'web': Stream('{web}', lanes=2), 'code': Dataset('{code}').select(...)}}, [3.0, 1.0], length=40)"
+    assert (
+        repr(data)
+        == f"mix({{'web': Stream('{web}', lanes=2), 'code': Dataset('{code}').select(...)}}, [3.0, 1.0], length=40)"
+    )

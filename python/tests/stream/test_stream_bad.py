@@ -165,7 +165,9 @@ def test_a_changed_listing(tmp_path):
 @pytest.mark.parametrize("transform", [None, dict])
 def test_skip_bad_covers_damaged_rows(tmp_path, transform, capfd):
     write_files(tmp_path, 0, [10, 10])
-    (tmp_path / "part-2.jsonl.gz").write_bytes(gzip.compress(b'{"id": 20, "text": "a"}\n{"id": 21, "te\n{"id": 22, "text": "a"}\n'))
+    (tmp_path / "part-2.jsonl.gz").write_bytes(
+        gzip.compress(b'{"id": 20, "text": "a"}\n{"id": 21, "te\n{"id": 22, "text": "a"}\n')
+    )
     with pytest.raises((ValueError, OSError), match="part-2.jsonl.gz"):
         take(load(Stream(tmp_path, transform)), 20)
     capfd.readouterr()

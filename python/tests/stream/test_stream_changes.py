@@ -25,7 +25,9 @@ def web(tmp_path_factory):
 
 
 def sizes_of(folder):
-    return {row["id"]: row["size"] for file in folder.iterdir() for row in map(json.loads, file.read_text().splitlines())}
+    return {
+        row["id"]: row["size"] for file in folder.iterdir() for row in map(json.loads, file.read_text().splitlines())
+    }
 
 
 def stream(folder, batched=False, every=10**9, length=2048, **options):

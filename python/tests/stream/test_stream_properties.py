@@ -163,7 +163,9 @@ class Source:
         if is_skipped:
             self.skipped[sample] = values
         else:
-            self.skipped = {other: row for other, row in self.skipped.items() if not sample - sample % LANE_ROWS <= other < sample}
+            self.skipped = {
+                other: row for other, row in self.skipped.items() if not sample - sample % LANE_ROWS <= other < sample
+            }
 
 
 class History:
@@ -186,7 +188,9 @@ class History:
         self.stage = None, None  # the global batch and the weights
         self.events = [f"length {self.length} {self.strategy}"]
         for name, source in self.sources.items():
-            self.events.append(f"{name}: {source.lanes} lanes, window {source.window}, blocked {source.blocked}, weight {source.weight}")
+            self.events.append(
+                f"{name}: {source.lanes} lanes, window {source.window}, blocked {source.blocked}, weight {source.weight}"
+            )
             source.always = set(source.documents())
 
     def write(self, folder, first):
@@ -195,10 +199,19 @@ class History:
         files = draw.randint(*scale.files)
         window = None if self.length and draw.random() < scale.default_windows else draw.randint(*scale.window)
         ballast = "" if window else "." * BALLAST
-        source = Source(folder, draw.randint(1, min(files, self.global_batch())), window, draw.choice(scale.filters), draw.randint(1, 3))
+        source = Source(
+            folder,
+            draw.randint(1, min(files, self.global_batch())),
+            window,
+            draw.choice(scale.filters),
+            draw.randint(1, 3),
+        )
         for file in range(files):
             count = draw.randint(*scale.rows)
-            lines = [json.dumps({"id": first + i, "text": "x" * draw.randint(1, 20), "notes": ballast}) + "\n" for i in range(count)]
+            lines = [
+                json.dumps({"id": first + i, "text": "x" * draw.randint(1, 20), "notes": ballast}) + "\n"
+                for i in range(count)
+            ]
             first += count
             if file == 0:
                 lines, source.tail = lines[: scale.unrepaired], "".join(lines[scale.unrepaired :])
@@ -251,7 +264,9 @@ class History:
             self.cut(each)
         if self.more and kind != "nothing" and self.more.random() < 0.5:
             self.change_lanes(source)
-        self.events.append(f"change {kind} in {source.folder.name}: length {self.length}, blocked {source.blocked}, weight {source.weight}")
+        self.events.append(
+            f"change {kind} in {source.folder.name}: length {self.length}, blocked {source.blocked}, weight {source.weight}"
+        )
         return kind != "nothing"
 
     def change_lanes(self, source: Source) -> None:
@@ -296,7 +311,9 @@ class History:
             documents = [document for document, _ in groupby(document_of(value) for value in values if value)]
             assert documents, "a row has only padding"
             name = self.name_of(values[0])
-            assert [(source, rows_of(file)[row]["id"]) for source, file, row in origins] == [(name, document) for document in documents]
+            assert [(source, rows_of(file)[row]["id"]) for source, file, row in origins] == [
+                (name, document) for document in documents
+            ]
             assert len(values) == (self.length or 1)
             found.append((name, tuple(values)))
         assert len(found) == len(batch["input_ids"])
@@ -310,8 +327,12 @@ class History:
         """Check rows that the run has given or skipped."""
         for name, values in rows:
             for value in filter(None, values):
-                assert is_kept(document_of(value), self.sources[name].blocked), f"the blocked document {document_of(value)} has come"
-                assert value not in self.seen or value in self.may_return, f"document {document_of(value)} has come twice in one pass"
+                assert is_kept(document_of(value), self.sources[name].blocked), (
+                    f"the blocked document {document_of(value)} has come"
+                )
+                assert value not in self.seen or value in self.may_return, (
+                    f"document {document_of(value)} has come twice in one pass"
+                )
                 self.may_return.discard(value)
                 self.seen.add(value)
                 self.sources[name].fresh.add(document_of(value))
@@ -341,7 +362,9 @@ class History:
         skipped = range(first, draw.choice((first, draw.randint(first, steps))))
         batches = [i for i in range(steps * accumulation) if i // accumulation not in skipped]
         kill = draw.choice((None, draw.choice(batches)))  # after this batch
-        self.events.append(f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, allow_changes={allow_changes}")
+        self.events.append(
+            f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, allow_changes={allow_changes}"
+        )
 
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
             expected, samples = zip(*[(self.rows(batch), list(alone.samples)) for batch in islice(alone, steps)])
@@ -417,7 +440,9 @@ class History:
 
         A run in the stored order gives one pass after another. It has the same seeds if the source has the same place in the mixture.
         """
-        streams = {each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()}
+        streams = {
+            each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()
+        }
         data = streams[0] if 0 in streams else mix(streams, [1 if each == name else 1e-12 for each in streams])
         missing = {first_token(value) for value in self.seen if self.name_of(value) == name}
         passes, times = {}, Counter()
@@ -450,8 +475,12 @@ class History:
         passes = counts["passes"]
         source, pass_of = self.sources[name], self.passes_of(name)
         lengths = {document: length if self.length else 1 for document, length in source.documents().items()}
-        whole = Counter({(document, number): lengths[document] for document in source.always for number in range(passes)})
-        came = Counter((document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name)
+        whole = Counter(
+            {(document, number): lengths[document] for document in source.always for number in range(passes)}
+        )
+        came = Counter(
+            (document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name
+        )
         lost = whole - came
         left_out = counts.get("left_out", 0)
         if not source.was_repaired:  # then only the rest of a document that a new filter blocks is left out
@@ -464,7 +493,9 @@ class History:
         begun = self.pass_begun(source, pass_of)
         assert passes >= begun, f"all lanes of {name} have begun pass {begun}"
         if self.scale is SCALES["large"]:
-            assert begun > 0 and sum(whole.values()) > source.skipped_again, "the source is too small for these checks to fail"
+            assert begun > 0 and sum(whole.values()) > source.skipped_again, (
+                "the source is too small for these checks to fail"
+            )
 
 
 def run(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
@@ -492,4 +523,6 @@ def test_history(seed, scale, tmp_path):
 @pytest.mark.parametrize("seed", RARE)
 def test_rare_history(seed: int, tmp_path: Path) -> None:
     events = "\n".join(run(seed, "small", tmp_path, is_rare=True).events)
-    assert zlib.crc32(events.encode()) == RARE[seed], "the seed gives another history now: keep the order and ranges of the draws"
+    assert zlib.crc32(events.encode()) == RARE[seed], (
+        "the seed gives another history now: keep the order and ranges of the draws"
+    )

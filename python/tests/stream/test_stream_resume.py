@@ -142,7 +142,13 @@ def test_allow_changes_goes_on_in_each_source(folders):
         return mix({name: Stream(folders[name], dict, lanes=6, window=WINDOW) for name in weights}, weights, length)
 
     state, seen = None, []
-    legs = ({"a": 3, "b": 1}, None), ({"a": 1, "b": 3}, None), ({"c": 1, "a": 1}, None), ({"b": 1, "c": 1}, 24), ({"b": 1, "c": 1}, 60)
+    legs = (
+        ({"a": 3, "b": 1}, None),
+        ({"a": 1, "b": 3}, None),
+        ({"c": 1, "a": 1}, None),
+        ({"b": 1, "c": 1}, 24),
+        ({"b": 1, "c": 1}, 60),
+    )
     for weights, length in legs:
         data = mixture(weights, length)
         loaders = on_ranks(data, 2 if state is None else 1, allow_changes=True)

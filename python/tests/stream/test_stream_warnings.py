@@ -58,7 +58,8 @@ def two_files(folder, kept):
 
 
 @pytest.mark.parametrize(
-    ("kept", "steps", "warns"), [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)]
+    ("kept", "steps", "warns"),
+    [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)],
 )
 def test_early_repeats_with_one_lane_for_each_rank(tmp_path, kept, steps, warns):
     with hearing(REPEATS) as heard:
@@ -79,7 +80,9 @@ def test_bookmarks_tell_of_early_repeats_at_once(tmp_path):
         write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
     with load(Stream(str(tmp_path), lanes=2), 800, rank=0, world_size=2) as loader:
         thinned = set(next(iter(loader))["id"].tolist())  # the first pass of lane 0
-    data = Stream(str(tmp_path), lambda row: None if row["id"] in thinned and row["id"] % 4 else row, lanes=2, window=50)
+    data = Stream(
+        str(tmp_path), lambda row: None if row["id"] in thinned and row["id"] % 4 else row, lanes=2, window=50
+    )
     states = run(data, 2, 20)
     with hearing(REPEATS) as heard:
         run(data, 2, 1, states)
@@ -159,7 +162,9 @@ class TestOtherColumns:
 
     @pytest.mark.parametrize("skip_bad", [0, 2])
     def test_one_less_fails_if_it_is_used(self, tmp_path, ending, skip_bad):
-        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": f"{row['made']}"}, skip_bad=skip_bad)
+        data = Stream(
+            differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": f"{row['made']}"}, skip_bad=skip_bad
+        )
         with hearing(""), pytest.raises(Exception, match="made") as caught:
             rows_of(data)
         assert f"1.{ending}" in "".join(traceback.format_exception_only(caught.type, caught.value))
@@ -182,10 +187,13 @@ def test_a_key_that_some_rows_lack_is_none(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "values", [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)]
+    "values",
+    [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)],
 )
 def test_other_types_of_parquet(tmp_path, values):
-    data = Stream(differing(tmp_path, "parquet", *({"made": value} for value in values)), lambda row: {"made": row["made"]})
+    data = Stream(
+        differing(tmp_path, "parquet", *({"made": value} for value in values)), lambda row: {"made": row["made"]}
+    )
     assert [row["made"] for row in rows_of(data)] == [values[0]] * 4 + [values[1]] * 4
 
 

@@ -55,7 +55,12 @@ def plain(value):
 
 
 def packed(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
-    return Loader(Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad).pack(16), 4, num_workers=workers, **options)
+    return Loader(
+        Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad).pack(16),
+        4,
+        num_workers=workers,
+        **options,
+    )
 
 
 def in_order(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
@@ -86,7 +91,9 @@ def test_packed_rows_have_whole_documents(expected):
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, method):
-    (tmp_path / "light_tokenizer.py").write_text('def tokenize(row):\n    return {"input_ids": [1 + row["id"]] * len(row["text"])}\n')
+    (tmp_path / "light_tokenizer.py").write_text(
+        'def tokenize(row):\n    return {"input_ids": [1 + row["id"]] * len(row["text"])}\n'
+    )
     monkeypatch.syspath_prepend(tmp_path)
     from light_tokenizer import tokenize  # whose workers needn't import torch
 
@@ -119,7 +126,9 @@ def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_code_of_the_loader_gets_packed_rows(corpus, expected, workers):
-    loader = packed(corpus, tokenize, workers, collate_rows=lambda rows: {"input_ids": [list(row["input_ids"]) for row in rows]})
+    loader = packed(
+        corpus, tokenize, workers, collate_rows=lambda rows: {"input_ids": [list(row["input_ids"]) for row in rows]}
+    )
     assert take(loader, 10) == [{"input_ids": batch["input_ids"]} for batch in expected[:10]]
 
 
@@ -142,7 +151,9 @@ def test_a_stream_beside_a_dataset(corpus):
 
 def test_the_transform_gets_images(tmp_path):
     shardfeed.write(tmp_path / "data", [{"image": Image.new("RGB", (9, 6), (i, 0, 0)), "id": i} for i in range(10)])
-    stream = Stream(tmp_path / "data", lambda row: (row["id"], row["image"].size, row["image"].getpixel((0, 0))[0]), image_size=4)
+    stream = Stream(
+        tmp_path / "data", lambda row: (row["id"], row["image"].size, row["image"].getpixel((0, 0))[0]), image_size=4
+    )
     rows = rows_of(Loader(stream, 10, num_workers=0, collate_rows=list), 1)
     assert sorted(rows) == [(i, (4, 4), i) for i in range(10)]
 
@@ -155,35 +166,65 @@ def test_tokens_are_exact():
         for name in generator.choices(list(limits), k=generator.randrange(1, 4)):
             low = 0 if name[0] == "u" else -limits[name]
             rows.append(generator.choices([low, 0, 1, limits[name] - 1], k=generator.randrange(3)))
-            tokens.add({"x": generator.choice([rows[-1], numpy.array(rows[-1], name), numpy.array(rows[-1][::-1], name)[::-1]])})
+            tokens.add(
+                {
+                    "x": generator.choice(
+                        [rows[-1], numpy.array(rows[-1], name), numpy.array(rows[-1][::-1], name)[::-1]]
+                    )
+                }
+            )
         values = [value for row in rows for value in row]
         columns = tokens.columns()
         assert bool(columns) == bool(values)
         for column in columns:
             assert column.values.tolist() == values and numpy.diff(column.offsets).tolist() == list(map(len, rows))
-            assert column.type == column.values.dtype == ("int32" if all(-(2**31) <= value < 2**31 for value in values) else "int64")
+            assert (
+                column.type
+                == column.values.dtype
+                == ("int32" if all(-(2**31) <= value < 2**31 for value in values) else "int64")
+            )
 
 
 def test_columns_beside_the_tokens(corpus):
     def transform(row):
         n = len(row["text"])
-        return {**tokenize(row), "weight": [row["id"] / 2] * n, "mask": numpy.ones(n, bool), "id": row["id"], "text": row["text"]}
+        return {
+            **tokenize(row),
+            "weight": [row["id"] / 2] * n,
+            "mask": numpy.ones(n, bool),
+            "id": row["id"],
+            "text": row["text"],
+        }
 
     for batch in take(packed(corpus, transform), 3):
         tokens = numpy.array(batch["input_ids"])
-        assert numpy.array_equal(batch["weight"], numpy.maximum(tokens - 1, 0) / 2) and numpy.array_equal(batch["mask"], tokens > 0)
+        assert numpy.array_equal(batch["weight"], numpy.maximum(tokens - 1, 0) / 2) and numpy.array_equal(
+            batch["mask"], tokens > 0
+        )
 
 
 def test_columns_that_change_their_form(corpus):
     def transform(row):
         i = row["id"]
         n = 0 if i == 0 else 2
-        return {"input_ids": [1 + i] * n, "weight": [0.5 if i < 100 else 3] * n, "tags": ["a"] * (i % 3 == 2), "spans": [1] if i % 2 else None}
+        return {
+            "input_ids": [1 + i] * n,
+            "weight": [0.5 if i < 100 else 3] * n,
+            "tags": ["a"] * (i % 3 == 2),
+            "spans": [1] if i % 2 else None,
+        }
 
     batches = take(packed(corpus, transform, shuffle=False), 8)
     assert "tags" not in batches[0] and "spans" not in batches[0]
-    pairs = {pair for batch in batches for pair in zip(numpy.ravel(batch["input_ids"]), numpy.ravel(batch["weight"])) if pair[0]}
-    assert {weight for _, weight in pairs} == {0.5, 3} and all(weight == (0.5 if token <= 100 else 3) for token, weight in pairs)
+    pairs = {
+        pair
+        for batch in batches
+        for pair in zip(numpy.ravel(batch["input_ids"]), numpy.ravel(batch["weight"]))
+        if pair[0]
+    }
+    assert {weight for _, weight in pairs} == {0.5, 3} and all(
+        weight == (0.5 if token <= 100 else 3) for token, weight in pairs
+    )
 
 
 @pytest.mark.parametrize(
@@ -199,7 +240,12 @@ def test_columns_that_change_their_form(corpus):
         (lambda row: {"input_ids": [1, 2**63]}, False, ValueError, "beyond the range of int64"),
         (lambda row: {"input_ids": [-1, 2**64]}, False, ValueError, "beyond the range of int64"),
         (lambda row: {"input_ids": None}, False, TypeError, "'input_ids' is None"),
-        (lambda row: {"input_ids": [1], **({"labels": [1]} if row["id"] % 2 else {})}, False, ValueError, "one row has the keys"),
+        (
+            lambda row: {"input_ids": [1], **({"labels": [1]} if row["id"] % 2 else {})},
+            False,
+            ValueError,
+            "one row has the keys",
+        ),
         (lambda rows: {"input_ids": [[1]] * len(rows)}, True, TypeError, "one dict for each row"),
         (lambda rows: None, True, TypeError, "returned a NoneType"),
         (lambda rows: [[1]] * len(rows), True, TypeError, "returned a list"),
@@ -219,13 +265,35 @@ def test_a_row_that_cannot_be_pickled(corpus):
 def test_digest():
     def row(**changes):
         image = numpy.zeros((2, 2, 3), "uint8")
-        return {"text": "é", "ids": [1, 2], "array": numpy.arange(3), "x": [0.5], "image": image, "pair": (b"a", 2**70), "other": object(), **changes}
+        return {
+            "text": "é",
+            "ids": [1, 2],
+            "array": numpy.arange(3),
+            "x": [0.5],
+            "image": image,
+            "pair": (b"a", 2**70),
+            "other": object(),
+            **changes,
+        }
 
     assert digest(row()) == 4197370349  # saved bookmarks depend on it
     assert digest(dict(reversed(row().items()))) == digest(row())
-    for same in {"x": [0.25]}, {"image": numpy.ones((2, 2, 3), "uint8")}, {"array": torch.arange(3, dtype=torch.int32)}, {"ids": numpy.array([1, 2])}:
+    for same in (
+        {"x": [0.25]},
+        {"image": numpy.ones((2, 2, 3), "uint8")},
+        {"array": torch.arange(3, dtype=torch.int32)},
+        {"ids": numpy.array([1, 2])},
+    ):
         assert digest(row(**same)) == digest(row()), same
-    for other in {"text": "e"}, {"ids": [2, 1]}, {"array": numpy.arange(1, 4)}, {"x": [0.5] * 2}, {"pair": (b"b", 2**70)}, {"other": None}, {"new": 0}:
+    for other in (
+        {"text": "e"},
+        {"ids": [2, 1]},
+        {"array": numpy.arange(1, 4)},
+        {"x": [0.5] * 2},
+        {"pair": (b"b", 2**70)},
+        {"other": None},
+        {"new": 0},
+    ):
         assert digest(row(**other)) != digest(row()), other
 
 
@@ -269,7 +337,14 @@ def test_a_transform_that_restores_the_generator(corpus):
 def test_seeds_of_a_batched_transform_and_of_the_loader(corpus):
     def run(rank, world, workers):
         stream = Stream(corpus, lambda rows: [{"id": row["id"], "a": random.random()} for row in rows], batched=True)
-        loader = Loader(stream, 8 // world, rank=rank, world_size=world, num_workers=workers, transform=lambda row: {**row, "b": random.random()})
+        loader = Loader(
+            stream,
+            8 // world,
+            rank=rank,
+            world_size=world,
+            num_workers=workers,
+            transform=lambda row: {**row, "b": random.random()},
+        )
         return {row for batch in take(loader, 5) for row in zip(*batch.values())}
 
     whole = run(0, 1, 0)
@@ -287,7 +362,11 @@ def test_what_a_worker_sees(corpus, monkeypatch):
         return os.environ["TOKENIZERS_PARALLELISM"], os.environ["NUMBER"] == str(torch.utils.data.get_worker_info().id)
 
     def run():
-        return set(rows_of(in_order(corpus, transform, 2, worker_init_fn=lambda number: os.environ.update(NUMBER=str(number))), 3))
+        return set(
+            rows_of(
+                in_order(corpus, transform, 2, worker_init_fn=lambda number: os.environ.update(NUMBER=str(number))), 3
+            )
+        )
 
     monkeypatch.delenv("TOKENIZERS_PARALLELISM", raising=False)
     assert run() == {("false", True)}
@@ -345,7 +424,14 @@ def test_skip_bad(corpus, workers, batched):
 
 @pytest.mark.parametrize("own, passes, where", [(None, 3, r"part0.jsonl"), (lambda row: row, 1, "row")])
 def test_skip_bad_covers_the_transform_of_the_loader(corpus, own, passes, where):
-    loader = Loader(Stream(corpus, own, skip_bad=1), 50, shuffle=False, num_workers=0, transform=failing({99}, False), collate_rows=list)
+    loader = Loader(
+        Stream(corpus, own, skip_bad=1),
+        50,
+        shuffle=False,
+        num_workers=0,
+        transform=failing({99}, False),
+        collate_rows=list,
+    )
     with pytest.warns(UserWarning, match=f"skipping .*{where}"):
         assert rows_of(loader, 8 * passes) == [*range(99), 100, *range(100, 400)] * passes
 
@@ -388,7 +474,9 @@ def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
 
     collate_rows = (lambda rows: {"input_ids": numpy.array([row["input_ids"] for row in rows])}) if collate else None
     loader, tokens = packed(corpus, transform, 2, collate_rows=collate_rows), []
-    with pytest.raises(RuntimeError, match=r"killed by signal 9 .* the transform transform, with row \d+ of \S*part3.jsonl"):
+    with pytest.raises(
+        RuntimeError, match=r"killed by signal 9 .* the transform transform, with row \d+ of \S*part3.jsonl"
+    ):
         for batch in loader:
             tokens.append(batch["input_ids"].tolist())
     tokens += [batch["input_ids"] for batch in take(loader, 40)]
@@ -407,7 +495,10 @@ def test_a_worker_that_dies_between_passes(corpus, expected):
 
 @pytest.mark.parametrize(
     "init, kind, message",
-    [(lambda _: os._exit(3), RuntimeError, "ended with status 3"), (lambda _: 1 / 0, ZeroDivisionError, "worker_init_fn of worker")],
+    [
+        (lambda _: os._exit(3), RuntimeError, "ended with status 3"),
+        (lambda _: 1 / 0, ZeroDivisionError, "worker_init_fn of worker"),
+    ],
 )
 def test_a_worker_that_fails_to_start(corpus, init, kind, message):
     loader = packed(corpus, tokenize, 2, worker_init_fn=init)
@@ -536,4 +627,6 @@ print("read", flush=True)
 """
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         assert process.stdout.readline() == b"read\n"
-        assert select.select([process.stdout], [], [], 60)[0] and process.stdout.read() == b""  # the workers have the pipe too
+        assert (
+            select.select([process.stdout], [], [], 60)[0] and process.stdout.read() == b""
+        )  # the workers have the pipe too

@@ -39,7 +39,9 @@ def no_warnings():
 
 
 def training(*rest, size=40):
-    return v1.Compose([v1.RandomResizedCrop(size), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(*NORMALIZE), *rest])
+    return v1.Compose(
+        [v1.RandomResizedCrop(size), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(*NORMALIZE), *rest]
+    )
 
 
 def exact(value):
@@ -76,7 +78,9 @@ def engines(parent=None):
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:
             state, its_parent = stat.read_text().rpartition(")")[2].split()[:2]
-            if int(its_parent) == (parent or os.getpid()) and (state == "Z" or b"--recipes-of" in stat.with_name("cmdline").read_bytes()):
+            if int(its_parent) == (parent or os.getpid()) and (
+                state == "Z" or b"--recipes-of" in stat.with_name("cmdline").read_bytes()
+            ):
                 found.append(int(stat.parent.name))
         except OSError:
             pass
@@ -91,7 +95,11 @@ def build(name, transform, target_transform=None, members=None):
     pixels = numpy.random.default_rng(1).integers(0, 256, (ROWS_IN_MEMORY, 3, 20, 18), "uint8")
     labels = numpy.arange(ROWS_IN_MEMORY)
     if name == "QMNIST":
-        data.data, data.targets, data.compat = torch.tensor(pixels[:, 0]), torch.arange(8 * ROWS_IN_MEMORY).view(ROWS_IN_MEMORY, 8), True
+        data.data, data.targets, data.compat = (
+            torch.tensor(pixels[:, 0]),
+            torch.arange(8 * ROWS_IN_MEMORY).view(ROWS_IN_MEMORY, 8),
+            True,
+        )
     elif "MNIST" in name:
         data.data, data.targets = torch.tensor(pixels[:, 0]), torch.tensor(labels)
     elif name in ("SVHN", "STL10"):

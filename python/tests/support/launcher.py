@@ -62,13 +62,17 @@ class Launcher:
     def _start(self, options, program, folder, variables):
         command = [sys.executable, *options, program]
         with (folder / "log").open("w") as log:
-            process = subprocess.Popen(command, cwd=folder, env=variables, stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(
+                command, cwd=folder, env=variables, stdout=log, stderr=log, start_new_session=True
+            )
         return process.pid, lambda: process.wait(TIMEOUT)
 
     def _fork(self, program, folder, variables):
         if self._server is None:
             command = [sys.executable, PROGRAMS / "server.py"]
-            self._server = subprocess.Popen(command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+            self._server = subprocess.Popen(
+                command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+            )
         self._server.stdin.write(json.dumps([program, str(folder), variables]).encode() + b"\n")
         return self._answer(), self._answer
 

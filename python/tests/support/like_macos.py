@@ -41,7 +41,12 @@ def _hide(module, name):
     setattr(module, name, hidden)
 
 
-_socketpair, _setsockopt, _send, _sendmsg = socket.socketpair, socket.socket.setsockopt, socket.socket.send, socket.socket.sendmsg
+_socketpair, _setsockopt, _send, _sendmsg = (
+    socket.socketpair,
+    socket.socket.setsockopt,
+    socket.socket.send,
+    socket.socket.sendmsg,
+)
 _is_full = itertools.cycle([True, False])
 
 

@@ -20,7 +20,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-EXAMPLE = re.compile(r"^```(python|sh)\n((?:(?!```).*\n)*)```\n(?:\s*(<!-- numbers vary -->\n)?```text\n((?:(?!```).*\n)*)```)?", re.M)
+EXAMPLE = re.compile(
+    r"^```(python|sh)\n((?:(?!```).*\n)*)```\n(?:\s*(<!-- numbers vary -->\n)?```text\n((?:(?!```).*\n)*)```)?", re.M
+)
 Example = namedtuple("Example", "language code numbers_vary shown")
 
 # test_docs.py runs all Python blocks of these pages, with the data that they need. manual/test_doc_outputs.py has the other pages.
@@ -56,7 +58,9 @@ def run_examples(examples, names):
     for language, code, numbers_vary, shown in examples:
         if language == "sh":
             variables = dict(os.environ, PATH=os.path.dirname(_command.path()) + os.pathsep + os.environ["PATH"])
-            printed = subprocess.run(["sh", "-ec", code], env=variables, stdout=subprocess.PIPE, encoding="utf-8", check=True).stdout
+            printed = subprocess.run(
+                ["sh", "-ec", code], env=variables, stdout=subprocess.PIPE, encoding="utf-8", check=True
+            ).stdout
         else:
             names["__name__"] = "builtins" if shown is None else "__main__"
             with contextlib.redirect_stdout(io.StringIO()) as output:
@@ -72,7 +76,11 @@ def run_page(page, names):
     supplied = dict(names)
     for example in examples:
         # A worked example must do without the variables that the test supplies.
-        hidden = {name: names.pop(name) for name, value in supplied.items() if example.shown is not None and names[name] is value}
+        hidden = {
+            name: names.pop(name)
+            for name, value in supplied.items()
+            if example.shown is not None and names[name] is value
+        }
         run_examples([example], names)
         names.update({**hidden, **names})
 

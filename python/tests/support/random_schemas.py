@@ -18,7 +18,9 @@ class Kind(NamedTuple):
 
 def integers(kind):
     info = np.iinfo(kind.to_pandas_dtype())
-    return Kind(kind, lambda r: r.choice([0, 1, 7, int(info.min), int(info.max), r.randint(int(info.min), int(info.max))]))
+    return Kind(
+        kind, lambda r: r.choice([0, 1, 7, int(info.min), int(info.max), r.randint(int(info.min), int(info.max))])
+    )
 
 
 def floats(kind):
@@ -74,7 +76,11 @@ SCALARS = [
     Kind(pa.null(), lambda r: None),
     Kind(pa.int64(), lambda r: r.randrange(3), {"_type": "ClassLabel", "names": ["a", "b", "c"]}),
     Kind(FILE, image, {"_type": "Image"}),
-    Kind(FILE, lambda r: {"bytes": r.randbytes(50), "path": "a.wav"}, {"_type": "Audio", "sampling_rate": 8000, "decode": False}),
+    Kind(
+        FILE,
+        lambda r: {"bytes": r.randbytes(50), "path": "a.wav"},
+        {"_type": "Audio", "sampling_rate": 8000, "decode": False},
+    ),
 ]
 DICTIONARY = Kind(pa.dictionary(pa.int8(), pa.string()), lambda r: r.choice("pqr"))
 
@@ -95,7 +101,11 @@ def feature_of(kind):
 
 def draw_kind(r, is_json, depth=0, in_fixed=False):
     """Return a kind that JSON holds, or any. Parquet holds no nulls in lists of a fixed size."""
-    shape = r.choice(["scalar"] * (1 + 2 * depth) + ["list", "struct"] + ["fixed", "map"] * (not is_json)) if depth < 3 else "scalar"
+    shape = (
+        r.choice(["scalar"] * (1 + 2 * depth) + ["list", "struct"] + ["fixed", "map"] * (not is_json))
+        if depth < 3
+        else "scalar"
+    )
     in_fixed = in_fixed or shape == "fixed"
 
     def inner():
@@ -106,7 +116,9 @@ def draw_kind(r, is_json, depth=0, in_fixed=False):
     elif shape == "list":
         item = inner()
         of = r.choice([pa.list_, pa.list_, pa.large_list]) if item.feature is None and not is_json else pa.list_
-        kind = Kind(of(item.type), lambda r: [item.draw(r) for _ in range(r.randrange(4))], item.feature and [item.feature])
+        kind = Kind(
+            of(item.type), lambda r: [item.draw(r) for _ in range(r.randrange(4))], item.feature and [item.feature]
+        )
     elif shape == "fixed":
         item = r.choice([kind for kind in SCALARS if kind.feature is None and kind.type != pa.null()])
         kind = Kind(pa.list_(item.type, 2), lambda r: [item.draw(r), item.draw(r)])
@@ -115,9 +127,17 @@ def draw_kind(r, is_json, depth=0, in_fixed=False):
         kind = Kind(pa.map_(pa.string(), item.type), lambda r: [(key, item.draw(r)) for key in "xyz"[: r.randrange(4)]])
     else:
         fields = {name: inner() for name in r.sample("abcd", r.randint(1, 3))}
-        features = {name: feature_of(field) for name, field in fields.items()} if any(field.feature for field in fields.values()) else None
+        features = (
+            {name: feature_of(field) for name, field in fields.items()}
+            if any(field.feature for field in fields.values())
+            else None
+        )
         if features is not None and None in features.values():
             return draw_kind(r, is_json, depth, in_fixed)
-        kind = Kind(pa.struct({name: field.type for name, field in fields.items()}), lambda r: {name: field.draw(r) for name, field in fields.items()}, features)
+        kind = Kind(
+            pa.struct({name: field.type for name, field in fields.items()}),
+            lambda r: {name: field.draw(r) for name, field in fields.items()},
+            features,
+        )
     has_fixed = "fixed_size_list" in str(kind.type)
     return with_nulls(kind) if r.random() < 0.3 and not has_fixed else kind

@@ -79,7 +79,9 @@ def decimal(digits, scale):
 def photo(encoding, modes):
     def draw(r):
         mode, size, out = r.choice(modes), (r.randint(8, 20), r.randint(8, 20)), io.BytesIO()
-        Image.frombytes(mode, size, r.randbytes(size[0] * size[1] * len(mode))).save(out, encoding, quality=r.randint(30, 95), compress_level=1)
+        Image.frombytes(mode, size, r.randbytes(size[0] * size[1] * len(mode))).save(
+            out, encoding, quality=r.randint(30, 95), compress_level=1
+        )
         return Photo(out.getvalue())
 
     return draw
@@ -96,7 +98,10 @@ def sound(r):
 TEXTUAL = ("jsonl", "csv")
 MESSAGE = pa.struct({"role": pa.string(), "content": pa.string()})
 KINDS = {
-    **{name: Kind(integer(name), pa.type_for_alias(name)) for name in ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64")},
+    **{
+        name: Kind(integer(name), pa.type_for_alias(name))
+        for name in ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64")
+    },
     **{name: Kind(real(name), pa.type_for_alias(name)) for name in ("float16", "float32")},
     "int64": Kind(integer("int64"), pa.int64(), formats=TEXTUAL),
     "float64": Kind(real("float64"), pa.float64(), formats=TEXTUAL),
@@ -106,7 +111,9 @@ KINDS = {
     "timestamp": Kind(moment, pa.timestamp("us")),
     "utc": Kind(lambda r: moment(r).replace(microsecond=0, tzinfo=timezone.utc), pa.timestamp("ms", "UTC")),
     "date": Kind(lambda r: date(1950, 1, 1) + timedelta(r.randrange(40000)), pa.date32()),
-    "time": Kind(lambda r: time(r.randrange(24), r.randrange(60), r.randrange(60), r.randrange(10**6)), pa.time64("us")),
+    "time": Kind(
+        lambda r: time(r.randrange(24), r.randrange(60), r.randrange(60), r.randrange(10**6)), pa.time64("us")
+    ),
     "duration": Kind(lambda r: timedelta(microseconds=r.randint(-(10**13), 10**13)), pa.duration("us")),
     "price": Kind(decimal(7, 2), pa.decimal128(7, 2)),
     "long_decimal": Kind(decimal(30, 9), pa.decimal128(30, 9)),
@@ -119,7 +126,13 @@ KINDS = {
     "spans": Kind(several(several(integer("int16"))), pa.list_(pa.list_(pa.int16())), formats=("jsonl",)),
     "meta": Kind(
         record(url=text, score=or_none(real("float64")), inner=record(ok=boolean, tags=several(text))),
-        pa.struct({"url": pa.string(), "score": pa.float64(), "inner": pa.struct({"ok": pa.bool_(), "tags": pa.list_(pa.string())})}),
+        pa.struct(
+            {
+                "url": pa.string(),
+                "score": pa.float64(),
+                "inner": pa.struct({"ok": pa.bool_(), "tags": pa.list_(pa.string())}),
+            }
+        ),
         formats=("jsonl",),
         member="json",
     ),
@@ -132,7 +145,9 @@ KINDS = {
     "wav": Kind(sound, pa.binary(), member="wav"),
     "jpeg": Kind(photo("JPEG", ["RGB", "L"]), FILE, {"_type": "Image"}, member="jpg"),
     "png": Kind(photo("PNG", ["RGB", "RGBA", "L"]), FILE, {"_type": "Image"}, member="png"),
-    "label": Kind(lambda r: r.randrange(len(CLASSES)), pa.int64(), {"_type": "ClassLabel", "names": CLASSES}, member="cls"),
+    "label": Kind(
+        lambda r: r.randrange(len(CLASSES)), pa.int64(), {"_type": "ClassLabel", "names": CLASSES}, member="cls"
+    ),
 }
 TYPED = ("parquet", "arrow", "datasets")  # the formats that have Arrow's types and the features of datasets
 FORMATS = (*TYPED, "jsonl", "csv", "tar", "generator")
@@ -149,7 +164,13 @@ def draw_files(r, kinds, format):
     """Return some files, each a list of rows. The column id numbers the rows."""
     sizes = [r.randint(SHORTEST_FILE, 100) for _ in range(r.randint(2, 3))]
     rows = [{"id": n} if format != "tar" else {"__key__": f"{n:04}", "id": n} for n in range(sum(sizes))]
-    patterns = [lambda n: False, lambda n: False, lambda n: n > 66 and r.random() < 0.2, lambda n: n < 66, lambda n: n == len(rows) - 2]
+    patterns = [
+        lambda n: False,
+        lambda n: False,
+        lambda n: n > 66 and r.random() < 0.2,
+        lambda n: n < 66,
+        lambda n: n == len(rows) - 2,
+    ]
     for name in r.sample(list(kinds), len(kinds)):
         is_null = r.choice(patterns[:1] if format == "tar" else patterns)
         for n, row in enumerate(rows):
@@ -162,7 +183,9 @@ def arrow_table(rows, kinds):
     columns = {}
     for name in rows[0]:
         kind = kinds[name].arrow if name in kinds else pa.int64()
-        values = [{"bytes": row[name].content, "path": None} if isinstance(row[name], Photo) else row[name] for row in rows]
+        values = [
+            {"bytes": row[name].content, "path": None} if isinstance(row[name], Photo) else row[name] for row in rows
+        ]
         columns[name] = pa.array(values, pa.float32()).cast(kind) if kind == pa.float16() else pa.array(values, kind)
     features = {name: kind.feature for name, kind in kinds.items() if kind.feature}
     return pa.table(columns, metadata={"huggingface": json.dumps({"info": {"features": features}})})
@@ -194,7 +217,11 @@ def write_tar(path, rows, kinds):
         for row in rows:
             for name in ["id", *kinds]:
                 value = getattr(row[name], "content", row[name])
-                content = value if isinstance(value, bytes) else (value if isinstance(value, str) else json.dumps(value)).encode()
+                content = (
+                    value
+                    if isinstance(value, bytes)
+                    else (value if isinstance(value, str) else json.dumps(value)).encode()
+                )
                 member = tarfile.TarInfo(f"{row['__key__']}.{name}")
                 member.size = len(content)
                 archive.addfile(member, io.BytesIO(content))

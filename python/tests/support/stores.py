@@ -34,7 +34,9 @@ def serving(command, **environment):
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
         address = reserved.getsockname()
-        with subprocess.Popen(command(address[1]), env={"PATH": os.environ["PATH"], **environment}, stdout=subprocess.DEVNULL) as server:
+        with subprocess.Popen(
+            command(address[1]), env={"PATH": os.environ["PATH"], **environment}, stdout=subprocess.DEVNULL
+        ) as server:
             try:
                 while not _listens(address):
                     assert server.poll() is None, f"{server.args} has ended"
@@ -73,7 +75,11 @@ class S3Bucket:
     def objects(self, prefix=""):
         """Return the content of each object whose key begins with prefix."""
         files = {path.relative_to(self.folder).as_posix(): path for path in self.folder.rglob("*") if path.is_file()}
-        return {key: files[key].read_bytes() for key in sorted(files) if key.startswith(prefix) and not key.startswith(".sgwtmp/")}
+        return {
+            key: files[key].read_bytes()
+            for key in sorted(files)
+            if key.startswith(prefix) and not key.startswith(".sgwtmp/")
+        }
 
     def _put(self, path, content):
         """Send a request with AWS Signature Version 4."""
@@ -82,12 +88,16 @@ class S3Bucket:
         digest = hashlib.sha256(content).hexdigest()
         headers = {"host": self.address, "x-amz-content-sha256": digest, "x-amz-date": now}
         names = ";".join(headers)
-        canonical = "\n".join(["PUT", path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, digest])
+        canonical = "\n".join(
+            ["PUT", path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, digest]
+        )
         signed = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
         key = f"AWS4{SECRET}".encode()
         for text in *scope.split("/"), signed:
             key = hmac.digest(key, text.encode(), "sha256")
-        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+        headers["authorization"] = (
+            f"AWS4-HMAC-SHA256 Credential={KEY}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+        )
         request(self.address, "PUT", path, content, headers)
 
 
@@ -95,7 +105,11 @@ class S3Bucket:
 def versitygw(root, *flags):
     """Serve the folders in root as buckets, and yield the address."""
     path = program("versitygw")
-    with serving(lambda port: [path, "--quiet", *flags, "--port", f"127.0.0.1:{port}", "posix", root], ROOT_ACCESS_KEY=KEY, ROOT_SECRET_KEY=SECRET) as address:
+    with serving(
+        lambda port: [path, "--quiet", *flags, "--port", f"127.0.0.1:{port}", "posix", root],
+        ROOT_ACCESS_KEY=KEY,
+        ROOT_SECRET_KEY=SECRET,
+    ) as address:
         yield address
 
 
@@ -118,7 +132,18 @@ def s3(monkeypatch, tmp_path_factory):
 @pytest.fixture
 def gs(monkeypatch):
     """Return the URL of an empty bucket of fake-gcs-server."""
-    command = [program("fake-gcs-server"), "-scheme", "http", "-host", "127.0.0.1", "-backend", "memory", "-log-level", "error", "-port"]
+    command = [
+        program("fake-gcs-server"),
+        "-scheme",
+        "http",
+        "-host",
+        "127.0.0.1",
+        "-backend",
+        "memory",
+        "-log-level",
+        "error",
+        "-port",
+    ]
     with serving(lambda port: [*command, str(port)]) as address:
         request(address, "POST", "/storage/v1/b", json.dumps({"name": "bucket"}), {"Content-Type": "application/json"})
         monkeypatch.setenv("STORAGE_EMULATOR_HOST", f"http://{address}")
@@ -128,12 +153,28 @@ def gs(monkeypatch):
 @pytest.fixture
 def az(monkeypatch):
     """Return the URL of an empty container of Azurite."""
-    command = [program("azurite-blob"), "--blobHost", "127.0.0.1", "--disableTelemetry", "--inMemoryPersistence", "--silent", "--blobPort"]
+    command = [
+        program("azurite-blob"),
+        "--blobHost",
+        "127.0.0.1",
+        "--disableTelemetry",
+        "--inMemoryPersistence",
+        "--silent",
+        "--blobPort",
+    ]
     key = base64.b64encode(SECRET.encode()).decode()
     with serving(lambda port: [*command, str(port)], AZURITE_ACCOUNTS=f"tests:{key}") as address:
-        token = {"sp": "c", "ss": "b", "srt": "c", "se": "2100-01-01T00:00:00Z", "sv": "2019-12-12"}  # a SAS token of the account
+        token = {
+            "sp": "c",
+            "ss": "b",
+            "srt": "c",
+            "se": "2100-01-01T00:00:00Z",
+            "sv": "2019-12-12",
+        }  # a SAS token of the account
         signed = "tests\n{sp}\n{ss}\n{srt}\n\n{se}\n\n\n{sv}\n".format(**token)
         token["sig"] = base64.b64encode(hmac.digest(SECRET.encode(), signed.encode(), "sha256"))
         request(address, "PUT", f"/tests/bucket?restype=container&{urlencode(token)}")
-        monkeypatch.setenv("AZURE_STORAGE_CONNECTION_STRING", f"AccountName=tests;AccountKey={key};BlobEndpoint=http://{address}/tests")
+        monkeypatch.setenv(
+            "AZURE_STORAGE_CONNECTION_STRING", f"AccountName=tests;AccountKey={key};BlobEndpoint=http://{address}/tests"
+        )
         yield "az://bucket"

@@ -75,7 +75,14 @@ def npz(rows, save=numpy.savez):
     return out.getvalue()
 
 
-MEMBERS = {"id": "json.id", "score": "json.score", "small": "cls", "text": "txt", "point": "point.npy", "tokens": "tokens.npy"}
+MEMBERS = {
+    "id": "json.id",
+    "score": "json.score",
+    "small": "cls",
+    "text": "txt",
+    "point": "point.npy",
+    "tokens": "tokens.npy",
+}
 
 
 def tar(rows):
@@ -136,7 +143,9 @@ def tfrecord(rows):
             "point": message(2, message(1, struct.pack("<3f", *row["point"]))),
             "tokens": integers(row["tokens"]),
         }
-        example = message(1, b"".join(message(1, message(1, name.encode()) + message(2, value)) for name, value in features.items()))
+        example = message(
+            1, b"".join(message(1, message(1, name.encode()) + message(2, value)) for name, value in features.items())
+        )
         out += with_masked_crc(struct.pack("<Q", len(example))) + with_masked_crc(example)
     return out
 
@@ -153,14 +162,18 @@ def write_mds(folder, files):
         for row in rows:
             text = row["text"].encode()
             tokens = json.dumps(row["tokens"]).encode()
-            fixed = struct.pack("<IIq3fdh", len(text), len(tokens), row["id"], *row["point"], row["score"], row["small"])
+            fixed = struct.pack(
+                "<IIq3fdh", len(text), len(tokens), row["id"], *row["point"], row["score"], row["small"]
+            )
             samples.append(fixed + text + tokens)
         offsets = numpy.cumsum([4 * len(rows) + 8, *map(len, samples)])
         content = numpy.array([len(rows), *offsets], "<u4").tobytes() + b"".join(samples)
         name = f"shard.{number:05}.mds"
         (folder / name).write_bytes(content)
         raw = {"basename": name, "bytes": len(content), "hashes": {}}
-        shards.append({**columns, "format": "mds", "version": 2, "samples": len(rows), "compression": None, "raw_data": raw})
+        shards.append(
+            {**columns, "format": "mds", "version": 2, "samples": len(rows), "compression": None, "raw_data": raw}
+        )
     (folder / "index.json").write_text(json.dumps({"version": 2, "shards": shards}))
     return "index.json"
 
@@ -201,7 +214,9 @@ FORMATS = {
     "arrow stream": Format(each_file("arrow", partial(arrow, new=pyarrow.ipc.new_stream))),
     "feather with lz4": Format(each_file("feather", partial(arrow, compression="lz4"))),
     "parquet": Format(each_file("parquet", parquet)),
-    "parquet in row groups": Format(each_file("parquet", partial(parquet, row_group_size=23, compression="zstd", data_page_version="2.0"))),
+    "parquet in row groups": Format(
+        each_file("parquet", partial(parquet, row_group_size=23, compression="zstd", data_page_version="2.0"))
+    ),
     "csv": Format(each_file("csv", delimited), SCALARS),
     "tsv.gz": Format(each_file("tsv.gz", partial(delimited, delimiter="\t")), SCALARS),
     "jsonl": Format(each_file("jsonl", json_lines), ragged=ALL_LISTS),

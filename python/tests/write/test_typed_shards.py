@@ -37,7 +37,9 @@ def same(row):
 
 @pytest.fixture
 def source(tmp_path):
-    rows = [{"input_ids": [i, 2, 3], "meta": {"ids": [7, i]}, "tags": ["a"] * i, "price": Decimal(i) / 4} for i in range(4)]
+    rows = [
+        {"input_ids": [i, 2, 3], "meta": {"ids": [7, i]}, "tags": ["a"] * i, "price": Decimal(i) / 4} for i in range(4)
+    ]
     return parquet(tmp_path / "rows.parquet", pa.Table.from_pylist(rows))
 
 
@@ -85,7 +87,9 @@ def test_folders_with_other_lengths(tmp_path):
 @pytest.mark.parametrize("length", [1, 2])
 def test_nulls_in_lists_of_a_fixed_size(tmp_path, length):
     values = [[1] * length, [None] * length, None, [2] * length]
-    fixed, ragged = (pa.table({"x": pa.array(values, pa.list_(pa.int32(), size)), "n": range(4)}) for size in (length, -1))
+    fixed, ragged = (
+        pa.table({"x": pa.array(values, pa.list_(pa.int32(), size)), "n": range(4)}) for size in (length, -1)
+    )
     for name, table in ("fixed", fixed), ("ragged", ragged):
         with pa.ipc.new_file(tmp_path / f"{name}.arrow", table.schema) as file:
             file.write(table)
@@ -96,7 +100,9 @@ def test_nulls_in_lists_of_a_fixed_size(tmp_path, length):
 
 
 def test_a_list_of_uint8_is_a_list(tmp_path):
-    path = parquet(tmp_path / "a.parquet", pa.table({"mask": pa.array([[1], [0, 1]], pa.list_(pa.uint8())), "raw": [b"a", b"bc"]}))
+    path = parquet(
+        tmp_path / "a.parquet", pa.table({"mask": pa.array([[1], [0, 1]], pa.list_(pa.uint8())), "raw": [b"a", b"bc"]})
+    )
     for data in path, Stream(path):
         assert batch(data, 2, pad={"mask": 7}) == {"mask": ("uint8", [[1, 7], [0, 1]]), "raw": [b"a", b"bc"]}
         with pytest.warns(UserWarning, match="lists of uint8, which come as bytes"):
@@ -112,7 +118,11 @@ def durations(path, unit):
 def test_durations_get_the_finest_unit(tmp_path):
     parts = [Dataset(durations(tmp_path / f"{unit}.parquet", unit)) for unit in ("s", "ms")]
     for data in concat(parts), mix(parts, [1, 1]), str(tmp_path), Stream(str(tmp_path)):
-        assert batch(data, 2, pad={"l": 0}) == {"d": ("int64", [5000] * 2), "s.d": ("int64", [5000] * 2), "l": ("int64", [[5000]] * 2)}
+        assert batch(data, 2, pad={"l": 0}) == {
+            "d": ("int64", [5000] * 2),
+            "s.d": ("int64", [5000] * 2),
+            "l": ("int64", [[5000]] * 2),
+        }
 
 
 def test_durations_beside_plain_numbers_stay_numbers(tmp_path):

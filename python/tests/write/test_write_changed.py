@@ -44,7 +44,9 @@ def test_an_opened_image_that_was_painted_is_stored_with_the_paint(tmp_path):
 def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
     column = pyarrow.array([[1.0, 2.0]], pyarrow.list_(pyarrow.float32(), 2))
     pyarrow.parquet.write_table(pyarrow.table({"v": column}), tmp_path / "a.parquet")
-    loader = shardfeed.Loader(tmp_path / "a.parquet", 1, as_="numpy", num_workers=0, transform=lambda row: {"v": [row["v"][0], 0.1]})
+    loader = shardfeed.Loader(
+        tmp_path / "a.parquet", 1, as_="numpy", num_workers=0, transform=lambda row: {"v": [row["v"][0], 0.1]}
+    )
     assert next(iter(loader))["v"].tolist() == [[1.0, 0.1]]
 
 

@@ -58,7 +58,9 @@ def draw_table(r, is_json):
     kinds = {f"c{i}": draw_kind(r, is_json) for i in range(5)}
     columns = {name: pa.array([kind.draw(r) for _ in range(ROWS)], kind.type) for name, kind in kinds.items()}
     features = {name: kind.feature for name, kind in kinds.items() if kind.feature}
-    return pa.table({"id": np.arange(ROWS), **columns}, metadata={"huggingface": json.dumps({"info": {"features": features}})})
+    return pa.table(
+        {"id": np.arange(ROWS), **columns}, metadata={"huggingface": json.dumps({"info": {"features": features}})}
+    )
 
 
 def saved(table, path, format):
@@ -99,14 +101,28 @@ def rows_of(path):
 
 def batch_of(path, format, command):
     columns = json.loads(subprocess.check_output([command, "inspect", "--json", path]))["columns"]
-    lists = [c["name"] for c in columns if c.get("shape", [0])[:1] == [-1] and c["type"] not in ("string", "binary", "image", "json")]
+    lists = [
+        c["name"]
+        for c in columns
+        if c.get("shape", [0])[:1] == [-1] and c["type"] not in ("string", "binary", "image", "json")
+    ]
     lacks_image = [c["name"] for c in columns if c["type"] == "image" and c.get("nulls")]  # which no batch can have
     names = [c["name"] for c in columns if c["name"] not in lacks_image] if lacks_image else None
     size = 4 if any(c["type"] == "image" and not c.get("nulls") for c in columns) else None
-    with Loader(path, ROWS, shuffle=False, as_="numpy", fill=0, pad=dict.fromkeys(lists), image_size=size, columns=names) as loader:
-        batch = dict(sorted(next(iter(loader)).items()))  # in JSON, the first value that isn't null decides a column's place
+    with Loader(
+        path, ROWS, shuffle=False, as_="numpy", fill=0, pad=dict.fromkeys(lists), image_size=size, columns=names
+    ) as loader:
+        batch = dict(
+            sorted(next(iter(loader)).items())
+        )  # in JSON, the first value that isn't null decides a column's place
     if format == "jsonl":  # its batches may have 1 for 1.0 within JSON
-        batch.update({name: json.loads(json.dumps(values), parse_int=float) for name, values in batch.items() if type(values) is list})
+        batch.update(
+            {
+                name: json.loads(json.dumps(values), parse_int=float)
+                for name, values in batch.items()
+                if type(values) is list
+            }
+        )
     return {name: described(values) for name, values in batch.items()}
 
 
@@ -124,12 +140,19 @@ def without_encodings(kind):
 
 
 def by_pyarrow(table, with_types):
-    return {name: (described(table[name].to_pylist()), with_types and without_encodings(table[name].type)) for name in table.column_names}
+    return {
+        name: (described(table[name].to_pylist()), with_types and without_encodings(table[name].type))
+        for name in table.column_names
+    }
 
 
 def by_datasets(table):
     """Return the rows that datasets reads. It has no type for maps and for bytes of one size."""
-    names = [field.name for field in table.schema if not any(word in str(field.type) for word in ("map<", "fixed_size_binary"))]
+    names = [
+        field.name
+        for field in table.schema
+        if not any(word in str(field.type) for word in ("map<", "fixed_size_binary"))
+    ]
     return by_column(list(datasets.Dataset(table.select(names))))
 
 
@@ -141,7 +164,11 @@ def differences(reader, got, want):
     if list(got) != list(want):
         yield f"{reader} has the keys {list(got)}, not {list(want)}"
     for name in got.keys() & want.keys():
-        pairs = zip(got[name], want[name]) if type(got[name]) is type(want[name]) in (list, tuple) else [(got[name], want[name])]
+        pairs = (
+            zip(got[name], want[name])
+            if type(got[name]) is type(want[name]) in (list, tuple)
+            else [(got[name], want[name])]
+        )
         if got[name] != want[name]:
             ours, theirs = next((pair for pair in pairs if pair[0] != pair[1]), (got[name], want[name]))
             yield f"{reader}: {name} has {ours!r:.300}, not {theirs!r:.300}"
@@ -152,7 +179,9 @@ def faults(out, table, path, format, command):
     path, table = saved(table, path, format)
     yield from differences("Dataset", rows_of(out), rows_of(path))
     yield from differences("Loader", batch_of(out, format, command), batch_of(path, format, command))
-    yield from differences("pyarrow", by_pyarrow(shards_of(out), format != "jsonl"), by_pyarrow(table, format != "jsonl"))
+    yield from differences(
+        "pyarrow", by_pyarrow(shards_of(out), format != "jsonl"), by_pyarrow(table, format != "jsonl")
+    )
     yield from differences("datasets", by_datasets(shards_of(out)), by_datasets(table))
 
 
@@ -162,20 +191,49 @@ def test_the_output_is_the_source(seed, format, tmp_path, command):
     r = random.Random(f"{seed} {format}")
     table = draw_table(r, format == "jsonl")
     if format == "datasets":
-        table = table.select([field.name for field in table.schema if not any(word in str(field.type) for word in ("map<", "fixed_size_binary", "dictionary"))])
+        table = table.select(
+            [
+                field.name
+                for field in table.schema
+                if not any(word in str(field.type) for word in ("map<", "fixed_size_binary", "dictionary"))
+            ]
+        )
         table = datasets.Dataset(table).data.table  # with a feature for each column
     path, _ = saved(table, tmp_path / "source", format)
     found = []
     for number, transform in enumerate([None, identity, some, r.choice([changed, all_changed])]):
         if format == "table" and transform is not None:  # its rows have the files of images as dicts, which stay so
-            table = table.replace_schema_metadata({"huggingface": table.schema.metadata[b"huggingface"].replace(b'"Image"}', b'"Image", "decode": false}')})
-        data = table if format == "table" else datasets.Dataset(table) if format == "datasets" else r.choice([path, Stream(path)])
+            table = table.replace_schema_metadata(
+                {
+                    "huggingface": table.schema.metadata[b"huggingface"].replace(
+                        b'"Image"}', b'"Image", "decode": false}'
+                    )
+                }
+            )
+        data = (
+            table
+            if format == "table"
+            else datasets.Dataset(table)
+            if format == "datasets"
+            else r.choice([path, Stream(path)])
+        )
         out = tmp_path / f"out-{number}"
-        options = {"num_workers": r.choice([0, 0, 2]), "rows_per_shard": r.choice([None, 70]), "batched": transform is all_changed}
+        options = {
+            "num_workers": r.choice([0, 0, 2]),
+            "rows_per_shard": r.choice([None, 70]),
+            "batched": transform is all_changed,
+        }
         shardfeed.write(out, data, transform=transform, **options)
         name = getattr(transform, "__name__", "no transform")
-        found += [f"{name}: {fault}" for fault in faults(out, after(transform, table), tmp_path / f"want-{number}", format, command)]
+        found += [
+            f"{name}: {fault}"
+            for fault in faults(out, after(transform, table), tmp_path / f"want-{number}", format, command)
+        ]
     if format in ("parquet", "arrow", "jsonl"):
-        subprocess.run([command, "convert", path, "--out", tmp_path / "converted", "--rows", "70"], check=True, capture_output=True)
-        found += [f"convert: {fault}" for fault in faults(tmp_path / "converted", table, tmp_path / "want", format, command)]
+        subprocess.run(
+            [command, "convert", path, "--out", tmp_path / "converted", "--rows", "70"], check=True, capture_output=True
+        )
+        found += [
+            f"convert: {fault}" for fault in faults(tmp_path / "converted", table, tmp_path / "want", format, command)
+        ]
     assert not found, "\n".join([*found[:8], str(table.schema.types)])

@@ -16,8 +16,20 @@ from shardfeed import Dataset, _command
 
 NOON = datetime(2020, 1, 1, 12, tzinfo=timezone.utc)
 ROWS = [
-    {"time": NOON, "price": Decimal("1.10"), "meta": {"a": 1, "s": "x", "at": NOON, "ok": True, "cost": Decimal("0.5"), "words": ["a"]}, "tags": ["a"], "n": 1},
-    {"time": None, "price": None, "meta": {"a": None, "s": None, "at": None, "ok": None, "cost": None, "words": None}, "tags": None, "n": None},
+    {
+        "time": NOON,
+        "price": Decimal("1.10"),
+        "meta": {"a": 1, "s": "x", "at": NOON, "ok": True, "cost": Decimal("0.5"), "words": ["a"]},
+        "tags": ["a"],
+        "n": 1,
+    },
+    {
+        "time": None,
+        "price": None,
+        "meta": {"a": None, "s": None, "at": None, "ok": None, "cost": None, "words": None},
+        "tags": None,
+        "n": None,
+    },
     {"time": NOON, "price": Decimal("2.20"), "meta": None, "tags": [], "n": 3},
 ]
 

@@ -58,7 +58,9 @@ def pool(method="fork"):
 
 def content(path):
     data = shardfeed.Dataset(path)
-    rows = [{name: np.asarray(value).tolist() for name, value in row.items()} for row in data.__getitems__(range(len(data)))]
+    rows = [
+        {name: np.asarray(value).tolist() for name, value in row.items()} for row in data.__getitems__(range(len(data)))
+    ]
     return data._table["stored"], data.categories, rows
 
 
@@ -187,7 +189,9 @@ class Noise(list):
 
 def parquet():
     pyarrow = pytest.importorskip("pyarrow")
-    pytest.importorskip("pyarrow.parquet").write_table(pyarrow.table({"n": np.arange(150, dtype="int16")}), "a.parquet", row_group_size=40)
+    pytest.importorskip("pyarrow.parquet").write_table(
+        pyarrow.table({"n": np.arange(150, dtype="int16")}), "a.parquet", row_group_size=40
+    )
     return "a.parquet"
 
 
@@ -208,7 +212,9 @@ def test_counted_data_has_the_rows_and_draws_of_one_process(kind):
     data = COUNTED[kind]()
     if kind in ("list", "columns", "parquet"):  # these are read in another way without a transform
         assert written(data, executor=Serial(), tasks=2) == written(data)
-    assert written(data, transform=drawing, seed=3, executor=Serial(), tasks=2) == written(data, transform=drawing, seed=3)
+    assert written(data, transform=drawing, seed=3, executor=Serial(), tasks=2) == written(
+        data, transform=drawing, seed=3
+    )
 
 
 def test_a_task_gets_only_its_own_rows():
@@ -223,7 +229,11 @@ def tars():
     path = Path(files())
     for n in range(3):
         with tarfile.open(path / f"{n}.tar", "w") as archive:
-            for name, value in [(f"{n}{k}.{kind}", text) for k in range(3) for kind, text in (("cls", str(k)), ("json", f'{{"a": {n}}}'))]:
+            for name, value in [
+                (f"{n}{k}.{kind}", text)
+                for k in range(3)
+                for kind, text in (("cls", str(k)), ("json", f'{{"a": {n}}}'))
+            ]:
                 member = tarfile.TarInfo(name)
                 member.size = len(value)
                 archive.addfile(member, io.BytesIO(value.encode()))
@@ -286,7 +296,10 @@ def test_options_of_datasets_and_streams():
 
 
 def test_a_list_of_paths():
-    first, others = files([{"a": 1, "b": "x"}]), files([{"b": "y", "a": 2}], [{"b": "z", "a": 3}], [{"a": 0.5, "b": ""}])
+    first, others = (
+        files([{"a": 1, "b": "x"}]),
+        files([{"b": "y", "a": 2}], [{"b": "z", "a": 3}], [{"a": 0.5, "b": ""}]),
+    )
     paths, executor = [f"{first}/0.jsonl", f"{others}/[01].jsonl", f"{others}/0.jsonl"], Serial()
     assert written(paths, executor=executor) == written(paths)
     assert executor.written == [0, 1, 2, 3]
@@ -342,7 +355,10 @@ def test_files_that_change_meanwhile():
         rows = written(path, executor=Serial(before=lambda task: Path(path, "new.jsonl").write_text('{"n": 0}\n')))[2]
     assert len(rows) == 140
     with pytest.raises(OSError, match=r"0\.jsonl has changed"):
-        written(path, executor=Serial(before=lambda task: task.number == 1 and Path(path, "0.jsonl").write_text('{"n": 0}\n')))
+        written(
+            path,
+            executor=Serial(before=lambda task: task.number == 1 and Path(path, "0.jsonl").write_text('{"n": 0}\n')),
+        )
 
 
 @pytest.mark.parametrize("counted", [False, True])
@@ -351,7 +367,11 @@ def test_resume(counted, monkeypatch):
     with pytest.raises(RuntimeError, match="lost task 2.*the worker is gone.*resume=True"):
         shardfeed.write("out", data, transform=scaled, executor=Serial(dies_at=2), tasks=4)
     executor = Serial()
-    for source, options in (data[1:] if counted else corpus(), {}), (data, {"seed": 1}), (data, {"transform": changed_late}):
+    for source, options in (
+        (data[1:] if counted else corpus(), {}),
+        (data, {"seed": 1}),
+        (data, {"transform": changed_late}),
+    ):
         with pytest.raises(ValueError, match="a different write"):
             shardfeed.write("out", source, **{"transform": scaled, **options}, executor=executor, resume=True)
     with monkeypatch.context() as patch, pytest.raises(ValueError, match="give other values"):
@@ -385,7 +405,9 @@ def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
     data = [{"n": n} for n in range(140)]
     for _ in "the write", "its resume":
         with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
-            shardfeed.write("out", data, transform=multiplied_late, executor=Serial(before=move_to_worker), tasks=2, resume=True)
+            shardfeed.write(
+                "out", data, transform=multiplied_late, executor=Serial(before=move_to_worker), tasks=2, resume=True
+            )
 
 
 def test_different_workers_that_fill_a_cache(monkeypatch):
@@ -406,10 +428,19 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
 def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
-        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == bad_row // 140 else 1)
+        monkeypatch.setitem(
+            globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == bad_row // 140 else 1
+        )
 
     def write(executor):
-        shardfeed.write("out", [{"n": n} for n in range(280)], transform=multiplied_unless_bad, executor=executor, tasks=2, resume=True)
+        shardfeed.write(
+            "out",
+            [{"n": n} for n in range(280)],
+            transform=multiplied_unless_bad,
+            executor=executor,
+            tasks=2,
+            resume=True,
+        )
 
     monkeypatch.setitem(globals(), "BAD_ROW", bad_row)
     with pytest.raises(KeyError):
@@ -440,7 +471,9 @@ class Retrying(Serial):
 def test_other_workers_resume_a_part(monkeypatch, factor):
     def write(*attempts):
         rows = [{"n": n} for n in range(280)]
-        return shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1, resume=True)
+        return shardfeed.write(
+            "out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1, resume=True
+        )
 
     with pytest.raises(KeyError):
         write((1, 200))
@@ -484,7 +517,14 @@ def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
 
 def test_changed_code_that_fails_on_stored_rows(monkeypatch):
     def write(executor):
-        shardfeed.write("out", [{"n": n} for n in range(280)], transform=multiplied_unless_bad, executor=executor, tasks=2, resume=True)
+        shardfeed.write(
+            "out",
+            [{"n": n} for n in range(280)],
+            transform=multiplied_unless_bad,
+            executor=executor,
+            tasks=2,
+            resume=True,
+        )
 
     with pytest.raises(RuntimeError, match="lost task 1"):
         write(Serial(dies_at=1))
@@ -533,7 +573,9 @@ def test_a_task_of_an_abandoned_write_stores_nothing():
     with pytest.raises(RuntimeError):
         shardfeed.write("out", path, transform=failing, executor=Serial(dies_at=0, before=old.append))
     outcomes = []
-    shardfeed.write("out", path, transform=scaled, executor=Serial(before=lambda task: outcomes.append(tasks.run(old[-1]))))
+    shardfeed.write(
+        "out", path, transform=scaled, executor=Serial(before=lambda task: outcomes.append(tasks.run(old[-1])))
+    )
     assert all("another call of write, which has begun meanwhile" in str(outcome.failure) for outcome in outcomes)
     assert content("out")[2] == [{"n": n} for n in range(140)]
 
@@ -563,7 +605,9 @@ def test_errors_and_warnings_of_other_processes():
 
 def test_the_cause_in_a_quoted_traceback_is_named():
     def refuse(task):
-        raise RuntimeError("the job has failed:\nTraceback:\n  pickle.load(file)\nAttributeError: Can't get attribute 'load'\nSee its log.")
+        raise RuntimeError(
+            "the job has failed:\nTraceback:\n  pickle.load(file)\nAttributeError: Can't get attribute 'load'\nSee its log."
+        )
 
     with pytest.raises(TypeError, match="Can't get attribute 'load'.*functools.cache"):
         written([1], transform=seeded, executor=Serial(before=refuse))
@@ -580,7 +624,9 @@ def test_waiting_tasks_are_cancelled(error):
     class Stuck(Serial):
         def submit(self, function, task):
             runs = type(task) is tasks.Check or (task.number == 3 and error is ZeroDivisionError)
-            future = super().submit(function, task) if runs else Interrupted() if error is KeyboardInterrupt else Future()
+            future = (
+                super().submit(function, task) if runs else Interrupted() if error is KeyboardInterrupt else Future()
+            )
             futures.extend([future] * (type(task) is tasks.WriteTask))
             return future
 
@@ -602,7 +648,10 @@ def test_an_executor_with_nothing_but_results_shows_progress(capsys, monkeypatch
 
 @pytest.mark.parametrize(
     "change, message",
-    [({"path": "/nowhere/out"}, "doesn't see the write.*all machines share"), ({"version": "0.0.1"}, "the driver has 0.0.1")],
+    [
+        ({"path": "/nowhere/out"}, "doesn't see the write.*all machines share"),
+        ({"version": "0.0.1"}, "the driver has 0.0.1"),
+    ],
 )
 def test_a_worker_that_does_not_fit(change, message):
     def move(task):

@@ -66,7 +66,14 @@ def test_the_size_of_blocks_changes_nothing(tmp_path, source, block_rows, open_,
     for sizes, workers in ([64], 0), ([1024, 192, 448], 0), ([1024], 2):
         seen = block_rows(sizes)
         out = tmp_path / f"out-{len(outputs)}"
-        write(out, open_(source), transform=transform, batched=transform is calls, num_workers=workers, rows_per_shard=1000)
+        write(
+            out,
+            open_(source),
+            transform=transform,
+            batched=transform is calls,
+            num_workers=workers,
+            rows_per_shard=1000,
+        )
         assert (max(seen) > 64) == (sizes != [64])
         outputs.append(files_of(out))
     assert outputs[0] == outputs[1] == outputs[2]
@@ -77,7 +84,9 @@ def test_calls_have_64_rows(tmp_path, source, block_rows, open_):
     block_rows([1024, 320])
     write(tmp_path / "out", open_(source), transform=lambda rows: [{"size": len(rows)}], batched=True, num_workers=0)
     runs = SIZES if open_ is Stream else [sum(SIZES)]
-    assert [row["size"] for row in Dataset(tmp_path / "out")] == [min(64, size - first) for size in runs for first in range(0, size, 64)]
+    assert [row["size"] for row in Dataset(tmp_path / "out")] == [
+        min(64, size - first) for size in runs for first in range(0, size, 64)
+    ]
 
 
 @pytest.mark.parametrize("transform", [drawn, calls])
@@ -116,7 +125,12 @@ def test_errors_name_the_rows_of_their_call(tmp_path, source, block_rows):
     with pytest.raises(ValueError, match="rows 640 to 703, item 60 of the transform's result"):
         write(tmp_path / "out", source, transform=bad_value, batched=True, num_workers=0)
     with pytest.raises(ValueError, match="row 700: column"):
-        write(tmp_path / "out", source, transform=lambda row: None if row["n"] % 3 == 0 else bad_value([row])[0], num_workers=0)
+        write(
+            tmp_path / "out",
+            source,
+            transform=lambda row: None if row["n"] % 3 == 0 else bad_value([row])[0],
+            num_workers=0,
+        )
 
 
 def test_dropped_rows_dont_make_blocks_larger(tmp_path, source, block_rows):
@@ -151,7 +165,10 @@ def photos(tmp_path):
         return {"bytes": file.getvalue(), "path": None}
 
     features = json.dumps({"info": {"features": {"image": {"_type": "Image"}}}})
-    pq.write_table(pa.table({"n": range(200), "image": [png(n) for n in range(200)]}, metadata={"huggingface": features}), tmp_path / "a.parquet")
+    pq.write_table(
+        pa.table({"n": range(200), "image": [png(n) for n in range(200)]}, metadata={"huggingface": features}),
+        tmp_path / "a.parquet",
+    )
     return tmp_path / "a.parquet"
 
 
@@ -188,5 +205,8 @@ def test_unopened_images_stay_in_go(tmp_path, photos, monkeypatch):
     monkeypatch.setattr(HeldFiles, "_fetched", lambda self: fetches.append(1) or fetched(self))
     write(tmp_path / "none", photos, transform=lambda row: row if row["n"] % 2 else None, num_workers=0)
     assert not fetches
-    assert write(tmp_path / "wide", photos, transform=lambda row: row if row["image"].width == 7 else None, num_workers=0) == 28
+    assert (
+        write(tmp_path / "wide", photos, transform=lambda row: row if row["image"].width == 7 else None, num_workers=0)
+        == 28
+    )
     assert fetches

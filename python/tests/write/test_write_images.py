@@ -73,7 +73,9 @@ def table(tmp_path, files):
 
 def of_datasets(files):
     datasets = pytest.importorskip("datasets")
-    return datasets.Dataset.from_dict({"image": [{"bytes": file, "path": None} for file in files]}).cast_column("image", datasets.Image())
+    return datasets.Dataset.from_dict({"image": [{"bytes": file, "path": None} for file in files]}).cast_column(
+        "image", datasets.Image()
+    )
 
 
 def stored(tmp_path, data, column="image", **options):
@@ -138,12 +140,20 @@ def test_an_unopened_image_acts_as_an_ordinary_one():
 
 
 def test_a_transform_sees_the_metadata_that_fits(tmp_path):
-    files = [file_of(mode=mode, exif=tags(6), icc_profile=profile(space)) for mode, space in (("RGB", b"RGB "), ("L", b"GRAY"), ("CMYK", b"CMYK"))]
+    files = [
+        file_of(mode=mode, exif=tags(6), icc_profile=profile(space))
+        for mode, space in (("RGB", b"RGB "), ("L", b"GRAY"), ("CMYK", b"CMYK"))
+    ]
     seen = []
     stored(tmp_path, table(tmp_path, files), transform=in_place(seen.append))
     assert [image.info.get("icc_profile") for image in seen] == [profile(), None, None]
     for image in seen:
-        assert (image.mode, image.size, image.getexif().get(ORIENTATION), image.getexif()[ARTIST]) == ("RGB", (24, 40), None, "Ada")
+        assert (image.mode, image.size, image.getexif().get(ORIENTATION), image.getexif()[ARTIST]) == (
+            "RGB",
+            (24, 40),
+            None,
+            "Ada",
+        )
 
 
 STRIPS = {
@@ -241,7 +251,12 @@ def test_a_class_folder_keeps_its_transparency(tmp_path):
 
 def test_images_in_lists_and_dicts(tmp_path):
     path = folder(tmp_path, [file_of(exif=tags(6)), file_of("PNG", "RGBA")])
-    write(tmp_path / "out", path, transform=lambda row: {"all": [row["image"]], "about": {"one": row["image"]}}, num_workers=0)
+    write(
+        tmp_path / "out",
+        path,
+        transform=lambda row: {"all": [row["image"]], "about": {"one": row["image"]}},
+        num_workers=0,
+    )
     for row, source in zip(Dataset(tmp_path / "out"), Dataset(path)):
         assert pixels(row["all"][0]) == pixels(row["about"]["one"]) == pixels(source["image"])
 
@@ -260,7 +275,12 @@ def test_an_image_folder_keeps_its_files(tmp_path, workers):
     torchvision = pytest.importorskip("torchvision")
     before = [file_of(), file_of("WEBP"), file_of(exif=tags(6)), file_of("PNG", "RGBA")]
     data = torchvision.datasets.ImageFolder(folder(tmp_path, before))
-    files, images = stored(tmp_path, pytest.importorskip("torch").utils.data.Subset(data, range(4)), names=["image", "label"], num_workers=workers)
+    files, images = stored(
+        tmp_path,
+        pytest.importorskip("torch").utils.data.Subset(data, range(4)),
+        names=["image", "label"],
+        num_workers=workers,
+    )
     assert files[:2] == before[:2] and opened(files[2]).format == "JPEG"
     assert list(map(pixels, images)) == [pixels(image) for image, _ in data]
 
@@ -293,7 +313,9 @@ def test_a_lossy_format_spares_masks_and_warns_once(tmp_path, where):
     pool = ProcessPoolExecutor(1, get_context("spawn")) if where == "processes" else ThreadPoolExecutor(1)
     with pool, warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        options = {"here": {}, "workers": {"transform": dict, "num_workers": 2}}.get(where, {"executor": pool, "tasks": 2})
+        options = {"here": {}, "workers": {"transform": dict, "num_workers": 2}}.get(
+            where, {"executor": pool, "tasks": 2}
+        )
         _, masks = stored(tmp_path, rows, "mask", image_format="jpeg", **options)
     assert [str(each.message)[:13] for each in caught if "few values" in str(each.message)] == ["column 'mask'"]
     assert pixels(masks[-1]) == pixels(rows[-1]["mask"])
@@ -302,7 +324,12 @@ def test_a_lossy_format_spares_masks_and_warns_once(tmp_path, where):
 def test_formats_by_column(tmp_path):
     row = {"image": noise(), "fine": noise(), "other": noise()}
     with pytest.warns(UserWarning, match="names the column 'photo'"):
-        write(tmp_path / "out", [row], image_format={"image": "jpeg", "fine": "jpeg", "photo": "webp"}, image_quality={"image": 20})
+        write(
+            tmp_path / "out",
+            [row],
+            image_format={"image": "jpeg", "fine": "jpeg", "photo": "webp"},
+            image_quality={"image": 20},
+        )
     [shard] = (tmp_path / "out").glob("*.arrow")
     files = {name: value["bytes"] for name, value in pa.ipc.open_file(shard).read_all().to_pylist()[0].items()}
     assert files == {"image": file_of(quality=20), "fine": file_of(quality=90), "other": file_of("PNG")}
@@ -326,6 +353,8 @@ def test_a_gray_photo_of_datasets_comes_back_as_it_was_seen(tmp_path):
     datasets = pytest.importorskip("datasets")
     file = io.BytesIO()
     Image.linear_gradient("L").save(file, "JPEG")
-    data = datasets.Dataset.from_dict({"image": [{"bytes": file.getvalue(), "path": None}]}).cast_column("image", datasets.Image())
+    data = datasets.Dataset.from_dict({"image": [{"bytes": file.getvalue(), "path": None}]}).cast_column(
+        "image", datasets.Image()
+    )
     _, images = stored(tmp_path, data, transform=lambda row: row if row["image"].mode == "L" else None)
     assert pixels(images[0]) == pixels(opened(file.getvalue()))

@@ -10,7 +10,20 @@ from shardfeed._writing.released import blocks, columns
 
 KEYS = ["a", "b", "a.b", "", "bytes", "path", "$$border", "__exact__", 1]
 SCALARS = [None, True, 1, 2**70, 0.5, float("nan"), "", "é\n", "x" * 31, "x" * 32, ',{"$$border":[]},']
-OTHERS = [[], ["a", "b"], [1, 2], [None], [{"$$border": []}], [(1, 2)], [date(2020, 1, 2)], (1, 2), b"file", date(2020, 1, 2), {}, {"c": 1}]
+OTHERS = [
+    [],
+    ["a", "b"],
+    [1, 2],
+    [None],
+    [{"$$border": []}],
+    [(1, 2)],
+    [date(2020, 1, 2)],
+    (1, 2),
+    b"file",
+    date(2020, 1, 2),
+    {},
+    {"c": 1},
+]
 
 
 def dicts(rng, rows, depth=0):
@@ -36,7 +49,9 @@ def test_dicts_give_the_same_block_by_field_and_by_row(monkeypatch):
     assert quick == list(map(encoded, cases))
 
 
-@pytest.mark.parametrize("values", [[], [[]], [["a"], [], [1, None]], SCALARS + OTHERS, [{"$$border": []}, [1, {"$$border": []}, 2]]])
+@pytest.mark.parametrize(
+    "values", [[], [[]], [["a"], [], [1, None]], SCALARS + OTHERS, [{"$$border": []}, [1, {"$$border": []}, 2]]]
+)
 def test_values_give_the_same_text_together_and_alone(values):
     assert tagged.dumps_each(tagged.each_to_plain(values)) == [tagged.dumps(tagged.to_plain(value)) for value in values]
 

@@ -29,7 +29,9 @@ def message(r):
 
 
 def load(format, pattern, tmp_path, **options):
-    return datasets.load_dataset(format, data_files=str(pattern), split="train", cache_dir=tmp_path / "datasets", **options)
+    return datasets.load_dataset(
+        format, data_files=str(pattern), split="train", cache_dir=tmp_path / "datasets", **options
+    )
 
 
 def make_source(format, r, tmp_path):
@@ -65,7 +67,14 @@ def test_datasets_reads_the_same_from_a_copy(seed, format, tmp_path, command):
     rows, copies = list(source), {}
     for number, transform in enumerate([None, some, batched_pieces]):
         out = tmp_path / f"out-{number}"
-        shardfeed.write(out, data, transform=transform, batched=transform is batched_pieces, num_workers=2 * (number == 1), rows_per_shard=60)
+        shardfeed.write(
+            out,
+            data,
+            transform=transform,
+            batched=transform is batched_pieces,
+            num_workers=2 * (number == 1),
+            rows_per_shard=60,
+        )
         copies[out] = in_plain_python(transform, rows)
     if format in WRITERS:
         subprocess.run([command, "convert", data, "--out", tmp_path / "converted", "--rows", "60"], check=True)
@@ -128,7 +137,9 @@ def test_images_beside_json_stay_images(tmp_path):
 
 @pytest.mark.parametrize("format", ["csv", "parquet", "feather"])
 def test_the_index_of_pandas_is_no_feature(format, tmp_path, command):
-    frame = pd.DataFrame({"rooms": [1, 2], "floor": [3, 4]}, index=pd.Index([70, 50], name=None if format == "csv" else "house"))
+    frame = pd.DataFrame(
+        {"rooms": [1, 2], "floor": [3, 4]}, index=pd.Index([70, 50], name=None if format == "csv" else "house")
+    )
     path = tmp_path / f"source.{format}"
     getattr(frame, f"to_{format}")(path)
     for out in copies_of(path, tmp_path, command):
@@ -137,7 +148,9 @@ def test_the_index_of_pandas_is_no_feature(format, tmp_path, command):
 
 def test_the_index_is_a_feature_under_another_key(tmp_path):
     pd.DataFrame({"sales": [1, 2]}, index=pd.Index([2020, 2021], name="year")).to_parquet(tmp_path / "t.parquet")
-    shardfeed.write(tmp_path / "out", tmp_path / "t.parquet", transform=lambda row: {**row, "time": row["year"]}, num_workers=0)
+    shardfeed.write(
+        tmp_path / "out", tmp_path / "t.parquet", transform=lambda row: {**row, "time": row["year"]}, num_workers=0
+    )
     assert first_batch(tmp_path / "out", matrices={"x": None})["x"] == described([[1, 2020], [2, 2021]])
 
 
@@ -146,8 +159,14 @@ def stream_of(features, **columns):
 
 
 def test_a_stream_keeps_json_and_arrays(tmp_path):
-    features = {"tools": datasets.Json(), "points": datasets.Array2D((None, 2), "int16"), "label": datasets.ClassLabel(names=["a", "b"])}
-    stream = stream_of(features, tools=['{"a": 0.123456789012345}', '{"b": "1"}'], points=[[[1, 2]], [[3, 4], [5, 6]]], label=[1, 0])
+    features = {
+        "tools": datasets.Json(),
+        "points": datasets.Array2D((None, 2), "int16"),
+        "label": datasets.ClassLabel(names=["a", "b"]),
+    }
+    stream = stream_of(
+        features, tools=['{"a": 0.123456789012345}', '{"b": "1"}'], points=[[[1, 2]], [[3, 4], [5, 6]]], label=[1, 0]
+    )
     shardfeed.write(tmp_path / "out", stream)
     assert load("arrow", tmp_path / "out/*.arrow", tmp_path).features == features
     assert described(list(shardfeed.Dataset(tmp_path / "out"))) == described(list(stream))
@@ -159,7 +178,11 @@ def test_what_a_transform_changes_in_a_stream_has_its_own_type(tmp_path):
         row["x"][0] = 0.1
         return {**row, "before": before, "label": 1 - row["label"]}
 
-    stream = stream_of({"x": datasets.List(datasets.Value("float32")), "label": datasets.ClassLabel(names=["a", "b"])}, x=[[0.5, 2]], label=[1])
+    stream = stream_of(
+        {"x": datasets.List(datasets.Value("float32")), "label": datasets.ClassLabel(names=["a", "b"])},
+        x=[[0.5, 2]],
+        label=[1],
+    )
     shardfeed.write(tmp_path / "out", stream, transform=change, num_workers=0)
     copy = shardfeed.Dataset(tmp_path / "out")
     assert described(copy[0]) == described({"x": [0.1, 2.0], "label": 0, "before": np.float32([0.5, 2])})
@@ -179,7 +202,11 @@ def test_the_chats_of_a_stream_have_the_batches_of_their_file(name, tmp_path):
 @pytest.mark.parametrize("transform", [None, identity])
 @pytest.mark.parametrize("change", [{"a": 1.5}, {"a": 300}, {"s": {"x": 1, "new": 2}}, {"tags": [1]}])
 def test_a_row_that_does_not_fit_the_features_keeps_its_values(change, transform, tmp_path):
-    features = {"a": datasets.Value("int8"), "s": {"x": datasets.Value("int8")}, "tags": datasets.List(datasets.Value("string"))}
+    features = {
+        "a": datasets.Value("int8"),
+        "s": {"x": datasets.Value("int8")},
+        "tags": datasets.List(datasets.Value("string")),
+    }
     stream = stream_of(features, a=[0, 1, 2], s=[{"x": 1}] * 3, tags=[["t"]] * 3)
     stream = stream.map(lambda row: change if row["a"] == 1 else {}, features=stream.features)
     shardfeed.write(tmp_path / "out", stream, transform=transform, num_workers=0)

@@ -84,10 +84,15 @@ def faults(out, expected, kinds, format):
     """Yield the first difference in each column."""
     dataset = shardfeed.Dataset(out)
     rows = dataset.__getitems__(range(len(dataset)))
-    if [row["id"] for row in rows] != [row["id"] for row in expected] or any(row.keys() != expected[0].keys() for row in rows):
+    if [row["id"] for row in rows] != [row["id"] for row in expected] or any(
+        row.keys() != expected[0].keys() for row in rows
+    ):
         yield f"the rows have the keys {list(rows[0])} and the ids {[row['id'] for row in rows]}"
         return
-    stored = pa.concat_tables(pa.ipc.open_file(out / shard["name"]).read_all() for shard in json.loads((out / "index.json").read_text())["shards"])
+    stored = pa.concat_tables(
+        pa.ipc.open_file(out / shard["name"]).read_all()
+        for shard in json.loads((out / "index.json").read_text())["shards"]
+    )
     for name in expected[0]:
         values = [row[name] for row in expected]
         for k, (row, value) in enumerate(zip(rows, values)):
@@ -98,14 +103,21 @@ def faults(out, expected, kinds, format):
             files = [file["bytes"] if isinstance(file, dict) else file for file in stored[name].to_pylist()]
             for row, file, value in zip(rows, files, values):
                 image = value and value.open()
-                if format == "generator" and image and (image.format, image.mode) == ("JPEG", "L"):  # its file would come back as RGB
+                if (
+                    format == "generator" and image and (image.format, image.mode) == ("JPEG", "L")
+                ):  # its file would come back as RGB
                     is_same = (row[name].mode, row[name].tobytes()) == ("L", image.tobytes())
                 else:
                     is_same = value is None or file == value.content
                 if not is_same:
                     yield f"{name} has other bytes"
                     break
-        if format in TYPED and name in kinds and name not in ("gaps", "spans") and (number := number_type(kinds[name].arrow)):  # those two may be JSON
+        if (
+            format in TYPED
+            and name in kinds
+            and name not in ("gaps", "spans")
+            and (number := number_type(kinds[name].arrow))
+        ):  # those two may be JSON
             if number_type(stored[name].type) != number:
                 yield f"{name} is stored as {stored[name].type}, not as {number}"
     if format in TYPED and "label" in kinds and dataset.categories != {"label": CLASSES}:
@@ -119,7 +131,9 @@ def source(folder, files, kinds, format):
         data = pytest.importorskip("datasets").Dataset(arrow_table(rows, kinds))
         return lambda place: data
     if format == "generator":
-        return lambda place: list(opened(rows)) if place == "executor" else opened(rows)  # an executor can't divide a generator
+        return lambda place: (
+            list(opened(rows)) if place == "executor" else opened(rows)
+        )  # an executor can't divide a generator
     folder.mkdir()
     for number, file in enumerate(files):
         WRITERS[format](folder / f"{number}.{format}", file, kinds)
@@ -135,7 +149,10 @@ def write(out, data, transform, place, r):
     with ExitStack() as stack:
         options = {"num_workers": 2 * (place == "workers"), "rows_per_shard": r.choice([None, 60])}
         if place == "executor":
-            options.update(executor=stack.enter_context(ProcessPoolExecutor(2, multiprocessing.get_context("fork"))), tasks=r.randint(2, 3))
+            options.update(
+                executor=stack.enter_context(ProcessPoolExecutor(2, multiprocessing.get_context("fork"))),
+                tasks=r.randint(2, 3),
+            )
         return shardfeed.write(out, data, transform=transform, batched=transform is batched_pieces, **options)
 
 
@@ -151,8 +168,13 @@ def test_the_rows_are_those_of_plain_python(seed, format, tmp_path, command):
         place = PLACES[(seed + FORMATS.index(format) + number) % len(PLACES)]  # three seeds give all pairs
         out, expected = tmp_path / f"out-{number}", in_plain_python(transform, rows)
         assert write(out, data(place), transform, place, r) == len(expected)
-        found += [f"{getattr(transform, '__name__', 'no transform')}, {place}: {fault}" for fault in faults(out, expected, kinds, format)]
+        found += [
+            f"{getattr(transform, '__name__', 'no transform')}, {place}: {fault}"
+            for fault in faults(out, expected, kinds, format)
+        ]
     if format in WRITERS:
-        subprocess.run([command, "convert", tmp_path / "source", "--out", tmp_path / "converted", "--rows", "60"], check=True)
+        subprocess.run(
+            [command, "convert", tmp_path / "source", "--out", tmp_path / "converted", "--rows", "60"], check=True
+        )
         found += [f"convert: {fault}" for fault in faults(tmp_path / "converted", rows, kinds, format)]
     assert not found, "\n".join(found)

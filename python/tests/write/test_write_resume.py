@@ -76,14 +76,25 @@ def tokenizer():
     tokenizers = pytest.importorskip("tokenizers")
 
     def make(first, second):
-        return tokenizers.Tokenizer(tokenizers.models.WordLevel({**{f"w{n}": n for n in range(900)}, first: 900, second: 901}, "w0"))
+        return tokenizers.Tokenizer(
+            tokenizers.models.WordLevel({**{f"w{n}": n for n in range(900)}, first: 900, second: 901}, "w0")
+        )
 
     made = [make("a", "b")]
     return lambda: made[0].token_to_id("a") - 899, lambda: made.__setitem__(0, make("b", "a"))
 
 
 # Each returns a function that reads a setting, and one that changes it from 1 to 2.
-SETTINGS = [class_attribute, module_attribute, long_template, large_vocabulary, large_array, data_frame, slots, tokenizer]
+SETTINGS = [
+    class_attribute,
+    module_attribute,
+    long_template,
+    large_vocabulary,
+    large_array,
+    data_frame,
+    slots,
+    tokenizer,
+]
 
 
 @pytest.mark.parametrize("setting", SETTINGS)
@@ -111,7 +122,9 @@ def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
 
 def test_a_setting_that_no_hash_sees(tmp_path, monkeypatch):
     def write():
-        return shardfeed.write(tmp_path / "a", range(100), transform=lambda n: os.environ["END"], num_workers=0, resume=True)
+        return shardfeed.write(
+            tmp_path / "a", range(100), transform=lambda n: os.environ["END"], num_workers=0, resume=True
+        )
 
     monkeypatch.setenv("END", "a")
     write()
@@ -128,7 +141,9 @@ def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warn
     bad = [350]
 
     def write():
-        return shardfeed.write(tmp_path / "a", kind(range(400)), transform=lambda n: n + 0 // (n not in bad), num_workers=2, resume=True)
+        return shardfeed.write(
+            tmp_path / "a", kind(range(400)), transform=lambda n: n + 0 // (n not in bad), num_workers=2, resume=True
+        )
 
     with pytest.raises(ZeroDivisionError):
         write()
@@ -147,7 +162,10 @@ def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
         generator = np.random.default_rng()
         noise = lambda n: generator.random()  # noqa: B023, E731
         with pytest.warns(UserWarning, match="generator of its own"):
-            assert shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True) == 100
+            assert (
+                shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True)
+                == 100
+            )
 
 
 def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):
@@ -166,7 +184,9 @@ def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):
         shardfeed.write(tmp_path / "a", rows(), resume=True)
 
 
-@pytest.mark.parametrize("kind", [np.array, list, lambda values: pa.table({"x": values}), lambda values: [{"x": str(v)} for v in values]])
+@pytest.mark.parametrize(
+    "kind", [np.array, list, lambda values: pa.table({"x": values}), lambda values: [{"x": str(v)} for v in values]]
+)
 def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
     values = list(range(20_000))
     shardfeed.write(tmp_path / "a", kind(values), part=(0, 2))
@@ -236,7 +256,11 @@ def test_an_unchanged_program_resumes(tmp_path):
     program = "import shardfeed._writing.probes" + PROGRAM
 
     def run(name, mode):
-        return subprocess.run([sys.executable, "-Werror::UserWarning", "-c", program, tmp_path / name, mode], capture_output=True, text=True)
+        return subprocess.run(
+            [sys.executable, "-Werror::UserWarning", "-c", program, tmp_path / name, mode],
+            capture_output=True,
+            text=True,
+        )
 
     assert "OSError" in run("a", "fail").stderr
     assert [run(name, "go").stderr for name in ("a", "a", "whole")] == ["", "", ""]

@@ -33,16 +33,23 @@ def write(path, data, mode, **options):
         for part in 1, 0:
             shardfeed.write(path, data, part=(part, 2), **options)
     else:
-        shardfeed.write(path, data, resume=mode == "resume", transform=(lambda row: row) if mode == "transform" else None, **options)
+        shardfeed.write(
+            path, data, resume=mode == "resume", transform=(lambda row: row) if mode == "transform" else None, **options
+        )
     return read(path)
 
 
-@pytest.mark.parametrize("path", ["GS://bucket", Path("s3://bucket/x"), b"hf://datasets/a/b", "file:///x", "new+store://x"])
+@pytest.mark.parametrize(
+    "path", ["GS://bucket", Path("s3://bucket/x"), b"hf://datasets/a/b", "file:///x", "new+store://x"]
+)
 def test_urls_are_refused(tmp_path, monkeypatch, path):
     monkeypatch.chdir(tmp_path)
     rows = iter([{"n": 1}])
     for options in {}, {"resume": True}:
-        with pytest.raises(ValueError, match="^can't write to the URL .*://.*: (name a local path|give the path|it has lost a slash|write gs://)"):
+        with pytest.raises(
+            ValueError,
+            match="^can't write to the URL .*://.*: (name a local path|give the path|it has lost a slash|write gs://)",
+        ):
             shardfeed.write(path, rows, **options)
     assert next(rows) == {"n": 1}
     assert os.listdir() == []
@@ -61,17 +68,19 @@ def test_paths_are_read(tmp_path, monkeypatch, mode):
     Path("a.csv").write_text("n\n1\n2\n")
     Path("b.csv").write_text("n\n3\n")
     Path("a.jpg").touch()
-    for k, (data, want) in enumerate([
-        ("a.csv", {"n": [1, 2]}),
-        (b"a.csv", {"n": [1, 2]}),
-        (Path("a.csv"), {"n": [1, 2]}),
-        ("*.csv", {"n": [1, 2, 3]}),
-        (["b.csv", "a.csv"], {"n": [3, 1, 2]}),
-        ((Path("a.csv"),), {"n": [1, 2]}),
-        (["a.jpg", "http://127.0.0.1/a.jpg"], {"0": ["a.jpg", "http://127.0.0.1/a.jpg"]}),
-        (["a.csv", "a word"], {"0": ["a.csv", "a word"]}),
-        (collections.UserDict(n=[4, 5]), {"n": [4, 5]}),
-    ]):
+    for k, (data, want) in enumerate(
+        [
+            ("a.csv", {"n": [1, 2]}),
+            (b"a.csv", {"n": [1, 2]}),
+            (Path("a.csv"), {"n": [1, 2]}),
+            ("*.csv", {"n": [1, 2, 3]}),
+            (["b.csv", "a.csv"], {"n": [3, 1, 2]}),
+            ((Path("a.csv"),), {"n": [1, 2]}),
+            (["a.jpg", "http://127.0.0.1/a.jpg"], {"0": ["a.jpg", "http://127.0.0.1/a.jpg"]}),
+            (["a.csv", "a word"], {"0": ["a.csv", "a word"]}),
+            (collections.UserDict(n=[4, 5]), {"n": [4, 5]}),
+        ]
+    ):
         assert write(tmp_path / str(k), data, mode).to_pydict() == want
     assert write(tmp_path / "names", ["a.csv"], mode, names=["file"]).to_pydict() == {"file": ["a.csv"]}
     with pytest.raises((OSError, ValueError), match="missing.csv"):
@@ -99,8 +108,14 @@ MIXED = {
 
 def both_orders(change, rows):
     """Return rows whose columns change their kind of value at a row."""
-    before = {**{name: pair[0] for name, pair in MIXED.items()}, **{name + " back": pair[1] for name, pair in MIXED.items()}}
-    after = {**{name: pair[1] for name, pair in MIXED.items()}, **{name + " back": pair[0] for name, pair in MIXED.items()}}
+    before = {
+        **{name: pair[0] for name, pair in MIXED.items()},
+        **{name + " back": pair[1] for name, pair in MIXED.items()},
+    }
+    after = {
+        **{name: pair[1] for name, pair in MIXED.items()},
+        **{name + " back": pair[0] for name, pair in MIXED.items()},
+    }
     return [before] * change + [after] * (rows - change)
 
 
@@ -125,7 +140,9 @@ def test_a_transform_gives_ints_and_floats(tmp_path):
 
 
 @pytest.mark.parametrize("mode", ["once", "resume", "parts"])
-@pytest.mark.parametrize("values", [[2**53 + 1, 0.5], [0.5] * 128 + [2**53 + 1] * 128, [2**53 + 1] + [0] * 127 + [0.5] * 128])
+@pytest.mark.parametrize(
+    "values", [[2**53 + 1, 0.5], [0.5] * 128 + [2**53 + 1] * 128, [2**53 + 1] + [0] * 127 + [0.5] * 128]
+)
 def test_no_integer_is_rounded(tmp_path, mode, values):
     with pytest.raises(ValueError, match="column .x.*integer 9007199254740993"):
         write(tmp_path / "a", {"x": values}, mode)
@@ -135,7 +152,10 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
 @pytest.mark.parametrize(
     "values, problem",
     [
-        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 1.*the integer 18446744073709551615, which float64 would round"),
+        (
+            [np.array([2**64 - 1], np.uint64), [0.5]],
+            "row 1.*the integer 18446744073709551615, which float64 would round",
+        ),
         ([np.uint64(1), -1], "int64, and uint64 before"),
         ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
         ([[], 1], "row 1: column .x. is int64, and a list before"),
@@ -202,7 +222,10 @@ def test_errors_that_end_loops(tmp_path, monkeypatch, error, workers, system):
     pytest.importorskip("torch")
     calls = [(kind(error), {}) for kind in (ByRow, ByBatch, Sequence)]
     if system == "linux":
-        calls += [(ByRow(error), {"resume": False, "part": (0, 1)}), (iter(range(200)), {"transform": Failing(error).row})]
+        calls += [
+            (ByRow(error), {"resume": False, "part": (0, 1)}),
+            (iter(range(200)), {"transform": Failing(error).row}),
+        ]
     else:
         monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
     if system.endswith("torch"):
@@ -215,7 +238,9 @@ def test_errors_that_end_loops(tmp_path, monkeypatch, error, workers, system):
 
 def test_a_batched_transform_raises_stop_iteration(tmp_path):
     datasets = pytest.importorskip("datasets")
-    data = datasets.Dataset.from_dict({"n": range(200)}).with_transform(lambda rows: {"n": [next(n for n in rows["n"] if n != 150)]})
+    data = datasets.Dataset.from_dict({"n": range(200)}).with_transform(
+        lambda rows: {"n": [next(n for n in rows["n"] if n != 150)]}
+    )
     with pytest.raises(RuntimeError, match="row 150"):
         shardfeed.write(tmp_path / "a", data)
     assert os.listdir(tmp_path) == []
@@ -263,7 +288,9 @@ def test_reused_objects(tmp_path, workers):
         rows = read(tmp_path / str(k)).to_pylist()
         pixels = [sys.modules["PIL.Image"].open(io.BytesIO(row.pop("image")["bytes"])).getpixel((0, 0)) for row in rows]
         assert pixels == list(range(100))
-        assert rows == [{"array": [n], "list": [[n]], "bytes": bytes([n]), "ints": [n], "tensor": [n], "n": n} for n in range(100)]
+        assert rows == [
+            {"array": [n], "list": [[n]], "bytes": bytes([n]), "ints": [n], "tensor": [n], "n": n} for n in range(100)
+        ]
 
 
 def test_a_reused_dataclass(tmp_path):

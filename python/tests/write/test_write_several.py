@@ -55,7 +55,11 @@ def doubled(row):
 
 
 CUT = [made for row in ROWS for made in as_list(row)]
-FORMS = {"list": {"transform": as_list}, "generator": {"transform": as_generator}, "batched": {"transform": as_batch, "batched": True}}
+FORMS = {
+    "list": {"transform": as_list},
+    "generator": {"transform": as_generator},
+    "batched": {"transform": as_batch, "batched": True},
+}
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -64,7 +68,9 @@ def test_the_rows_dont_depend_on_the_division(form):
     assert rows_of(iter(ROWS), **options) == CUT
     assert rows_of(path, num_workers=2, rows_per_shard=100, **options) == CUT
     assert rows_of(ROWS, executor=Serial(), tasks=3, **options) == CUT
-    assert rows_of(shardfeed.Dataset(path), executor=Serial(), tasks=2, **options) == CUT  # which checks the count of the source's rows
+    assert (
+        rows_of(shardfeed.Dataset(path), executor=Serial(), tasks=2, **options) == CUT
+    )  # which checks the count of the source's rows
     assert rows_of(shardfeed.Stream(path, **options)) == CUT
     with pool() as executor:
         assert rows_of(shardfeed.Stream(path, **options), executor=executor, tasks=3) == CUT
@@ -77,7 +83,9 @@ def test_a_transform_follows_that_of_the_stream(first):
     stream = shardfeed.Stream(corpus(), **FORMS[first])
     assert rows_of(stream, transform=doubled) == [row for made in CUT for row in doubled(dict(made)) or ()]
     assert rows_of(stream, transform={"k": str}) == [{**row, "k": str(row["k"])} for row in CUT]
-    assert rows_of(stream, transform=lambda rows: (row for row in rows if row["k"]), batched=True) == [row for row in CUT if row["k"]]
+    assert rows_of(stream, transform=lambda rows: (row for row in rows if row["k"]), batched=True) == [
+        row for row in CUT if row["k"]
+    ]
 
 
 def test_batched_calls_get_the_same_rows_and_seeds():
@@ -107,11 +115,16 @@ def test_a_list_of_numbers_is_one_value():
 def test_other_lists_are_several_rows():
     assert rows_of([1], transform=lambda n: [(n, 2), (3, 4)], names=["a", "b"]) == [{"a": 1, "b": 2}, {"a": 3, "b": 4}]
     assert rows_of([1], transform=lambda n: [("x", 2), ("y", 4)]) == [{"0": "x", "1": 2}, {"0": "y", "1": 4}]
-    assert rows_of([""] * 70 + ["a b"] + [""] * 70, transform=str.split, names=["word"]) == [{"word": "a"}, {"word": "b"}]
+    assert rows_of([""] * 70 + ["a b"] + [""] * 70, transform=str.split, names=["word"]) == [
+        {"word": "a"},
+        {"word": "b"},
+    ]
     assert rows_of(range(3), transform=lambda n: (np.arange(2) for _ in range(n)) if n else []) == [{"0": [0, 1]}] * 3
 
 
-@pytest.mark.parametrize("options", [FORMS["generator"], {"transform": joining, "batched": True}], ids=["generator", "batched"])
+@pytest.mark.parametrize(
+    "options", [FORMS["generator"], {"transform": joining, "batched": True}], ids=["generator", "batched"]
+)
 @pytest.mark.parametrize("target", ["folder", "folder without its log", "store"])
 def test_a_resume_within_the_rows_of_one_input(options, target, monkeypatch, request):
     pa = pytest.importorskip("pyarrow")

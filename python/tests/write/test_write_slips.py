@@ -28,7 +28,10 @@ def are_no_cats(rows):
 
 @pytest.mark.parametrize("kind", ["workers", "batched", "executor"])
 def test_a_predicate_gets_one_warning(tmp_path, pets, kind):
-    with ThreadPoolExecutor(1) as executor, pytest.warns(UserWarning, match="return the row to keep it, or None to drop it") as caught:
+    with (
+        ThreadPoolExecutor(1) as executor,
+        pytest.warns(UserWarning, match="return the row to keep it, or None to drop it") as caught,
+    ):
         options = {
             "workers": {"transform": is_no_cat, "num_workers": 2},
             "batched": {"transform": are_no_cats, "batched": True, "num_workers": 0},
@@ -38,7 +41,10 @@ def test_a_predicate_gets_one_warning(tmp_path, pets, kind):
     assert sum("True or False" in str(warning.message) for warning in caught) == 1
 
 
-@pytest.mark.parametrize("transform, names", [(is_no_cat, ["keep"]), (lambda row: {"keep": is_no_cat(row)}, None), (lambda row: [True, False], None)])
+@pytest.mark.parametrize(
+    "transform, names",
+    [(is_no_cat, ["keep"]), (lambda row: {"keep": is_no_cat(row)}, None), (lambda row: [True, False], None)],
+)
 def test_booleans_on_purpose_get_no_warning(tmp_path, pets, transform, names):
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
@@ -46,7 +52,9 @@ def test_booleans_on_purpose_get_no_warning(tmp_path, pets, transform, names):
 
 
 def test_labels_without_names_take_none_from_another_column(tmp_path, pets):
-    shardfeed.write(tmp_path / "out", pets, transform=lambda row: {"label": 2 - row["label"], "old": row["label"]}, num_workers=0)
+    shardfeed.write(
+        tmp_path / "out", pets, transform=lambda row: {"label": 2 - row["label"], "old": row["label"]}, num_workers=0
+    )
     data = Dataset(tmp_path / "out")
     assert (data.classes, data.categories) == (None, {"old": NAMES})
     assert Dataset(tmp_path / "out", columns=["old"]).classes == NAMES
@@ -65,7 +73,11 @@ def test_a_converted_label_keeps_its_names_and_its_new_type(tmp_path, pets, kind
     for function, classes, labels in (transform, NAMES, [0, 1, 2]), (reverse, None, [2, 1, 0]):
         shardfeed.write(tmp_path / function.__name__, pets, transform=function, num_workers=0)
         data = Dataset(tmp_path / function.__name__)
-        assert (data.classes, data.column("label").dtype, data.column("label").tolist()) == (classes, dtype, labels * 50)
+        assert (data.classes, data.column("label").dtype, data.column("label").tolist()) == (
+            classes,
+            dtype,
+            labels * 50,
+        )
 
 
 @pytest.mark.parametrize("value", [["a"], [{"a": 1}]])

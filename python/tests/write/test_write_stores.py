@@ -54,7 +54,9 @@ def table_of(shards):
 
 def late(n):
     """Return a row whose columns widen in row 150."""
-    return None if n % 7 == 3 else {"x": n if n < 150 else n / 2, "ids": [n] * (2 if n < 150 else n % 3), "text": f"é{n}"}
+    return (
+        None if n % 7 == 3 else {"x": n if n < 150 else n / 2, "ids": [n] * (2 if n < 150 else n % 3), "text": f"é{n}"}
+    )
 
 
 def csv(folder):
@@ -68,7 +70,10 @@ KINDS = {
     "tuples": (lambda _: [(n, b"a" * n) for n in range(200)], {"names": ["n", "bytes"], "resume": True}),
     "transform": (lambda _: range(200), {"transform": late, "num_workers": 2}),
     "files": (csv, {"num_workers": 0}),
-    "arrow": (lambda _: pa.table({"n": [None, *range(199)], "ok": [True, False] * 100, "ids": [[1, 2]] * 199 + [[]]}), {}),
+    "arrow": (
+        lambda _: pa.table({"n": [None, *range(199)], "ok": [True, False] * 100, "ids": [[1, 2]] * 199 + [[]]}),
+        {},
+    ),
 }
 
 
@@ -76,7 +81,10 @@ KINDS = {
 def test_each_kind_of_data(tmp_path, s3, kind):
     make, options = KINDS[kind]
     prefix = "a b+é%41#/out"
-    counts = [shardfeed.write(path, make(tmp_path), rows_per_shard=60, **options) for path in (tmp_path / "out", f"{s3.url}/{prefix}/")]
+    counts = [
+        shardfeed.write(path, make(tmp_path), rows_per_shard=60, **options)
+        for path in (tmp_path / "out", f"{s3.url}/{prefix}/")
+    ]
     assert counts[0] == counts[1] == len(shardfeed.Dataset(f"{s3.url}/{prefix}"))
     assert stored(s3, prefix) == local(tmp_path / "out")
 
@@ -115,7 +123,9 @@ def test_parts(tmp_path, s3):
     for part in 2, 0, 0, 1, 1:
         assert write(url, part) == write(tmp_path / "out", part)
         if part == 2:
-            with pytest.raises(ValueError, match=f"{url} has rows of a different write: the transform or the source has changed"):
+            with pytest.raises(
+                ValueError, match=f"{url} has rows of a different write: the transform or the source has changed"
+            ):
                 write(url, 0, lambda n: late(n + 1))
             with pytest.raises(Exception, match="unfinished"):
                 shardfeed.Dataset(url)
@@ -139,7 +149,9 @@ print(shardfeed.write(sys.argv[1], range(1000), transform=transform, rows_per_sh
 def start(*arguments, **environment):
     """Start PROGRAM, and wait for its pause if it has one."""
     pipes = {name: subprocess.PIPE for name in ("stdin", "stdout", "stderr")}
-    process = subprocess.Popen([sys.executable, "-c", PROGRAM, *arguments], env={**os.environ, **environment}, text=True, **pipes)
+    process = subprocess.Popen(
+        [sys.executable, "-c", PROGRAM, *arguments], env={**os.environ, **environment}, text=True, **pipes
+    )
     if "PAUSE_AT" in environment:
         assert f"{environment['PAUSE_AT']}\n" in process.stdout
     return process
@@ -160,7 +172,9 @@ def wait_for_rows(path, rows):
 
 
 def expected(tmp_path):
-    shardfeed.write(tmp_path / "expected", range(1000), transform=lambda n: [n] * (n % 5), rows_per_shard=100, num_workers=0)
+    shardfeed.write(
+        tmp_path / "expected", range(1000), transform=lambda n: [n] * (n % 5), rows_per_shard=100, num_workers=0
+    )
     return local(tmp_path / "expected")
 
 
@@ -168,7 +182,9 @@ def expected(tmp_path):
 def test_a_kill_and_a_resume_on_another_machine(tmp_path, s3):
     url = f"{s3.url}/out"
     (tmp_path / "lost").mkdir()
-    with start(url, PAUSE_AT="700", TMPDIR=str(tmp_path / "lost"), SHARDFEED_CACHE=str(tmp_path / "lost/cache")) as first:
+    with start(
+        url, PAUSE_AT="700", TMPDIR=str(tmp_path / "lost"), SHARDFEED_CACHE=str(tmp_path / "lost/cache")
+    ) as first:
         wait_for_rows(url, 600)
         assert len(list((tmp_path / "lost").rglob("*.arrow"))) <= 2
         with open(f"/proc/{first.pid}/task/{first.pid}/children") as children:
@@ -186,7 +202,9 @@ def test_a_doubled_attempt_in_a_store(s3, monkeypatch, kind, parts, random):
     """The second attempt runs while the first computes row 70."""
 
     def write(part=0):
-        return shardfeed.write(f"{s3.url}/out", kind(range(200)), transform=transform, rows_per_shard=50, part=(part, parts), num_workers=0)
+        return shardfeed.write(
+            f"{s3.url}/out", kind(range(200)), transform=transform, rows_per_shard=50, part=(part, parts), num_workers=0
+        )
 
     def transform(n):
         if n == 70 and os.environ.pop("DOUBLE", None):
@@ -224,7 +242,9 @@ def test_an_exception(s3, options):
 def test_bad_targets(s3, monkeypatch):
     def fails(url, kind, text, **options):
         with pytest.raises(kind, match=text) as caught:
-            shardfeed.write(url, range(3), transform=lambda n: pytest.fail("the transform has run"), num_workers=0, **options)
+            shardfeed.write(
+                url, range(3), transform=lambda n: pytest.fail("the transform has run"), num_workers=0, **options
+            )
         assert url in str(caught.value) and SECRET not in str(caught.value)
 
     s3.put("taken/notes.txt", b"mine")

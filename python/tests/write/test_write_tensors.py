@@ -75,7 +75,13 @@ def test_the_advice_for_another_number_of_axes_works(tmp_path):
 
 def test_the_text_and_categories_of_polars(tmp_path):
     words, lists = ["b", None, "a"], [["b", "a"], None, []]
-    schema = {"text": pl.String, "category": pl.Categorical, "enum": pl.Enum(["a", "b"]), "texts": pl.List(pl.String), "tags": pl.List(pl.Categorical)}
+    schema = {
+        "text": pl.String,
+        "category": pl.Categorical,
+        "enum": pl.Enum(["a", "b"]),
+        "texts": pl.List(pl.String),
+        "tags": pl.List(pl.Categorical),
+    }
     frame = pl.DataFrame([words, words, words, lists, lists], schema, orient="col")
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as executor:
         shardfeed.write(tmp_path / "tasks", frame, transform=dict, executor=executor, tasks=2)
@@ -100,7 +106,9 @@ def test_the_advice_for_a_column_without_an_arrow_type_works(frame, tmp_path):
     np.testing.assert_equal(values_of(tmp_path / "out") + values_of(tmp_path / "series"), 2 * list(frame["x"]))
 
 
-@pytest.mark.parametrize("data", [{"x": torch.ones(2, 2, device="meta")}, pa.table({"n": [1], "x": pa.array([2**60], pa.timestamp("us"))})])
+@pytest.mark.parametrize(
+    "data", [{"x": torch.ones(2, 2, device="meta")}, pa.table({"n": [1], "x": pa.array([2**60], pa.timestamp("us"))})]
+)
 def test_the_error_of_a_library_names_the_column(data, tmp_path):
     with pytest.raises(ValueError, match="column 'x'"):
         shardfeed.write(tmp_path / "out", data, transform=dict, num_workers=0)

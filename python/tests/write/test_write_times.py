@@ -14,13 +14,15 @@ pytestmark = pytest.mark.filterwarnings("error")
 
 NOON = datetime.datetime(2020, 1, 1, 12)
 SECONDS = 1577880000
-TIMES = pa.table({
-    "ms": pa.array([NOON, None], pa.timestamp("ms")),
-    "ns": pa.array([NOON, NOON], pa.timestamp("ns", "UTC")),
-    "day": pa.array([NOON.date()] * 2, pa.date32()),
-    "clock": pa.array([NOON.time()] * 2, pa.time32("ms")),
-    "span": pa.array([datetime.timedelta(seconds=-3)] * 2, pa.duration("s")),
-})
+TIMES = pa.table(
+    {
+        "ms": pa.array([NOON, None], pa.timestamp("ms")),
+        "ns": pa.array([NOON, NOON], pa.timestamp("ns", "UTC")),
+        "day": pa.array([NOON.date()] * 2, pa.date32()),
+        "clock": pa.array([NOON.time()] * 2, pa.time32("ms")),
+        "span": pa.array([datetime.timedelta(seconds=-3)] * 2, pa.duration("s")),
+    }
+)
 
 
 def batch(data):
@@ -37,7 +39,9 @@ def same(row):
     return row
 
 
-@pytest.mark.parametrize("source", [Dataset, Stream, os.fspath, lambda path: TIMES], ids=["Dataset", "Stream", "path", "table"])
+@pytest.mark.parametrize(
+    "source", [Dataset, Stream, os.fspath, lambda path: TIMES], ids=["Dataset", "Stream", "path", "table"]
+)
 def test_write_keeps_units(tmp_path, source):
     with pa.ipc.new_file(tmp_path / "a.arrow", TIMES.schema) as file:
         file.write(TIMES)
@@ -54,7 +58,13 @@ def test_a_late_time_that_doesnt_fit(tmp_path, unit, odd, rows_per_shard):
     def change(row):
         return {"at": odd if row["n"] == 400 else row["at"]}
 
-    write(tmp_path / "out", Dataset(noon(tmp_path / "a.parquet", unit, 800)), transform=change, num_workers=0, rows_per_shard=rows_per_shard)
+    write(
+        tmp_path / "out",
+        Dataset(noon(tmp_path / "a.parquet", unit, 800)),
+        transform=change,
+        num_workers=0,
+        rows_per_shard=rows_per_shard,
+    )
     want = [SECONDS * 10**6] * 800
     want[400] = (odd - datetime.datetime(1970, 1, 1)) // datetime.timedelta(microseconds=1)
     assert batch(tmp_path / "out") == {"at": ("int64", want)}
@@ -87,7 +97,10 @@ def test_shards_without_a_unit_open_beside_new_ones(tmp_path):
 def test_copied_lists_and_fields_record_their_units(tmp_path):
     for unit in "ms", "us":
         at = pa.timestamp(unit)
-        write(tmp_path / f"out-{unit}", pa.table({"all": pa.array([[NOON]], pa.list_(at)), "log": pa.array([{"at": NOON}], pa.struct({"at": at}))}))
+        write(
+            tmp_path / f"out-{unit}",
+            pa.table({"all": pa.array([[NOON]], pa.list_(at)), "log": pa.array([{"at": NOON}], pa.struct({"at": at}))}),
+        )
     for data in concat([tmp_path / "out-ms", tmp_path / "out-us"]), tmp_path / "out-*/*.arrow":
         with Loader(data, 2, as_="numpy", pad={"all": 0}) as loader:
             both = next(iter(loader))

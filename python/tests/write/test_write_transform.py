@@ -58,7 +58,9 @@ SOURCES = {
 
 @pytest.mark.parametrize("source", SOURCES)
 def test_sources(tmp_path, source):
-    assert shardfeed.write(tmp_path / "a", SOURCES[source](tmp_path), transform=tokenize, rows_per_shard=50, num_workers=2) == len(WANT)
+    assert shardfeed.write(
+        tmp_path / "a", SOURCES[source](tmp_path), transform=tokenize, rows_per_shard=50, num_workers=2
+    ) == len(WANT)
     assert read(tmp_path / "a").to_pylist() == WANT
     assert read(tmp_path / "a")["ids"].type.value_type == pa.int64()
 
@@ -77,7 +79,13 @@ def test_parts_are_seeded_by_row(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "data", [{"x": np.arange(5)}, pa.table({"x": [1, 2, None, 4, 5]}), pa.table({"x": [[[1, 2]]] * 4 + [[[1], [2, 3]]]}), dict.fromkeys("abcde").keys()]
+    "data",
+    [
+        {"x": np.arange(5)},
+        pa.table({"x": [1, 2, None, 4, 5]}),
+        pa.table({"x": [[[1, 2]]] * 4 + [[[1], [2, 3]]]}),
+        dict.fromkeys("abcde").keys(),
+    ],
 )
 def test_parts_without_a_transform(tmp_path, data):
     shardfeed.write(tmp_path / "whole", data, rows_per_shard=2)
@@ -86,7 +94,9 @@ def test_parts_without_a_transform(tmp_path, data):
 
 
 def test_untouched_columns_keep_their_types(tmp_path):
-    shardfeed.write(tmp_path / "raw", [{"x": np.ones(n, np.float32), "kind": "ab"[n % 2], "n": np.int8(n)} for n in range(3)])
+    shardfeed.write(
+        tmp_path / "raw", [{"x": np.ones(n, np.float32), "kind": "ab"[n % 2], "n": np.int8(n)} for n in range(3)]
+    )
     raw = shardfeed.Dataset(tmp_path / "raw", types={"kind": "category"})
     shardfeed.write(tmp_path / "a", raw, transform={"n": lambda n: n / 2}, num_workers=0)
     assert read(tmp_path / "a").to_pylist()[1] == {"x": [1], "kind": 1, "n": 0.5}
@@ -97,7 +107,12 @@ def test_untouched_columns_keep_their_types(tmp_path):
 def test_bad_rows_are_dropped_and_not_replaced(tmp_path):
     shardfeed.write(tmp_path / "raw", dicts(3))
     with pytest.warns(UserWarning, match="skipping row 1"):
-        shardfeed.write(tmp_path / "a", shardfeed.Dataset(tmp_path / "raw", skip_bad=1), transform=lambda row: 1 // (row["n"] - 1), num_workers=0)
+        shardfeed.write(
+            tmp_path / "a",
+            shardfeed.Dataset(tmp_path / "raw", skip_bad=1),
+            transform=lambda row: 1 // (row["n"] - 1),
+            num_workers=0,
+        )
     assert read(tmp_path / "a").to_pydict() == {"0": [-1, 1]}
 
 
@@ -116,7 +131,9 @@ print(shardfeed.write(sys.argv[1], range(2000), transform=transform, rows_per_sh
 
 def test_resume_after_a_kill(tmp_path):
     def run(name, mode):
-        return subprocess.run([sys.executable, "-Werror", "-c", KILLED, tmp_path / name, mode], stdout=subprocess.PIPE, check=False)
+        return subprocess.run(
+            [sys.executable, "-Werror", "-c", KILLED, tmp_path / name, mode], stdout=subprocess.PIPE, check=False
+        )
 
     assert run("a", "kill").returncode == -signal.SIGKILL
     assert not (tmp_path / "a").exists()
@@ -129,7 +146,9 @@ def test_resume_after_a_kill(tmp_path):
 @pytest.mark.filterwarnings("ignore:the transform or the source")
 def test_resume_says_what_has_changed(tmp_path, kind):
     def write(data=None, transform=tokenize, **options):
-        return shardfeed.write(tmp_path / "a", kind(data or dicts()), transform=transform, resume=True, num_workers=0, **options)
+        return shardfeed.write(
+            tmp_path / "a", kind(data or dicts()), transform=transform, resume=True, num_workers=0, **options
+        )
 
     with pytest.raises(KeyError, match="row 250"):
         write(transform=lambda row: tokenize({} if row["n"] == 250 else row))
@@ -153,7 +172,10 @@ def test_resume_says_what_has_changed(tmp_path, kind):
         ({"transform": lambda n: None}, "None for all"),
         ({"transform": lambda n: {}}, "row 0: it has no columns"),
         ({"transform": lambda n: {"x": {n} if n == 71 else n} if n % 2 else None}, "row 71: column 'x': it is a set"),
-        ({"transform": lambda n: n if n < 64 else None if n < 70 else "a"}, 'row 70: column "0" is text, and int64 before'),
+        (
+            {"transform": lambda n: n if n < 64 else None if n < 70 else "a"},
+            'row 70: column "0" is text, and int64 before',
+        ),
         ({"part": (2, 2)}, "the part is 2"),
     ],
 )
@@ -179,7 +201,9 @@ def test_mixture(tmp_path):
     with pytest.raises(ValueError, match="selection was"):
         shardfeed.write(tmp_path / "a", shardfeed.mix(sets, [0.4, 0.6], length=150), part=(0, 2))
     shardfeed.write(tmp_path / "a", mixed, part=(0, 2), num_workers=0)
-    assert read(tmp_path / "a")["n"].to_pylist() == [n for batch in shardfeed.Loader(mixed, 9, shuffle=False, as_="numpy") for n in batch["n"]]
+    assert read(tmp_path / "a")["n"].to_pylist() == [
+        n for batch in shardfeed.Loader(mixed, 9, shuffle=False, as_="numpy") for n in batch["n"]
+    ]
 
 
 def test_buckets_are_refused(tmp_path):

@@ -41,8 +41,13 @@ FILES = [
 
 
 def photos(tmp_path, files=FILES):
-    table = pa.table({"image": [{"bytes": file, "path": "a"} for file in files], "label": [k % 2 for k in range(len(files))]})
-    pq.write_table(table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": FEATURES}})}), tmp_path / "a.parquet")
+    table = pa.table(
+        {"image": [{"bytes": file, "path": "a"} for file in files], "label": [k % 2 for k in range(len(files))]}
+    )
+    pq.write_table(
+        table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": FEATURES}})}),
+        tmp_path / "a.parquet",
+    )
     return tmp_path / "a.parquet"
 
 
@@ -67,7 +72,9 @@ def copies(row):
     return {**copy.deepcopy(row), "label": int(row["label"])}
 
 
-@pytest.mark.parametrize("transform", [None, same, looks, copies, {"label": int}, {"image": lambda image: image.convert(image.mode)}])
+@pytest.mark.parametrize(
+    "transform", [None, same, looks, copies, {"label": int}, {"image": lambda image: image.convert(image.mode)}]
+)
 def test_images_keep_their_files_and_labels_their_names(tmp_path, transform):
     shardfeed.write(tmp_path / "out", photos(tmp_path), transform=transform, num_workers=0)
     assert files_in(tmp_path / "out") == FILES
@@ -109,7 +116,9 @@ def test_a_filter_decodes_no_photo(tmp_path, monkeypatch):
 
 def test_skip_bad_still_finds_a_damaged_photo(tmp_path):
     with pytest.warns(UserWarning, match="row 1"):
-        shardfeed.write(tmp_path / "out", Dataset(photos(tmp_path, [FILES[0], FILES[0][:-200]]), skip_bad=1), num_workers=0)
+        shardfeed.write(
+            tmp_path / "out", Dataset(photos(tmp_path, [FILES[0], FILES[0][:-200]]), skip_bad=1), num_workers=0
+        )
     assert files_in(tmp_path / "out") == FILES[:1]
 
 
@@ -159,12 +168,27 @@ def halves_dogs(row):
 def test_a_format_is_for_changed_images(tmp_path):
     path = photos(tmp_path, [FILES[3]] * 2)
     for quality in 30, 95:
-        shardfeed.write(tmp_path / str(quality), path, transform=halves_dogs, image_format="jpeg", image_quality=quality, num_workers=0)
+        shardfeed.write(
+            tmp_path / str(quality),
+            path,
+            transform=halves_dogs,
+            image_format="jpeg",
+            image_quality=quality,
+            num_workers=0,
+        )
     (cat, rough), (_, fine) = files_in(tmp_path / "30"), files_in(tmp_path / "95")
     assert cat == FILES[3] and Image.open(io.BytesIO(rough)).format == "JPEG" and len(rough) < len(fine)
     shardfeed.write(tmp_path / "parts", path, transform=halves_dogs, image_format="jpeg", part=(0, 2), num_workers=0)
     with pytest.raises(ValueError, match="image_quality"):
-        shardfeed.write(tmp_path / "parts", path, transform=halves_dogs, image_format="jpeg", image_quality=50, part=(1, 2), num_workers=0)
+        shardfeed.write(
+            tmp_path / "parts",
+            path,
+            transform=halves_dogs,
+            image_format="jpeg",
+            image_quality=50,
+            part=(1, 2),
+            num_workers=0,
+        )
     with pytest.raises(ValueError, match="image_quality has no effect"):
         shardfeed.write(tmp_path / "bad", path, image_quality=50)
 
@@ -185,14 +209,16 @@ def test_one_changed_number_ends_the_class_names(tmp_path, changed):
 
 def numbers(tmp_path):
     values = np.random.default_rng(0).random((8, 4), "float32")
-    table = pa.table({
-        "fixed": pa.FixedSizeListArray.from_arrays(values.ravel(), 4),
-        "half": pa.FixedSizeListArray.from_arrays(values.ravel().astype("float16"), 4),
-        "ragged": pa.array([row[: k % 4] for k, row in enumerate(values)], pa.list_(pa.float32())),
-        "tokens": pa.array([[k] * (k % 3) for k in range(8)], pa.list_(pa.uint16())),
-        "score": values[:, 0],
-        "small": np.arange(8, dtype="int8"),
-    })
+    table = pa.table(
+        {
+            "fixed": pa.FixedSizeListArray.from_arrays(values.ravel(), 4),
+            "half": pa.FixedSizeListArray.from_arrays(values.ravel().astype("float16"), 4),
+            "ragged": pa.array([row[: k % 4] for k, row in enumerate(values)], pa.list_(pa.float32())),
+            "tokens": pa.array([[k] * (k % 3) for k in range(8)], pa.list_(pa.uint16())),
+            "score": values[:, 0],
+            "small": np.arange(8, dtype="int8"),
+        }
+    )
     pq.write_table(table, tmp_path / "a.parquet")
     return table
 
@@ -203,13 +229,17 @@ def each_twice(rows):
 
 
 @pytest.mark.parametrize("source", ["file", "table"])
-@pytest.mark.parametrize("options", [{}, {"transform": same}, {"transform": each_twice, "batched": True}, {"transform": {"fixed": list}}])
+@pytest.mark.parametrize(
+    "options", [{}, {"transform": same}, {"transform": each_twice, "batched": True}, {"transform": {"fixed": list}}]
+)
 def test_write_keeps_narrow_numbers(tmp_path, source, options):
     table = numbers(tmp_path)
     shardfeed.write(tmp_path / "out", table if source == "table" else tmp_path / "a.parquet", num_workers=0, **options)
     out = stored(tmp_path / "out")
     assert out.take(list(range(0, len(out), len(out) // 8))).to_pydict() == table.to_pydict()
-    assert [getattr(kind, "value_type", kind) for kind in out.schema.types] == [getattr(kind, "value_type", kind) for kind in table.schema.types]
+    assert [getattr(kind, "value_type", kind) for kind in out.schema.types] == [
+        getattr(kind, "value_type", kind) for kind in table.schema.types
+    ]
 
 
 def changes_in_place(row):
@@ -231,7 +261,11 @@ def test_only_changed_floats_become_float64(tmp_path, kind):
         options = {"transform": changes_in_place}
     with Loader(data, 8, as_="numpy", num_workers=0, **options) as loader:
         batch = next(iter(loader))
-    assert {name: str(values.dtype) for name, values in batch.items()} == {"fixed": "float64", "v": "float16", "score": "float64"}
+    assert {name: str(values.dtype) for name, values in batch.items()} == {
+        "fixed": "float64",
+        "v": "float16",
+        "score": "float64",
+    }
     assert (batch["fixed"][:, 0] == 0.1).all()
 
 
@@ -242,15 +276,26 @@ def nests(row):
 def test_passed_values_within_others_and_beside_nulls(tmp_path):
     shardfeed.write(tmp_path / "out", photos(tmp_path, FILES[:2]), transform=nests, num_workers=0)
     data = Dataset(tmp_path / "out")
-    assert [(row["label"], row["about"], row["photos"][0].size) for row in data] == [(None, {"label": 0}, (40, 24)), (1, {"label": 1}, (40, 24))]
+    assert [(row["label"], row["about"], row["photos"][0].size) for row in data] == [
+        (None, {"label": 0}, (40, 24)),
+        (1, {"label": 1}, (40, 24)),
+    ]
     assert data.categories == {"label": NAMES}
     [shard] = (tmp_path / "out").glob("*.arrow")
     assert shard.stat().st_size < 3 * sum(map(len, FILES[:2])) + 4000
 
 
 def test_a_block_of_nulls_keeps_the_class_names(tmp_path):
-    (tmp_path / "a.csv").write_text("id,pet\n" + "".join(f"{k},{NAMES[k % 2] if 64 <= k < 128 else ''}\n" for k in range(200)))
-    shardfeed.write(tmp_path / "out", Dataset(tmp_path / "a.csv", types={"pet": "category"}), transform=same, rows_per_shard=50, num_workers=0)
+    (tmp_path / "a.csv").write_text(
+        "id,pet\n" + "".join(f"{k},{NAMES[k % 2] if 64 <= k < 128 else ''}\n" for k in range(200))
+    )
+    shardfeed.write(
+        tmp_path / "out",
+        Dataset(tmp_path / "a.csv", types={"pet": "category"}),
+        transform=same,
+        rows_per_shard=50,
+        num_workers=0,
+    )
     assert Dataset(tmp_path / "out").categories == {"pet": NAMES}
 
 
@@ -259,6 +304,13 @@ def test_pngs_that_a_folder_gives_as_rgb_stay_rgb(tmp_path):
     photo = Image.fromarray(np.random.default_rng(0).integers(0, 255, (8, 12, 3), "uint8"))
     for mode in "L", "P", "RGBA":
         photo.convert(mode).save(tmp_path / f"photos/a/{mode}.png")
-    shardfeed.write(tmp_path / "out", tmp_path / "photos", transform=lambda row: {"image": row["image"].convert("RGB")}, num_workers=0)
-    got, want = ([(row["image"].mode, row["image"].tobytes()) for row in Dataset(tmp_path / name)] for name in ("out", "photos"))
+    shardfeed.write(
+        tmp_path / "out",
+        tmp_path / "photos",
+        transform=lambda row: {"image": row["image"].convert("RGB")},
+        num_workers=0,
+    )
+    got, want = (
+        [(row["image"].mode, row["image"].tobytes()) for row in Dataset(tmp_path / name)] for name in ("out", "photos")
+    )
     assert got == want

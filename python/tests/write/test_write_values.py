@@ -37,18 +37,33 @@ VALUES = {
     "unrounded": lambda i: [[0.5], [2**53 + 1]],
     "signed": lambda i: [-1, 2**63 + 1],
     "text_map": lambda i: [("a", 1.0)],
-    "messages": lambda i: [{"role": "user", "content": "hi" if i % 2 else [{"image": b"\xff"}], "$$bytes": float("-inf")}],
-    "meta": lambda i: None if i < 66 or i % 11 == 0 else {} if i < 129 else {"url": "u" * i, "deep": {"n": i if i < 195 else "n" * i, "no": None}, f"k{i % 3}": 1.0},
+    "messages": lambda i: [
+        {"role": "user", "content": "hi" if i % 2 else [{"image": b"\xff"}], "$$bytes": float("-inf")}
+    ],
+    "meta": lambda i: (
+        None
+        if i < 66 or i % 11 == 0
+        else {}
+        if i < 129
+        else {"url": "u" * i, "deep": {"n": i if i < 195 else "n" * i, "no": None}, f"k{i % 3}": 1.0}
+    ),
     "counts": lambda i: {f"word{i}-{k}": k for k in range(2)},
     "by_number": lambda i: {"a": b"b" * i} if i < 150 else {1: "one", (2, 3): None},
     "audio": lambda i: None if i % 9 == 0 else {"bytes": SOUND + bytes([i]), "path": f"{i}.wav"},
     "naive": lambda i: None if i < 80 else datetime(1960, 1, 1, 0, 0, 0, i),
-    "zoned": lambda i: datetime(2024, 7, 1, tzinfo=[timezone.utc, ZoneInfo("Europe/Paris"), timezone(timedelta(hours=-3, minutes=-30))][i % 3]),
+    "zoned": lambda i: datetime(
+        2024, 7, 1, tzinfo=[timezone.utc, ZoneInfo("Europe/Paris"), timezone(timedelta(hours=-3, minutes=-30))][i % 3]
+    ),
     "day": lambda i: date(2020, 1, 1) + timedelta(i),
     "clock": lambda i: time(1, 2, 3, i),
     "wait": lambda i: timedelta(-i, 1, 2),
     "price": lambda i: Decimal("12345678901234567890.10") + i,
-    "inner": lambda i: {"at": datetime(2020, 1, 1), "prices": [Decimal("1.50")], "ok": True, "tags": ["x"] if i > 100 else []},
+    "inner": lambda i: {
+        "at": datetime(2020, 1, 1),
+        "prices": [Decimal("1.50")],
+        "ok": True,
+        "tags": ["x"] if i > 100 else [],
+    },
 }
 
 
@@ -94,9 +109,28 @@ def test_parts_and_copies(tmp_path):
 
 
 def test_batches_are_flat(tmp_path):
-    shardfeed.write(tmp_path / "a", [{"meta": {"n": 1, "ok": True}, "at": datetime(1970, 1, 1, 0, 0, 1), "price": Decimal("1.5"), "flag": True, "v": [1, 2]}] * 4)
+    shardfeed.write(
+        tmp_path / "a",
+        [
+            {
+                "meta": {"n": 1, "ok": True},
+                "at": datetime(1970, 1, 1, 0, 0, 1),
+                "price": Decimal("1.5"),
+                "flag": True,
+                "v": [1, 2],
+            }
+        ]
+        * 4,
+    )
     types = {name: dtype for name, (dtype, _) in first_batch(tmp_path / "a").items()}
-    assert types == {"meta.n": "int64", "meta.ok": "bool", "at": "int64", "price": "float64", "flag": "uint8", "v": "int64"}
+    assert types == {
+        "meta.n": "int64",
+        "meta.ok": "bool",
+        "at": "int64",
+        "price": "float64",
+        "flag": "uint8",
+        "v": "int64",
+    }
     assert Dataset(tmp_path / "a", columns=["meta.n"])[0] == {"meta.n": 1}
 
 
@@ -107,7 +141,14 @@ def test_files_are_stored_once(tmp_path):
 
 def test_arrays_and_images(tmp_path):
     image = pytest.importorskip("PIL.Image").new("L", (3, 2), 7)
-    data = [{"mask": np.array([True, False]), "image": image if i > 70 else None, "more": {"frames": [image], "x": np.ones(2, "float32")}} for i in range(80)]
+    data = [
+        {
+            "mask": np.array([True, False]),
+            "image": image if i > 70 else None,
+            "more": {"frames": [image], "x": np.ones(2, "float32")},
+        }
+        for i in range(80)
+    ]
     shardfeed.write(tmp_path / "a", data)
     got = Dataset(tmp_path / "a")
     assert got[0]["image"] is None
@@ -121,7 +162,21 @@ def convert(source, out):
 
 
 def table():
-    names = ["id", "late_text", "flag", "flags", "pair", "longer", "tags", "naive", "day", "clock", "wait", "price", "inner"]
+    names = [
+        "id",
+        "late_text",
+        "flag",
+        "flags",
+        "pair",
+        "longer",
+        "tags",
+        "naive",
+        "day",
+        "clock",
+        "wait",
+        "price",
+        "inner",
+    ]
     columns = {name: [VALUES[name](i) for i in range(ROWS)] for name in names}
     columns["bools"] = [True] * ROWS
     columns["equal"] = [[1, 2]] * ROWS
@@ -147,7 +202,10 @@ def test_typed_files(tmp_path):
 
 
 def test_irregular_json(tmp_path):
-    want = [{"any": [i, "a", 1.5, [1], {"a": 1}][i // 45], "meta": {"a": 1} if i % 2 else {"b": {"c": None}}} for i in range(ROWS)]
+    want = [
+        {"any": [i, "a", 1.5, [1], {"a": 1}][i // 45], "meta": {"a": 1} if i % 2 else {"b": {"c": None}}}
+        for i in range(ROWS)
+    ]
     source = tmp_path / "a.jsonl"
     source.write_text("".join(json.dumps(row) + "\n" for row in want))
     shardfeed.write(tmp_path / "written", source, transform=same, num_workers=0)
@@ -158,8 +216,12 @@ def test_irregular_json(tmp_path):
 
 def test_datasets_reads_the_shards(tmp_path):
     datasets = pytest.importorskip("datasets")
-    shardfeed.write(tmp_path / "a", rows([name for name in VALUES if name != "huge"]), rows_per_shard=100)  # its JSON parser stops at 64 bits
-    loaded = datasets.load_dataset("arrow", data_files=str(tmp_path / "a/*.arrow"), cache_dir=str(tmp_path / "cache"), split="train")
+    shardfeed.write(
+        tmp_path / "a", rows([name for name in VALUES if name != "huge"]), rows_per_shard=100
+    )  # its JSON parser stops at 64 bits
+    loaded = datasets.load_dataset(
+        "arrow", data_files=str(tmp_path / "a/*.arrow"), cache_dir=str(tmp_path / "cache"), split="train"
+    )
     assert (len(loaded), loaded[199]["meta"]["url"]) == (ROWS, "u" * 199)
 
 

@@ -12,14 +12,22 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 
 def labelled():
-    features = datasets.Features(x=datasets.Value("float32"), done=datasets.Value("bool"), label=datasets.ClassLabel(names=["no", "yes"]))
-    return datasets.Dataset.from_dict({"x": [0.5, 1.5, 2.5, 3.5], "done": [True, False] * 2, "label": [0, 1] * 2}, features)
+    features = datasets.Features(
+        x=datasets.Value("float32"), done=datasets.Value("bool"), label=datasets.ClassLabel(names=["no", "yes"])
+    )
+    return datasets.Dataset.from_dict(
+        {"x": [0.5, 1.5, 2.5, 3.5], "done": [True, False] * 2, "label": [0, 1] * 2}, features
+    )
 
 
 def check(path, values):
     (batch,) = Loader(path, 8, shuffle=False)
     assert batch["x"].tolist() == values
-    assert (batch["x"].dtype, batch["done"].dtype, Dataset(path).categories) == (torch.float32, torch.bool, {"label": ["no", "yes"]})
+    assert (batch["x"].dtype, batch["done"].dtype, Dataset(path).categories) == (
+        torch.float32,
+        torch.bool,
+        {"label": ["no", "yes"]},
+    )
 
 
 @pytest.mark.parametrize("transform", [None, lambda row: row])

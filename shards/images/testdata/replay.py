@@ -15,8 +15,17 @@ import numpy as np
 import PIL
 from PIL import Image, ImageEnhance, ImageFilter, ImageOps
 
-ENHANCERS = {"brightness": ImageEnhance.Brightness, "contrast": ImageEnhance.Contrast, "color": ImageEnhance.Color, "sharpness": ImageEnhance.Sharpness}
-OPS = [*ENHANCERS, "transpose", "point", "gray", "hue", "autocontrast", "equalize", "pad"] + 3 * ["crop", "affine", "gaussian_blur"] + 7 * ["resize"]
+ENHANCERS = {
+    "brightness": ImageEnhance.Brightness,
+    "contrast": ImageEnhance.Contrast,
+    "color": ImageEnhance.Color,
+    "sharpness": ImageEnhance.Sharpness,
+}
+OPS = (
+    [*ENHANCERS, "transpose", "point", "gray", "hue", "autocontrast", "equalize", "pad"]
+    + 3 * ["crop", "affine", "gaussian_blur"]
+    + 7 * ["resize"]
+)
 FILES = ["baseline/420.q90.jpeg", "baseline/gray.q90.jpeg"]
 
 
@@ -47,17 +56,19 @@ def draw_stretch(r, side, new):
 def draw_matrix(r, width, height):
     angle, x, y = r.uniform(0, 7), r.uniform(-width, width) / 2, r.uniform(-height, height) / 2
     cos, sin = math.cos(angle), math.sin(angle)
-    return r.choice([
-        [cos, sin, x + width / 2, -sin, cos, y + height / 2],
-        [1, r.uniform(-0.4, 0.4), 0, 0, 1, 0],
-        [1, 0, 0, r.uniform(-0.4, 0.4), 1, 0],
-        [1, 0, x, 0, 1, 0],
-        [1, 0, 0, 0, 1, y],
-        [1, 0, round(x), 0, 1, round(y)],
-        [r.uniform(-2, 2), 0, x, 0, r.uniform(0, 2), y],
-        [r.randint(-8, 8) / 4 for _ in range(6)],
-        [0.3, 900, -900 * r.randint(0, 40), 0.1, 0.7, 0],  # may not fit fixed point
-    ])
+    return r.choice(
+        [
+            [cos, sin, x + width / 2, -sin, cos, y + height / 2],
+            [1, r.uniform(-0.4, 0.4), 0, 0, 1, 0],
+            [1, 0, 0, r.uniform(-0.4, 0.4), 1, 0],
+            [1, 0, x, 0, 1, 0],
+            [1, 0, 0, 0, 1, y],
+            [1, 0, round(x), 0, 1, round(y)],
+            [r.uniform(-2, 2), 0, x, 0, r.uniform(0, 2), y],
+            [r.randint(-8, 8) / 4 for _ in range(6)],
+            [0.3, 900, -900 * r.randint(0, 40), 0.1, 0.7, 0],  # may not fit fixed point
+        ]
+    )
 
 
 def draw_operation(r, image):
@@ -79,7 +90,10 @@ def draw_operation(r, image):
     elif op == "pad":
         args = [r.randrange(5) for _ in range(4)] + color
     elif op == "gaussian_blur":
-        args = [r.choice([r.uniform(0, 2), r.uniform(0, 2), r.uniform(0, 9), r.randrange(5), r.uniform(0, 300)]) for _ in range(2)]
+        args = [
+            r.choice([r.uniform(0, 2), r.uniform(0, 2), r.uniform(0, 9), r.randrange(5), r.uniform(0, 300)])
+            for _ in range(2)
+        ]
         if r.random() < 0.5 or PIL.__version__.startswith(("9.", "10.0")):  # they take one radius
             args[1] = args[0]
     elif op in ("transpose", "hue"):
@@ -117,7 +131,13 @@ def draw_case(r):
     image = Image.open(Path(__file__).parent / file) if file else noise(draw_side(r), draw_side(r))
     if not file and r.random() < 0.3:
         image = image.getchannel(0)
-    case = {"WidthFirst": int(PIL.__version__.split(".")[0]) < 13, "File": file, "Gray": image.mode == "L", "Size": image.size, "Results": []}
+    case = {
+        "WidthFirst": int(PIL.__version__.split(".")[0]) < 13,
+        "File": file,
+        "Gray": image.mode == "L",
+        "Size": image.size,
+        "Results": [],
+    }
     known = [([], image)]  # a result may go on from a part of another
     for _ in range(r.randint(1, 4)):
         operations, image = r.choice([known[0], r.choice(known)])
@@ -125,7 +145,14 @@ def draw_case(r):
             operations = [*operations, draw_operation(r, image)]
             image = apply(image, operations[-1])
             known.append((operations, image))
-        case["Results"].append({"Steps": operations, "Channels": len(image.getbands()), "Size": image.size, "CRC": zlib.crc32(image.tobytes())})
+        case["Results"].append(
+            {
+                "Steps": operations,
+                "Channels": len(image.getbands()),
+                "Size": image.size,
+                "CRC": zlib.crc32(image.tobytes()),
+            }
+        )
     return case
 
 

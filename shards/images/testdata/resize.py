@@ -55,6 +55,15 @@ for i in range(int(sys.argv[1]) if sys.argv[1:] else 270):
     window, mirror = rectangle(width, height), random.random() < 0.5
     image = image.crop(window)
     checksum = zlib.crc32((image.transpose(Image.Transpose.FLIP_LEFT_RIGHT) if mirror else image).tobytes())
-    case = dict(Library=library, Filter=kind, Source=source, Part=part, Size=(width, height), Window=window, Mirror=mirror, CRC=checksum)
+    case = dict(
+        Library=library,
+        Filter=kind,
+        Source=source,
+        Part=part,
+        Size=(width, height),
+        Window=window,
+        Mirror=mirror,
+        CRC=checksum,
+    )
     cases.append(json.dumps(case, separators=(",", ":")))
 Path("resize.json").write_text("[\n" + ",\n".join(cases) + "\n]\n")

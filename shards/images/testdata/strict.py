@@ -65,7 +65,14 @@ def chunk(kind: bytes, data: bytes) -> bytes:
     return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
 
 
-def png(color: int = 2, depth: int = 8, size: tuple[int, int] = (7, 6), interlaced: bool = False, before: bytes = b"", after: bytes = b"") -> bytes:
+def png(
+    color: int = 2,
+    depth: int = 8,
+    size: tuple[int, int] = (7, 6),
+    interlaced: bool = False,
+    before: bytes = b"",
+    after: bytes = b"",
+) -> bytes:
     """Return a PNG file with random values and filters, and with further chunks around its pixels."""
     r = random.Random(f"{color} {depth} {size}")
     bits = depth * {0: 1, 2: 3, 3: 1, 4: 2, 6: 4}[color]
@@ -77,7 +84,16 @@ def png(color: int = 2, depth: int = 8, size: tuple[int, int] = (7, 6), interlac
     header = chunk(b"IHDR", struct.pack(">IIBBBBB", *size, depth, color, 0, 0, interlaced))
     palette = chunk(b"PLTE", r.randbytes(3 * min(1 << depth, 50))) if color == 3 else b""
     pixels = zlib.compress(rows)
-    return b"\x89PNG\r\n\x1a\n" + header + palette + before + chunk(b"IDAT", pixels[:9]) + chunk(b"IDAT", pixels[9:]) + after + chunk(b"IEND", b"")
+    return (
+        b"\x89PNG\r\n\x1a\n"
+        + header
+        + palette
+        + before
+        + chunk(b"IDAT", pixels[:9])
+        + chunk(b"IDAT", pixels[9:])
+        + after
+        + chunk(b"IEND", b"")
+    )
 
 
 def riff(chunks: bytes) -> bytes:
@@ -89,7 +105,10 @@ def common() -> Files:
     for size in (1, 1), (2, 3), (4, 17), (5, 2), (35, 33):
         for progressive in False, True:
             for mode, subsampling in ("L", 0), ("RGB", 0), ("RGB", 1), ("RGB", 2), ("CMYK", 0), ("CMYK", 2):
-                yield f"JPEG {mode} {subsampling} {size} {progressive=}", saved("JPEG", mode, size, subsampling=subsampling, progressive=progressive, optimize=True)
+                yield (
+                    f"JPEG {mode} {subsampling} {size} {progressive=}",
+                    saved("JPEG", mode, size, subsampling=subsampling, progressive=progressive, optimize=True),
+                )
         for across, down in (1, 2), (4, 1), (1, 4):
             yield f"JPEG {across}x{down} {size}", resampled(across, down, size)
         for mode in "RGB", "RGBA":
@@ -99,12 +118,30 @@ def common() -> Files:
         for depth in depths:
             for size, interlaced in ((1, 1), False), ((7, 6), False), ((3, 9), True):
                 yield f"PNG {color} {depth} {size} {interlaced=}", png(color, depth, size, interlaced)
-    for color, depth, data in (0, 1, b"\0\1"), (0, 4, b"\0\7"), (0, 8, b"\1\7"), (2, 8, b"\0\1" * 3), (2, 16, b"\7\1" * 3), (3, 8, b"\xff\0"), (3, 8, b"\1\2"):
+    for color, depth, data in (
+        (0, 1, b"\0\1"),
+        (0, 4, b"\0\7"),
+        (0, 8, b"\1\7"),
+        (2, 8, b"\0\1" * 3),
+        (2, 16, b"\7\1" * 3),
+        (3, 8, b"\xff\0"),
+        (3, 8, b"\1\2"),
+    ):
         yield f"PNG {color} {depth} transparent {data!r}", png(color, depth, before=chunk(b"tRNS", data))
-    text = chunk(b"tEXt", b"a\0b") + chunk(b"zTXt", b"c\0\0" + zlib.compress(b"d")) + chunk(b"iTXt", b"e\0\1\0en\0f\0" + zlib.compress(b"g"))
-    yield "PNG with text", png(before=text + chunk(b"gAMA", bytes(4)) + chunk(b"sRGB", b"\0"), after=text + chunk(b"tIME", bytes(7)))
+    text = (
+        chunk(b"tEXt", b"a\0b")
+        + chunk(b"zTXt", b"c\0\0" + zlib.compress(b"d"))
+        + chunk(b"iTXt", b"e\0\1\0en\0f\0" + zlib.compress(b"g"))
+    )
+    yield (
+        "PNG with text",
+        png(before=text + chunk(b"gAMA", bytes(4)) + chunk(b"sRGB", b"\0"), after=text + chunk(b"tIME", bytes(7))),
+    )
     for kind in "JPEG", "PNG", "WEBP":
-        yield f"{kind} with metadata", saved(kind, size=(9, 9), exif=exif(), icc_profile=b"profile", xmp=b"<x/>", comment=b"comment")
+        yield (
+            f"{kind} with metadata",
+            saved(kind, size=(9, 9), exif=exif(), icc_profile=b"profile", xmp=b"<x/>", comment=b"comment"),
+        )
     yield "PNG with resolution", saved("PNG", size=(3, 3), dpi=(72, 72))
     yield "WebP lossless with metadata", saved("WEBP", size=(9, 9), lossless=True, exif=exif())
     yield "JPEG in RGB", saved("JPEG", keep_rgb=True)
@@ -123,7 +160,13 @@ def common() -> Files:
 
 def odd() -> Files:
     """Yield files that Pillow refuses or treats specially."""
-    for marker, data in (0xE0, b"JFIF\0"), (0xEE, b"Adobe"), (0xE2, b"ICC_PROFILE\0\1"), (0xED, b"Photoshop 3.0\x008BIM\4\4"), (0xDC, b"\0\1"):
+    for marker, data in (
+        (0xE0, b"JFIF\0"),
+        (0xEE, b"Adobe"),
+        (0xE2, b"ICC_PROFILE\0\1"),
+        (0xED, b"Photoshop 3.0\x008BIM\4\4"),
+        (0xDC, b"\0\1"),
+    ):
         yield f"JPEG with {marker:x} {data!r}", with_segment(marker, data)
     for number in range(1, 14):
         yield f"JPEG with a resolution of type {number}", with_segment(0xE1, exif(number, 1, b"7\0\0\0"))
@@ -138,12 +181,24 @@ def odd() -> Files:
         yield f"JPEG with {scans} of 10 scans", b"\xff\xda".join(file.split(b"\xff\xda")[: scans + 1]) + b"\xff\xd9"
     for kind in "MPO", "PNG", "WEBP":
         for mode in ("RGB",) if kind == "MPO" else ("RGB", "RGBA"):
-            yield f"{kind} {mode} with two images", saved(kind, mode, (4, 4), save_all=True, append_images=[Image.new(mode, (4, 4))])
+            yield (
+                f"{kind} {mode} with two images",
+                saved(kind, mode, (4, 4), save_all=True, append_images=[Image.new(mode, (4, 4))]),
+            )
 
     large = zlib.compress(bytes((1 << 20) + 1))
-    chunks = [(b"zTXt", b"a\0\0" + large), (b"iCCP", b"a\0\0" + large), (b"iTXt", b"a\0\1\0\0\0" + large), (b"zTXt", b"a\0\1"), (b"iCCP", b"a\0\1"), (b"iCCP", b"a\0")]
+    chunks = [
+        (b"zTXt", b"a\0\0" + large),
+        (b"iCCP", b"a\0\0" + large),
+        (b"iTXt", b"a\0\1\0\0\0" + large),
+        (b"zTXt", b"a\0\1"),
+        (b"iCCP", b"a\0\1"),
+        (b"iCCP", b"a\0"),
+    ]
     chunks += [(b"tEXt", key + b"\0x") for key in (b"bbox", b"interlace", b"transparency", b"default_image")]
-    chunks += [(kind, b"") for kind in (b"gAMA", b"cHRM", b"sRGB", b"pHYs", b"tRNS", b"acTL", b"fcTL", b"fdAT", b"a cd")]
+    chunks += [
+        (kind, b"") for kind in (b"gAMA", b"cHRM", b"sRGB", b"pHYs", b"tRNS", b"acTL", b"fcTL", b"fdAT", b"a cd")
+    ]
     for name, data in chunks:
         yield f"PNG with {name!r} {data[:14]!r}", png(before=chunk(name, data))
         yield f"PNG with a late {name!r} {data[:14]!r}", png(after=chunk(name, data))
@@ -175,7 +230,9 @@ def damaged(name: str, file: bytes, copies: int, seed: int) -> Files:
     r = random.Random(f"{name} {seed}")
     for _ in range(copies):
         at = r.randrange(len(file))
-        value = r.choice([0, 255, file[at] ^ 1 << r.randrange(8), (file[at] + 1) % 256, (file[at] - 1) % 256, r.randrange(256)])
+        value = r.choice(
+            [0, 255, file[at] ^ 1 << r.randrange(8), (file[at] + 1) % 256, (file[at] - 1) % 256, r.randrange(256)]
+        )
         if r.random() < 0.15:
             what, copy = f"cut at {at}", file[:at] + (b"\xff\xd9" if r.random() < 0.3 else b"")
         elif r.random() < 0.1:

@@ -62,7 +62,12 @@ def step(net: nn.Module, shape: list[int], most: int, squared: bool = False) -> 
         loss = nn.functional.cross_entropy(y, torch.arange(len(y)) % y.shape[1])
     loss.backward()
     after = {name: p.grad for name, p in net.named_parameters()} | dict(net.named_buffers())
-    return {"shape": shape, "loss": loss.item(), "most": most, "after": [sampled(after[name], most) for name in net.state_dict()]}
+    return {
+        "shape": shape,
+        "loss": loss.item(),
+        "most": most,
+        "after": [sampled(after[name], most) for name in net.state_dict()],
+    }
 
 
 def block(inputs: int, out: int, stride: int) -> nn.Module:
@@ -94,7 +99,16 @@ def layer(module: nn.Module, height: int, width: int, **fields: int) -> dict[str
     y = module(x)
     dy = noise(1, *y.shape)
     y.backward(dy)
-    return {"height": height, "width": width, **fields, "rows": 2, "x": text(x), "dy": text(dy), "y": text(y), "dx": text(x.grad)}
+    return {
+        "height": height,
+        "width": width,
+        **fields,
+        "rows": 2,
+        "x": text(x),
+        "dy": text(dy),
+        "y": text(y),
+        "dx": text(x.grad),
+    }
 
 
 def pool(height: int, width: int, size: int, stride: int, padding: int) -> dict[str, Any]:
@@ -110,7 +124,13 @@ def golden() -> dict[str, Any]:
             "small": step(small(16, block(16, 32, 2), block(32, 64, 2), 64, nn.Identity()), [4, 3, 19, 14], 13),
             "18": step(resnet.resnet18(num_classes=4), [4, 3, 40, 36], 13),
         },
-        "pool": [pool(6, 5, 3, 2, 1), pool(4, 5, 2, 1, 0), pool(7, 5, 2, 3, 1), pool(4, 4, 2, 2, 1), pool(1, 2, 3, 2, 1)],
+        "pool": [
+            pool(6, 5, 3, 2, 1),
+            pool(4, 5, 2, 1, 0),
+            pool(7, 5, 2, 3, 1),
+            pool(4, 4, 2, 2, 1),
+            pool(1, 2, 3, 2, 1),
+        ],
         "mean": [layer(nn.AdaptiveAvgPool2d(1), 3, 5), layer(nn.AdaptiveAvgPool2d(1), 1, 1)],
     }
 

@@ -22,7 +22,13 @@ if TYPE_CHECKING:
 class ArrowRows:
     """A callable that returns the row with a given number. stored and classes describe the columns, as in WriteSource."""
 
-    def __init__(self, get: Callable[[int], dict[str, Any]], schema: Iterable[pyarrow.Field], classes: dict[str, list[str]], images: dict[str, datasets.Image]) -> None:
+    def __init__(
+        self,
+        get: Callable[[int], dict[str, Any]],
+        schema: Iterable[pyarrow.Field],
+        classes: dict[str, list[str]],
+        images: dict[str, datasets.Image],
+    ) -> None:
         self.classes = classes
         self.stored: list[ColumnInfo] = []
         self._get = get
@@ -78,8 +84,16 @@ def _unit_of(kind: pyarrow.DataType) -> int:
 def of_table(table: pyarrow.Table, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
     """Return the rows that get reads from a pyarrow.Table."""
     features = json.loads((table.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
-    labels = {name: feature for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"}
-    classes = {name: feature["names"] for name, feature in labels.items() if name in table.column_names and feature.get("names")}
+    labels = {
+        name: feature
+        for name, feature in features.items()
+        if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"
+    }
+    classes = {
+        name: feature["names"]
+        for name, feature in labels.items()
+        if name in table.column_names and feature.get("names")
+    }
     return ArrowRows(get, table.schema, classes, {})
 
 
@@ -90,8 +104,12 @@ def of_dataset(data: datasets.Dataset) -> ArrowRows:
     if data._format_type is not None or data._format_kwargs:
         return ArrowRows(data.__getitem__, (), {}, {})
     features = data.features
-    classes = {name: list(feature.names) for name, feature in features.items() if isinstance(feature, datasets.ClassLabel)}
-    images = {name: feature for name, feature in features.items() if isinstance(feature, datasets.Image) and feature.decode}
+    classes = {
+        name: list(feature.names) for name, feature in features.items() if isinstance(feature, datasets.ClassLabel)
+    }
+    images = {
+        name: feature for name, feature in features.items() if isinstance(feature, datasets.Image) and feature.decode
+    }
     for name in images:
         data = data.cast_column(name, datasets.Image(decode=False))
     return ArrowRows(data.__getitem__, data.data.schema, classes, images)

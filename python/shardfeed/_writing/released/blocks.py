@@ -29,7 +29,14 @@ def _traits(column: Column) -> dict[str, object]:
     """Return the facts about a column that go into a block's first line. Those that are false or empty are left out."""
     nulls = column.null is not None
     none = column.null is not None and bool(column.null.all())
-    traits: dict[str, object] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    traits: dict[str, object] = {
+        "key": column.key,
+        "holds": column.holds,
+        "bool": column.is_bool,
+        "mixed": column.mixed,
+        "nulls": nulls,
+        "none": none,
+    }
     traits.update(unit=column.unit, source_unit=column.source_unit)
     traits["own"] = column.own
     return {name: trait for name, trait in traits.items() if trait}
@@ -38,14 +45,24 @@ def _traits(column: Column) -> dict[str, object]:
 def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
     """Return columns as two lines of JSON, and then their bytes. dropped has the indices of the source's rows that gave no row."""
     rows = columns[0].rows if columns else 0
-    fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
+    fields = [
+        {
+            "name": c.name,
+            "type": _name(c.data.dtype),
+            "shape": c.shape,
+            "kind": c.feature and c.feature.get("dtype", "image"),
+        }
+        for c in columns
+    ]
     for field in fields:
         if classes_of and field["name"] in classes_of:
             field["classes_of"] = classes_of[str(field["name"])]
     line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
     traits = json.dumps({"traits": list(map(_traits, columns))}).encode() + b"\n"
     arrays = [numpy.ravel(array).data for c in columns for array in (c.null, c.offsets, c.data) if array is not None]
-    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([traits, line, *arrays]), numpy.uint8), len(traits))
+    return Block(
+        rows, rows + len(dropped), numpy.frombuffer(b"".join([traits, line, *arrays]), numpy.uint8), len(traits)
+    )
 
 
 class Encoder:
@@ -61,9 +78,13 @@ class Encoder:
         self._known = Known()  # the types and classes that the transform's inputs remember
         self.image_format = LOSSLESS
 
-    def keep_types(self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object) -> dict[str, object]:
+    def keep_types(
+        self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object
+    ) -> dict[str, object]:
         """Let the columns that the transform doesn't touch keep their types and classes. Return the fields of Go's writing.Job for those."""
-        classes = {name: names for name, names in categories.items() if any(column["name"] == name for column in stored)}
+        classes = {
+            name: names for name, names in categories.items() if any(column["name"] == name for column in stored)
+        }
         self._known = column_types.known_of(stored, classes)
         self.types = column_types.untouched(self._known.types, transform)
         self.field_types = column_types.field_types(stored, transform)
@@ -94,13 +115,23 @@ class Encoder:
     def _encoded(self, rows: list[Any]) -> Block | RowError:
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
-        rows, source_types = column_types.taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
+        rows, source_types = column_types.taken_from(
+            [rows[k] for k in kept] if dropped else rows, self._convert.names, self.types
+        )
         with tagged.images_by(functools.partial(images.file_of, self.image_format)):
             columns = self._convert(rows)
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        columns = [c._replace(data=source_types.typed(c.name, c.data)) if c.name in source_types.types and c.feature is None else c for c in columns]
-        columns = [column_types.in_source_type(column_types.in_source_unit(column, self.units), self.field_types) for column in columns]
+        columns = [
+            c._replace(data=source_types.typed(c.name, c.data))
+            if c.name in source_types.types and c.feature is None
+            else c
+            for c in columns
+        ]
+        columns = [
+            column_types.in_source_type(column_types.in_source_unit(column, self.units), self.field_types)
+            for column in columns
+        ]
         return encode(columns, dropped, source_types.classes_of)

@@ -17,7 +17,13 @@ from .columns import Column
 
 _Fact = TypeVar("_Fact")
 
-_PLAIN: dict[type, Callable[[Any], Any]] = {Code: int, ConvertedCode: attrgetter("converted"), StoredInt: int, StoredFloat: float, StoredList: list}
+_PLAIN: dict[type, Callable[[Any], Any]] = {
+    Code: int,
+    ConvertedCode: attrgetter("converted"),
+    StoredInt: int,
+    StoredFloat: float,
+    StoredList: list,
+}
 # The types that would be lost if their numbers became Python's, which are stored as int64 or float64.
 NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
 _MILLISECOND = 10**6  # in nanoseconds, like all units
@@ -26,7 +32,9 @@ _DAY = 86400 * 10**9
 
 def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
     """Return the narrow types of the source's columns, and the names of the columns that have classes."""
-    types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and column["type"] in NARROW}
+    types = {
+        column["name"]: column["type"] for column in stored if column["kind"] == "number" and column["type"] in NARROW
+    }
     return Known(types, list(classes))
 
 
@@ -59,7 +67,9 @@ def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
     if (counts % down).any() or (abs(counts) > (2**63 - 1) // up).any():
         return column
     is_short = unit == _DAY or (column.holds == "time" and unit >= _MILLISECOND)  # Arrow's date32 and time32
-    return column._replace(data=(counts * up // down).astype(numpy.int32 if is_short else numpy.int64), source_unit=unit)
+    return column._replace(
+        data=(counts * up // down).astype(numpy.int32 if is_short else numpy.int64), source_unit=unit
+    )
 
 
 def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
@@ -67,7 +77,12 @@ def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
     fields = {column["name"]: column.get("fields", {}) for column in stored}
     safe = untouched(fields, transform)
     # A transform may give negative numbers in a later block, and no type holds both those and uint64.
-    return {name: kind for key, types in fields.items() for name, kind in types.items() if kind in NARROW and (kind != "uint64" or key in safe)}
+    return {
+        name: kind
+        for key, types in fields.items()
+        for name, kind in types.items()
+        if kind in NARROW and (kind != "uint64" or key in safe)
+    }
 
 
 def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
@@ -76,14 +91,22 @@ def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
     Floats are never converted to integers, or integers to floats.
     """
     stored = types.get(column.name)
-    if not stored or not column.key or column.feature or column.unit or stored.startswith("float") != (column.data.dtype.kind == "f"):
+    if (
+        not stored
+        or not column.key
+        or column.feature
+        or column.unit
+        or stored.startswith("float") != (column.data.dtype.kind == "f")
+    ):
         return column
     return column._replace(data=_narrowed(column.data, stored))
 
 
 def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
     """Return the entries of the columns that the transform doesn't get."""
-    return {} if callable(transform) else {name: fact for name, fact in columns.items() if name not in (transform or ())}
+    return (
+        {} if callable(transform) else {name: fact for name, fact in columns.items() if name not in (transform or ())}
+    )
 
 
 def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
@@ -93,7 +116,9 @@ def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, st
     tuples. types has the types of the columns that no transform gets.
     """
     kept = Kept(dict(types), {})
-    values = chain.from_iterable(row.values() if type(row) is dict else row if type(row) is tuple else () for row in rows)
+    values = chain.from_iterable(
+        row.values() if type(row) is dict else row if type(row) is tuple else () for row in rows
+    )
     if _PLAIN.keys().isdisjoint(map(type, values)):
         return rows, kept
     columns: dict[Any, list[Any]] = {}

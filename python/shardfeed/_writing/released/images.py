@@ -71,7 +71,11 @@ class Original:
 
         That can't happen to a JPEG file, since those are always read as RGB.
         """
-        return self._rgb and not self.file.startswith(b"\xff\xd8") and originals.opened(self.file, self._where).mode != "RGB"
+        return (
+            self._rgb
+            and not self.file.startswith(b"\xff\xd8")
+            and originals.opened(self.file, self._where).mode != "RGB"
+        )
 
     def decoded(self) -> Image:
         """Return the image as it was read. It must not be changed."""
@@ -129,7 +133,9 @@ def _metadata(info: dict[Any, Any]) -> list[object]:
     return [info.get(key) for key in ("exif", "xmp", "icc_profile", "comment")]
 
 
-def image_of(file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False) -> Any:
+def image_of(
+    file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False
+) -> Any:
     """Return an image that remembers its file. With is_checked, a damaged file raises OSError now."""
     original = Original(bytes(file), where, rgb, size)
     if is_checked:
@@ -161,7 +167,9 @@ def _undecoded_original(image: Any) -> Original | None:
     is_promised = lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
-    is_as_opened = not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
+    is_as_opened = (
+        not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())
+    )  # see Image.draft
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 

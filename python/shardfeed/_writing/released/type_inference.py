@@ -51,7 +51,9 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
     return sorted({row for _, row in best.values()})
 
 
-def _candidates(array: pa.Array, rows: Array, path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[object, ...], int, int]]:
+def _candidates(
+    array: pa.Array, rows: Array, path: tuple[int, ...], within: bool
+) -> Iterator[tuple[tuple[object, ...], int, int]]:
     """Yield (key, score, row) for each row that may decide a type. For each key, the row with the highest score decides.
 
     A key is a field's path with "least", "most" or "rounded". rows has the row number of each item of the array.

@@ -132,9 +132,13 @@ def resumes_without_registering():
 
 
 def skips_without_a_state():
-    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(DataLoader(Rows(), 3, True))
+    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(
+        DataLoader(Rows(), 3, True)
+    )
     first, second = values(loader), values(loader)
-    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(DataLoader(Rows(), 3, True))
+    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(
+        DataLoader(Rows(), 3, True)
+    )
     assert values(skip_first_batches(loader, 2)) == first[2:]
     assert values(loader) == second
 

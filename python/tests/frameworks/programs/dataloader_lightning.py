@@ -49,7 +49,9 @@ def fit(world, note, loader, validation=None, resume=None, callbacks=(), **optio
         options.update(max_epochs=3)
     if world > 1:
         options.update(strategy="ddp", plugins=TorchElasticEnvironment())  # the ranks run already
-    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(callbacks))
+    quiet = dict(
+        logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(callbacks)
+    )
     trainer = lightning.Trainer(accelerator="cpu", devices=world, callbacks=list(callbacks), **quiet, **options)
     trainer.fit(Module(note), loader, validation, ckpt_path=resume)
     return trainer
@@ -70,9 +72,14 @@ def losses(world, loader, **options):
 
 def saving(folder, world, loader, **options):
     """Train, save after each second step and each epoch, and return the losses."""
-    savers = [ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1), ModelCheckpoint(folder, "{epoch}", save_top_k=-1)]
+    savers = [
+        ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1),
+        ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
+    ]
     if "validation" in options:
-        savers.append(ModelCheckpoint(folder, "validated-{step}", save_top_k=-1, save_on_train_epoch_end=False, mode="max"))
+        savers.append(
+            ModelCheckpoint(folder, "validated-{step}", save_top_k=-1, save_on_train_epoch_end=False, mode="max")
+        )
     whole = losses(world, loader, callbacks=savers, **options)
     assert len(whole) == 12
     return whole
@@ -95,10 +102,14 @@ def exact(rank, world):
     size = 6 // world
     with only_our_iterator():
         resumes("plain", world, lambda: DataLoader(Rows(), size, shuffle=True))
-        resumes("persistent", world, lambda: DataLoader(Rows(), size, shuffle=True, num_workers=1, persistent_workers=True))
+        resumes(
+            "persistent", world, lambda: DataLoader(Rows(), size, shuffle=True, num_workers=1, persistent_workers=True)
+        )
         resumes("limited", world, lambda: DataLoader(Rows(), 2, shuffle=True), limit_train_batches=4)
         resumes("stream", world, lambda: DataLoader(Stream(rank=rank), 6))
-        resumes("validated", world, lambda: DataLoader(Rows(), size, shuffle=True), STEPS, validation=DataLoader(Rows(), 12))
+        resumes(
+            "validated", world, lambda: DataLoader(Rows(), size, shuffle=True), STEPS, validation=DataLoader(Rows(), 12)
+        )
 
 
 def original_answers_for_the_rebuilt_loader(world):
@@ -113,7 +124,14 @@ def original_answers_for_the_rebuilt_loader(world):
         assert loader.state_dict() == trainer.train_dataloader.state_dict()
 
     with pytest.warns(UserWarning, match="two views"):  # the validation has the rows and the epoch of the training
-        fit(world, note, loader, validation=loader, callbacks=[LambdaCallback(on_train_batch_end=compare_states)], limit_val_batches=1)
+        fit(
+            world,
+            note,
+            loader,
+            validation=loader,
+            callbacks=[LambdaCallback(on_train_batch_end=compare_states)],
+            limit_val_batches=1,
+        )
     assert len({state["position"] for state in states}) == 12
     assert loader.stats()["batches"] >= 12
 
@@ -181,7 +199,9 @@ class Counting(torch.utils.data.Sampler):
 
 def on_two_ranks(rank, world):
     exact(rank, world)
-    resumes("counting", world, lambda: DataLoader(Rows(False), 3, sampler=Counting(rank)), use_distributed_sampler=False)
+    resumes(
+        "counting", world, lambda: DataLoader(Rows(False), 3, sampler=Counting(rank)), use_distributed_sampler=False
+    )
     with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6"):  # only rank 0 can tell
         assert len(losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt")) == 10
     saver = ModelCheckpoint("tail", "{step}", every_n_train_steps=3, save_top_k=-1)
@@ -204,7 +224,9 @@ def accumulates(make):
     saver = ModelCheckpoint("accumulated", "{step}", every_n_train_steps=2, save_top_k=-1, enable_version_counter=False)
     whole = losses(1, make(), callbacks=[saver], accumulate_grad_batches=3)
     for step in 4, 6:
-        assert losses(1, make(), resume=f"accumulated/step={step}.ckpt", accumulate_grad_batches=3) == whole[3 * step :], step
+        assert (
+            losses(1, make(), resume=f"accumulated/step={step}.ckpt", accumulate_grad_batches=3) == whole[3 * step :]
+        ), step
 
 
 def exact_on_one_rank():
@@ -220,9 +242,18 @@ def exact_on_one_rank():
         ("val_check_interval", 3),
     ):
         validation = DataLoader(Rows(False), 12, shuffle=True)
-        resumes(f"{option}-{interval}", 1, shuffled, ["step=4", "step=6", "step=8"], validation=validation, **{option: interval})
+        resumes(
+            f"{option}-{interval}",
+            1,
+            shuffled,
+            ["step=4", "step=6", "step=8"],
+            validation=validation,
+            **{option: interval},
+        )
     resumes("reloaded", 1, shuffled, ["epoch=0"], reload_dataloaders_every_n_epochs=1)
-    resumes("kept", 1, shuffled, ["step=4"], validation=DataLoader(Rows(False), 12, num_workers=1, persistent_workers=True))
+    resumes(
+        "kept", 1, shuffled, ["step=4"], validation=DataLoader(Rows(False), 12, num_workers=1, persistent_workers=True)
+    )
     resumes("steps", 1, shuffled, max_steps=12)
     resumes("mixed", 1, lambda: [shuffled(), Loader(Rows(), 6, num_workers=0)])
     resumes("limited-loader", 1, lambda: Loader(Rows(), 2, num_workers=0), limit_train_batches=4)
@@ -230,7 +261,9 @@ def exact_on_one_rank():
         accumulates(lambda kind=kind: kind(Rows(), 2, shuffle=True))
     resumes("cycled", 1, lambda: [shuffled(), shuffled(18)])
     short = saving("short", 1, CombinedLoader([shuffled(), shuffled(6)], "max_size"))
-    assert losses(1, CombinedLoader([shuffled(), shuffled(6)], "max_size"), resume="short/step=6.ckpt")[:2] == short[6:8]
+    assert (
+        losses(1, CombinedLoader([shuffled(), shuffled(6)], "max_size"), resume="short/step=6.ckpt")[:2] == short[6:8]
+    )
     for make in shuffled, lambda: DataLoader(Stream(), 6):  # a run that max_steps has ended is made longer
         whole = losses(1, make(), max_steps=8)
         torch.manual_seed(1)
@@ -247,7 +280,9 @@ def with_other_settings():
     with pytest.warns(UserWarning, match="saved on 2 ranks, and now there are 1.*repeats some rows"):
         losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
     assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
-    assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12  # with another batch size
+    assert (
+        len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12
+    )  # with another batch size
 
 
 def with_and_without_the_launcher():

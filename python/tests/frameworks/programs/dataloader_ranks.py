@@ -118,8 +118,12 @@ def with_lightning(folder, note, step):
 
     saver = ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=0 if step else -1)
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False)
-    trainer = lightning.Trainer(accelerator="cpu", devices=dist.get_world_size(), strategy="ddp", max_epochs=3, callbacks=[saver], **quiet)
-    trainer.fit(Module(), DataLoader(ROWS, batch_size(), shuffle=True), ckpt_path=f"{folder}/step={step}.ckpt" if step else None)
+    trainer = lightning.Trainer(
+        accelerator="cpu", devices=dist.get_world_size(), strategy="ddp", max_epochs=3, callbacks=[saver], **quiet
+    )
+    trainer.fit(
+        Module(), DataLoader(ROWS, batch_size(), shuffle=True), ckpt_path=f"{folder}/step={step}.ckpt" if step else None
+    )
 
 
 def with_fabric(folder, note, step):
@@ -193,7 +197,14 @@ def resumed():
 
 def torchrun(ranks):
     """Run this file under torchrun, in forks that needn't import again, and return the exit status."""
-    args = ["--standalone", f"--nproc-per-node={ranks}", "--monitor-interval=0.1", "--run-path", "--start-method=fork", __file__]
+    args = [
+        "--standalone",
+        f"--nproc-per-node={ranks}",
+        "--monitor-interval=0.1",
+        "--run-path",
+        "--start-method=fork",
+        __file__,
+    ]
     process = multiprocessing.get_context("fork").Process(target=torch.distributed.run.main, args=(args,))
     process.start()
     process.join()
@@ -205,7 +216,9 @@ if "RANK" in os.environ:
     if not hasattr(torch.cpu, "set_device"):  # as in common.fork
         torch.cpu.set_device = lambda device: None
     # On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
-    torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
+    torch.serialization.register_package(
+        0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None
+    )
     warnings.filterwarnings("error", ".*(shardfeed|repeat|the state)")
     start_launcher()
     dist.init_process_group("gloo")

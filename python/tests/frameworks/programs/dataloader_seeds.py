@@ -66,7 +66,9 @@ def with_lightning(kind, workers, persistent):
     lightning.seed_everything(1, workers=persistent)
     options = dict(num_workers=workers, persistent_workers=persistent, collate_fn=collate)
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=False)
-    trainer = lightning.Trainer(accelerator="cpu", devices=2, strategy="ddp", plugins=TorchElasticEnvironment(), max_epochs=2, **quiet)
+    trainer = lightning.Trainer(
+        accelerator="cpu", devices=2, strategy="ddp", plugins=TorchElasticEnvironment(), max_epochs=2, **quiet
+    )
     trainer.fit(Module(seen), kind(photos(), 3, shuffle=True, **options), kind(photos(), 6, **options))
     return seen
 
@@ -75,8 +77,17 @@ def with_trainer(workers, persistent):
     seen = []
     transformers.set_seed(1)
     arguments = transformers.TrainingArguments(
-        "run", per_device_train_batch_size=3, num_train_epochs=2, eval_strategy="epoch", save_steps=3, remove_unused_columns=False,
-        dataloader_num_workers=workers, dataloader_persistent_workers=persistent, use_cpu=True, report_to="none", disable_tqdm=True,
+        "run",
+        per_device_train_batch_size=3,
+        num_train_epochs=2,
+        eval_strategy="epoch",
+        save_steps=3,
+        remove_unused_columns=False,
+        dataloader_num_workers=workers,
+        dataloader_persistent_workers=persistent,
+        use_cpu=True,
+        report_to="none",
+        disable_tqdm=True,
     )
     trainer = transformers.Trainer(Model(seen), arguments, collate, photos(), photos())
     trainer.train()
@@ -105,6 +116,8 @@ def check_trainer(rank, world):
 
 for number in range(24):
     Path(f"photos/{number % 2}").mkdir(parents=True, exist_ok=True)
-    Image.fromarray(numpy.random.default_rng(number).integers(0, 256, (20, 20, 3), "uint8")).save(f"photos/{number % 2}/{number}.jpg")
+    Image.fromarray(numpy.random.default_rng(number).integers(0, 256, (20, 20, 3), "uint8")).save(
+        f"photos/{number % 2}/{number}.jpg"
+    )
 fork(check_lightning, 2)
 fork(check_trainer, 2)

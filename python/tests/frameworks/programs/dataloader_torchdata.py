@@ -30,7 +30,14 @@ def fit(loaders, folder=None, resume=None):
 
     module = Module()
     module.weight = torch.nn.Parameter(torch.ones(1))
-    savers = [ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1), ModelCheckpoint(folder, "{epoch}", save_top_k=-1)] if folder else []
+    savers = (
+        [
+            ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1),
+            ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
+        ]
+        if folder
+        else []
+    )
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(folder))
     lightning.Trainer(accelerator="cpu", max_epochs=3, callbacks=savers, **quiet).fit(module, loaders, ckpt_path=resume)
     return seen

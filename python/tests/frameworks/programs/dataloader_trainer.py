@@ -23,7 +23,12 @@ def make(folder, data, note, sampler=None, **options):
 
     quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True)
     torch.manual_seed(1)
-    return Noting(Model(), TrainingArguments(folder, per_device_train_batch_size=3, learning_rate=0.1, **quiet, **options), None, data)
+    return Noting(
+        Model(),
+        TrainingArguments(folder, per_device_train_batch_size=3, learning_rate=0.1, **quiet, **options),
+        None,
+        data,
+    )
 
 
 def train(run):
@@ -47,7 +52,9 @@ def resumes(rank, world):
         assert losses(Stream(), 2, save_strategy="no") == want[2:]
         want = losses(Rows(), save_steps=4)
         assert losses(Rows(), 4, save_strategy="no", dataloader_num_workers=1) == want[4:]
-        grouped = LengthGroupedSampler(3, lengths=list(range(24)))  # it has no epoch, and draws from the loop's generator
+        grouped = LengthGroupedSampler(
+            3, lengths=list(range(24))
+        )  # it has no epoch, and draws from the loop's generator
         want = losses(Rows(), sampler=grouped, save_steps=2)
         for step in 4, 6:
             assert losses(Rows(), step, sampler=grouped, save_strategy="no") == want[step:], step

@@ -72,7 +72,9 @@ def only_our_iterator():
     construct = stock._BaseDataLoaderIter.__init__
 
     def checked(self, loader):
-        assert not isinstance(self, (stock._SingleProcessDataLoaderIter, stock._MultiProcessingDataLoaderIter)), "PyTorch's iterator ran"
+        assert not isinstance(self, (stock._SingleProcessDataLoaderIter, stock._MultiProcessingDataLoaderIter)), (
+            "PyTorch's iterator ran"
+        )
         construct(self, loader)
 
     with mock.patch.object(stock._BaseDataLoaderIter, "__init__", checked):

@@ -11,7 +11,9 @@ from shardfeed import Dataset, Loader
 
 
 def evaluates(accelerator, world):
-    for count, size, tail, drop_last in itertools.product((1, 7, 11, 12), (2, 4), ("pad", "drop", "uneven"), (False, True)):
+    for count, size, tail, drop_last in itertools.product(
+        (1, 7, 11, 12), (2, 4), ("pad", "drop", "uneven"), (False, True)
+    ):
         loader = Loader(f"data/{count}", size, shuffle=False, tail=tail, drop_last=drop_last)
         if tail == "uneven" and 0 < count % (size * world) < world:
             continue  # some ranks have no last batch to gather
@@ -20,11 +22,15 @@ def evaluates(accelerator, world):
         objects = [row for batch in loader.epoch(0) for row in accelerator.gather_for_metrics(batch.samples.tolist())]
         assert objects == want, (count, size, tail, drop_last, objects)
         if tail != "uneven":
-            tensors = [row for batch in loader for row in accelerator.gather_for_metrics({"a": (batch.samples,)})["a"][0]]
+            tensors = [
+                row for batch in loader for row in accelerator.gather_for_metrics({"a": (batch.samples,)})["a"][0]
+            ]
             assert tensors == want, (count, size, tail, drop_last, tensors)
 
     buckets = Loader(Dataset("data/7").bucket(2 * 28, "image"), 1)  # 4 of them
-    assert sorted(row for batch in buckets for row in accelerator.gather_for_metrics(batch.samples.tolist())) == list(range(7))
+    assert sorted(row for batch in buckets for row in accelerator.gather_for_metrics(batch.samples.tolist())) == list(
+        range(7)
+    )
 
     for batch in Loader("data/7", 8):
         assert len(accelerator.gather(batch.samples)) == len(batch.samples) * world

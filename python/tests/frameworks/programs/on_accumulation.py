@@ -24,11 +24,16 @@ STOP, END = 3, 7  # optimizer steps. After an odd number, the old count of batch
 
 
 def load(length, accumulation, size=2):
-    return Loader(Stream("data", length=length, window=4, columns=["id"]), size, accumulation=accumulation, num_workers=0)
+    return Loader(
+        Stream("data", length=length, window=4, columns=["id"]), size, accumulation=accumulation, num_workers=0
+    )
 
 
 def ids(loader, count):
-    return [batch["id"].tolist() for batch in itertools.islice(itertools.chain.from_iterable(itertools.repeat(loader)), count)]
+    return [
+        batch["id"].tolist()
+        for batch in itertools.islice(itertools.chain.from_iterable(itertools.repeat(loader)), count)
+    ]
 
 
 def by_accelerate(name, loader, accumulation, start, end):
@@ -64,7 +69,9 @@ def by_lightning(name, loader, accumulation, start, end):
     model.weight = torch.nn.Parameter(torch.ones(1))
     point = ModelCheckpoint(name, "{step}", every_n_train_steps=end, save_top_k=-1, enable_version_counter=False)
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False)
-    trainer = lightning.Trainer(callbacks=point, max_steps=end, accumulate_grad_batches=accumulation, accelerator="cpu", devices=1, **quiet)
+    trainer = lightning.Trainer(
+        callbacks=point, max_steps=end, accumulate_grad_batches=accumulation, accelerator="cpu", devices=1, **quiet
+    )
     trainer.fit(model, loader, ckpt_path=f"{name}/step={start}.ckpt" if start else None)
     return list(steps.values())
 
@@ -80,7 +87,9 @@ def part(rank, world, start, end):
 def alone(rank, world):
     for length in None, 41:
         first = by_lightning(f"lightning-{length}", load(length, 3, 4), 3, 0, STOP)
-        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(load(length, None, 12), END), length
+        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(
+            load(length, None, 12), END
+        ), length
     with pytest.raises(ValueError, match="accumulation=3, and Lightning's accumulate_grad_batches is 2"):
         by_lightning("wrong", load(None, 3), 2, 0, 1)
     with pytest.raises(ValueError, match="accumulation=3, and the Accelerator's gradient_accumulation_steps is 2"):
@@ -111,7 +120,12 @@ def over_epochs():
 
     for make in even, lambda: load(48, 3, 4), lambda: load(None, 3, 4):
         want = ids(make(), 27)
-        got = by_trainer(make(), 0, 1, 3, [Skip]) + by_trainer(make(), 1, 2, 3) + by_trainer(make(), 2, 4, 3, [Skip]) + by_trainer(make(), 4, 7, 3)
+        got = (
+            by_trainer(make(), 0, 1, 3, [Skip])
+            + by_trainer(make(), 1, 2, 3)
+            + by_trainer(make(), 2, 4, 3, [Skip])
+            + by_trainer(make(), 4, 7, 3)
+        )
         assert got == want[3:9] + want[12:]
 
 

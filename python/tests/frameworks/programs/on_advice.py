@@ -64,7 +64,9 @@ def run(program, *arguments, **options):
 
 def unbroken(program, **options):
     """Run a program from the start, which saves its checkpoints. Return its batches."""
-    for folder in filter(Path.is_dir, Path().glob("step-*")):  # Accelerate would load files that an earlier run has left
+    for folder in filter(
+        Path.is_dir, Path().glob("step-*")
+    ):  # Accelerate would load files that an earlier run has left
         shutil.rmtree(folder)
     batches, said = run(program, 0, **options)
     assert batches and not said, (options, said)
@@ -159,7 +161,16 @@ def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
 
 
 def in_accelerate(
-    start, make, prepares=True, registers=False, continues=False, sets_epoch=False, renews=False, skips=None, saves_in_loop=False, **config
+    start,
+    make,
+    prepares=True,
+    registers=False,
+    continues=False,
+    sets_epoch=False,
+    renews=False,
+    skips=None,
+    saves_in_loop=False,
+    **config,
 ):
     """renews makes a loader for each epoch. skips is the argument of skip_first_batches."""
     import accelerate
@@ -221,7 +232,9 @@ def in_trainer(start, make, prepares=False):
             return model.weight.sum()
 
     quiet = dict(report_to=[], disable_tqdm=True)
-    arguments = transformers.TrainingArguments(".", num_train_epochs=EPOCHS, save_steps=100 if start else 2, use_cpu=True, **quiet)
+    arguments = transformers.TrainingArguments(
+        ".", num_train_epochs=EPOCHS, save_steps=100 if start else 2, use_cpu=True, **quiet
+    )
     Trainer(torch.nn.Linear(1, 1), arguments).train(f"checkpoint-{start}" if start else None)
 
 
@@ -265,7 +278,9 @@ def lightning_trainer(saves=False, **options):
     """Return a Trainer. It saves after MIDDLE steps and at each epoch's end, which max_steps may bring about early."""
     import lightning
 
-    saver = partial(lightning.pytorch.callbacks.ModelCheckpoint, ".", "{step}", save_top_k=-1, enable_version_counter=False)
+    saver = partial(
+        lightning.pytorch.callbacks.ModelCheckpoint, ".", "{step}", save_top_k=-1, enable_version_counter=False
+    )
     savers = [saver(every_n_train_steps=MIDDLE), saver()] if saves is True else [saver(**saves)] if saves else []
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(savers))
     return lightning.Trainer(accelerator="cpu", callbacks=savers, **quiet, **options or dict(max_epochs=EPOCHS))
@@ -274,7 +289,9 @@ def lightning_trainer(saves=False, **options):
 def in_lightning(start, make, has_notes=False, imports_first=False, **fit_options):
     if imports_first:
         ours()
-    lightning_trainer(saves=not start).fit(module_of(make, has_notes), ckpt_path=f"step={start}.ckpt" if start else None, **fit_options)
+    lightning_trainer(saves=not start).fit(
+        module_of(make, has_notes), ckpt_path=f"step={start}.ckpt" if start else None, **fit_options
+    )
     assert len(unpickled) == (has_notes and start > 0), "only Lightning may unpickle the checkpoint"
 
 
@@ -296,7 +313,9 @@ def check_unpickling_of_a_rejected_checkpoint():
         if sets_path:
             trainer.ckpt_path = path
         with pytest.raises(pickle.UnpicklingError):
-            trainer.fit(module_of(shuffled, sizes_schedule=True), ckpt_path=None if sets_path else path, weights_only=True)
+            trainer.fit(
+                module_of(shuffled, sizes_schedule=True), ckpt_path=None if sets_path else path, weights_only=True
+            )
         if starts_afresh:
             torch.manual_seed(1)
             trainer.fit(module_of(by_epoch, sizes_schedule=True))
@@ -315,7 +334,9 @@ def check_unpickling_after_a_late_import():
     assert "shardfeed" not in sys.modules
     assert_exact(in_lightning, MIDDLE, make=shuffled)
     options = dict(make=shuffled, has_notes=True, **dict(weights_only=False) if has_weights_only() else {})
-    whole = assert_warns(["position was not restored", "Import shardfeed before you call fit"], in_lightning, MIDDLE, **options)
+    whole = assert_warns(
+        ["position was not restored", "Import shardfeed before you call fit"], in_lightning, MIDDLE, **options
+    )
     assert_exact(in_lightning, MIDDLE, whole, imports_first=True, **options)
 
 
@@ -340,7 +361,12 @@ def check_accelerate_registered_and_still_skipping():
 
 
 def check_accelerate_skipping_the_same_shuffle():
-    for options in dict(make=in_order), dict(make=by_epoch), dict(make=by_epoch, prepares=False), dict(make=loader, prepares=False):
+    for options in (
+        dict(make=in_order),
+        dict(make=by_epoch),
+        dict(make=by_epoch, prepares=False),
+        dict(make=loader, prepares=False),
+    ):
         whole = unbroken(in_accelerate, sets_epoch=True, **options)
         for step in MIDDLE, 2 * STEPS - 1:  # Accelerate has read the epoch's last batch ahead by then
             assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
@@ -412,7 +438,14 @@ def check_torchdata_under_accelerate():
     stock = torch.utils.data.DataLoader
     for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
         whole = unbroken(in_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
-        assert_warns(["position isn't loaded", "saved at the end of an epoch"], in_accelerate, MIDDLE, whole, make=make, sets_epoch=True)
+        assert_warns(
+            ["position isn't loaded", "saved at the end of an epoch"],
+            in_accelerate,
+            MIDDLE,
+            whole,
+            make=make,
+            sets_epoch=True,
+        )
         assert_exact(in_accelerate, BETWEEN, whole, make=make, sets_epoch=True)
 
 
@@ -485,7 +518,9 @@ def check_fabric_checkpoint_without_progress():
 def check_lightning_with_a_wrapper():
     for make in shuffled, loader:
         assert_warns([NO_POSITION, "the loader itself"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
-        assert_warns([EARLIER_ORDER, "the loader itself"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make()))
+        assert_warns(
+            [EARLIER_ORDER, "the loader itself"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make())
+        )
         whole = unbroken(in_lightning, make=make)
         for step in MIDDLE, BETWEEN:
             assert_exact(in_lightning, step, whole, make=make)

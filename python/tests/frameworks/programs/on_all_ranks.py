@@ -84,7 +84,9 @@ def check_bad_input(rank):
 
 def check_own_sampler(rank):
     def make(seed):
-        return Loader(range(40), 2, sampler=RandomSampler(range(40), generator=torch.Generator().manual_seed(seed)), num_workers=0)
+        return Loader(
+            range(40), 2, sampler=RandomSampler(range(40), generator=torch.Generator().manual_seed(seed)), num_workers=0
+        )
 
     with make(rank) as first, make(rank) as second, make(0) as wrong:
         batches = iter(first)
@@ -138,7 +140,12 @@ def fit(loader, steps, callback, path=None, fails=False):
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))
     ranks = dict(devices=2, strategy="ddp", plugins=Launched()) if dist.is_initialized() else {}
-    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=isinstance(callback, ModelCheckpoint))
+    quiet = dict(
+        logger=False,
+        enable_progress_bar=False,
+        enable_model_summary=False,
+        enable_checkpointing=isinstance(callback, ModelCheckpoint),
+    )
     trainer = lightning.Trainer(accelerator="cpu", callbacks=callback, max_steps=steps, **ranks, **quiet)
     trainer.fit(model, loader, ckpt_path=path)
     return seen
@@ -164,7 +171,10 @@ def check_lightning(rank):
 
     lightning_gathering._PATIENCE = 0.1
     with load() as loader:
-        with pytest.raises(ZeroDivisionError), pytest.warns(UserWarning, match="only one rank .an exception") if rank == 0 else nullcontext():
+        with (
+            pytest.raises(ZeroDivisionError),
+            pytest.warns(UserWarning, match="only one rank .an exception") if rank == 0 else nullcontext(),
+        ):
             fit(loader, 1, SaveOnException() if rank == 0 else None, fails=True)
         assert rank == 1 or state_in("failed.ckpt") == loader.state_dict()
 

@@ -86,9 +86,17 @@ def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **opti
 
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))
-    point = ModelCheckpoint("lightning", "{step}", every_n_train_steps=None if at_epoch_end else end, save_top_k=-1, enable_version_counter=False)
+    point = ModelCheckpoint(
+        "lightning",
+        "{step}",
+        every_n_train_steps=None if at_epoch_end else end,
+        save_top_k=-1,
+        enable_version_counter=False,
+    )
     limits = options or {"max_steps": end}
-    trainer = lightning.Trainer(callbacks=point, logger=False, enable_progress_bar=False, enable_model_summary=False, **limits)
+    trainer = lightning.Trainer(
+        callbacks=point, logger=False, enable_progress_bar=False, enable_model_summary=False, **limits
+    )
     trainer.fit(model, loader, ckpt_path=f"lightning/step={start}.ckpt" if start else None)
     return seen
 
@@ -120,12 +128,17 @@ def follows_lightning_from_the_end_of_an_epoch():
 def loads_the_default_checkpoint_of_lightning():
     seen = []
     for epochs, (mixture, end) in enumerate([(FIRST, 8), (LONGER, 21), (LONGER, 34)], 1):
-        seen += by_lightning(load(mixture, allow_changes=epochs == 2), len(seen), end, at_epoch_end=True, max_epochs=epochs)
+        seen += by_lightning(
+            load(mixture, allow_changes=epochs == 2), len(seen), end, at_epoch_end=True, max_epochs=epochs
+        )
     assert seen == plain([(FIRST, 8), (LONGER, 34)])
     second = dict(start=8, end=16, at_epoch_end=True, max_epochs=2)
     with pytest.raises(ValueError, match="allow_changes"):
         by_lightning(load(OTHER, allow_changes=False), **second)
-    assert by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1) == plain([(OTHER, 16)])[8:]
+    assert (
+        by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
+        == plain([(OTHER, 16)])[8:]
+    )
     with pytest.warns(UserWarning, match="begins the next epoch without the state"):
         assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
@@ -143,7 +156,9 @@ def resumes_without_the_file():
 
 def follows_the_count_of_a_loop_that_reads_ahead():
     for then in FIRST, OTHER:
-        assert by_accelerate(load(FIRST), 0, 11, ahead=1) + by_accelerate(load(then), 11, 18) == plain([(FIRST, 11), (then, 18)])
+        assert by_accelerate(load(FIRST), 0, 11, ahead=1) + by_accelerate(load(then), 11, 18) == plain(
+            [(FIRST, 11), (then, 18)]
+        )
 
 
 def leaves_a_new_pass_alone():
@@ -183,7 +198,9 @@ def warns_if_set_epoch_leaves_the_state():
 
 def loads_a_state_after_lightning_has_estimated_the_steps():
     for end, at_epoch_end in (8, True), (5, False):
-        seen = by_lightning(load(FIRST), 0, end, at_epoch_end, estimates=True) + by_lightning(load(OTHER), end, 12, at_epoch_end, estimates=True)
+        seen = by_lightning(load(FIRST), 0, end, at_epoch_end, estimates=True) + by_lightning(
+            load(OTHER), end, 12, at_epoch_end, estimates=True
+        )
         assert seen == plain([(FIRST, end), (OTHER, 12)])
 
 

@@ -14,7 +14,9 @@ def check(rank, address):
     test = Loader("data/test", 64, shuffle=False, as_="jax")
     resumed.load_state_dict({"epoch": 1, "batch": 3, "global_batch": 128})
     jax.config.update("jax_cpu_collectives_implementation", None)  # gloo would use the host's address
-    jax.distributed.initialize(address, 2, rank, coordinator_bind_address=address, cluster_detection_method="deactivate")
+    jax.distributed.initialize(
+        address, 2, rank, coordinator_bind_address=address, cluster_detection_method="deactivate"
+    )
     assert len(Loader("data/train", 64, as_="jax")) == len(train) == 8
     assert not jax._src.xla_bridge.backends_are_initialized()
     assert rows(train) + rows(train) == share(rank, 2)

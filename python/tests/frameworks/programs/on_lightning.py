@@ -55,7 +55,12 @@ def fit(strategy, folder, resume=None, first=0):
         ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
     ]
     trainer = lightning.Trainer(
-        strategy=strategy, devices=1 if strategy == "auto" else 2, max_epochs=2, callbacks=points, logger=False, enable_progress_bar=False
+        strategy=strategy,
+        devices=1 if strategy == "auto" else 2,
+        max_epochs=2,
+        callbacks=points,
+        logger=False,
+        enable_progress_bar=False,
     )
     trainer.fit(model, Loader("data/train", 64), validation(), ckpt_path=resume and f"{folder}/{resume}.ckpt")
     return trainer, model
@@ -97,7 +102,12 @@ def with_user_code(folder, options):
 
     def seen(resume=None, **more):
         model = Augmented(options)
-        quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing="callbacks" in more)
+        quiet = dict(
+            logger=False,
+            enable_progress_bar=False,
+            enable_model_summary=False,
+            enable_checkpointing="callbacks" in more,
+        )
         lightning.Trainer(strategy="ddp", devices=2, max_epochs=2, **quiet, **more).fit(model, ckpt_path=resume)
         return model.seen
 
@@ -130,6 +140,8 @@ if __name__ == "__main__":
     with_user_code("ours", lambda: {"batch_size": 2})
     with_user_code("fixed", lambda: {"batch_size": 2, "sampler": range(8)})
     with_user_code("shuffled", lambda: {"batch_size": 2, "sampler": DistributedSampler(range(16))})
-    with_user_code("batches", lambda: {"batch_sampler": BatchSampler(DistributedSampler(range(16), shuffle=False), 2, False)})
+    with_user_code(
+        "batches", lambda: {"batch_sampler": BatchSampler(DistributedSampler(range(16), shuffle=False), 2, False)}
+    )
     passed(trainer.global_rank)
     trainer.strategy.barrier()

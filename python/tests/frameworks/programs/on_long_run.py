@@ -31,7 +31,10 @@ def text_of(origin):
 
 
 def unbroken(steps):
-    return [batch["input_ids"].tolist() for batch in islice(Loader(long_run.mixture(), 12, rank=0, world_size=1, num_workers=0), steps)]
+    return [
+        batch["input_ids"].tolist()
+        for batch in islice(Loader(long_run.mixture(), 12, rank=0, world_size=1, num_workers=0), steps)
+    ]
 
 
 def check_origins():

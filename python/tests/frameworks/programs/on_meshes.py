@@ -133,7 +133,9 @@ def alone(rank, world):
 
 Path("data").mkdir()
 for file in range(4):
-    Path("data", f"{file}.jsonl").write_text("".join(json.dumps({"id": 1 + 1000 * file + row}) + "\n" for row in range(1000)))
+    Path("data", f"{file}.jsonl").write_text(
+        "".join(json.dumps({"id": 1 + 1000 * file + row}) + "\n" for row in range(1000))
+    )
 WANT = ids(load(1), STEPS + 3)
 fork(on_four_ranks, 4)
 fork(on_two_ranks, 2)

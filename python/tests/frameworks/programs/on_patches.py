@@ -44,19 +44,40 @@ def entries(features):
 
 def functions():
     """Return the code of all functions in the libraries' modules and classes, by owner and name."""
-    modules = [module for name, module in sys.modules.items() if name.partition(".")[0] in LIBRARIES and inspect.ismodule(module)]
+    modules = [
+        module
+        for name, module in sys.modules.items()
+        if name.partition(".")[0] in LIBRARIES and inspect.ismodule(module)
+    ]
     classes = {value for module in modules for value in vars(module).values() if issubclass(type(value), type)}
-    return {(owner, name): (value, value.__code__) for owner in [*modules, *classes] for name, value in vars(owner).items() if type(value) is type(functions)}
+    return {
+        (owner, name): (value, value.__code__)
+        for owner in [*modules, *classes]
+        for name, value in vars(owner).items()
+        if type(value) is type(functions)
+    }
 
 
 def changes_only_what_the_table_has(use, features):
     before = functions()
     use()
     changed = {now[0] for place, now in functions().items() if place in before and now != before[place]}
-    listed = {getattr(versions.find(package, patch.owner), patch.name) for package, _, patch in entries(features) if patch.wrapper}
-    at_import = {getattr(versions.find(package, patch.owner), patch.name) for package, _, patch in entries(patches.AT_IMPORT) if patch.wrapper}
+    listed = {
+        getattr(versions.find(package, patch.owner), patch.name)
+        for package, _, patch in entries(features)
+        if patch.wrapper
+    }
+    at_import = {
+        getattr(versions.find(package, patch.owner), patch.name)
+        for package, _, patch in entries(patches.AT_IMPORT)
+        if patch.wrapper
+    }
     assert changed | at_import == listed | at_import, changed ^ listed
-    assert all(has_wrapper(getattr(versions.find(package, patch.owner), patch.name), patch.wrapper) for package, _, patch in entries(features) if patch.wrapper)
+    assert all(
+        has_wrapper(getattr(versions.find(package, patch.owner), patch.name), patch.wrapper)
+        for package, _, patch in entries(features)
+        if patch.wrapper
+    )
 
 
 @contextmanager
@@ -75,7 +96,11 @@ def notices_each_change(use, features):
         parameters = patch.parameters.split()
         renamed = eval(f"lambda {', '.join([*parameters[:-1], 'other'])}: None")
         longer = eval(f"lambda {', '.join(parameters)}, *, more: None")
-        for function, problem in (None, "is missing"), (renamed, "has other parameters"), (longer, "has other parameters"):
+        for function, problem in (
+            (None, "is missing"),
+            (renamed, "has other parameters"),
+            (longer, "has other parameters"),
+        ):
             with mock.patch.object(owner, patch.name, function), warning_of(feature, f"{patch.name} {problem}"):
                 use()
                 use()
@@ -88,10 +113,16 @@ def advises_by_the_version(use, features):
             continue
         library = package.partition(".")[0]
         major, minor = OLDEST[library]
-        for version, advice in (f"{major}.{minor - 1}.9", f"Upgrade {library} to {major}.{minor} or later."), ("99.0", "Upgrade shardfeed"):
+        for version, advice in (
+            (f"{major}.{minor - 1}.9", f"Upgrade {library} to {major}.{minor} or later."),
+            ("99.0", "Upgrade shardfeed"),
+        ):
             versions._warned.clear()
             installing._applied.clear()
-            with mock.patch.object(versions.find(package, patch.owner), patch.name, None), mock.patch.object(sys.modules[library], "__version__", version):
+            with (
+                mock.patch.object(versions.find(package, patch.owner), patch.name, None),
+                mock.patch.object(sys.modules[library], "__version__", version),
+            ):
                 with pytest.warns(UserWarning, match=f"doesn't fit {library} {version}: .*{advice}"):
                     use()
 
@@ -112,7 +143,10 @@ def fits_without_a_missing_function():
     trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
     calls = []
     trainer.fit_loop._load_combined_loader_states = lambda: calls.append(sys._getframe(1).f_globals["__name__"])
-    with mock.patch.object(loop, "_load_combined_loader_states", None), pytest.warns(UserWarning, match="_load_combined_loader_states is missing"):
+    with (
+        mock.patch.object(loop, "_load_combined_loader_states", None),
+        pytest.warns(UserWarning, match="_load_combined_loader_states is missing"),
+    ):
         trainer.fit(model, shardfeed.Loader(range(4), 2, num_workers=0))
     assert trainer.global_step == 2 and calls == [loop.__module__]
 

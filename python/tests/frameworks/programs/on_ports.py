@@ -31,7 +31,11 @@ def warns_once(words=""):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         yield
-    ours = [str(each.message) for each in caught if any(word in str(each.message) for word in ("a Loader", "packed documents"))]
+    ours = [
+        str(each.message)
+        for each in caught
+        if any(word in str(each.message) for word in ("a Loader", "packed documents"))
+    ]
     assert len(ours) == bool(words) and all(words in message for message in ours), ours
 
 
@@ -74,7 +78,11 @@ def schedules():
 def samplers(rank):
     accelerator = Accelerator()
     same = {"sampler": range(16)}, {"size": 1, "batch_sampler": BatchSampler(RandomSampler(range(16)), 3, False)}
-    shards = {"sampler": range(rank, 16, 2)}, {"sampler": DistributedSampler(range(16))}, {"size": 1, "batch_sampler": [[rank]] * 8}
+    shards = (
+        {"sampler": range(rank, 16, 2)},
+        {"sampler": DistributedSampler(range(16))},
+        {"size": 1, "batch_sampler": [[rank]] * 8},
+    )
     for options in *same, *shards:
         loader = accelerator.prepare(make(**options))
         with warns_once("DistributedSampler" if options in same else ""):
@@ -130,7 +138,9 @@ def checkpoints(rank):
 
 def arguments(**options):
     quiet = dict(report_to="none", disable_tqdm=True, save_strategy="no")
-    return transformers.TrainingArguments("run", per_device_train_batch_size=2, max_steps=1, use_cpu=True, **quiet, **options)
+    return transformers.TrainingArguments(
+        "run", per_device_train_batch_size=2, max_steps=1, use_cpu=True, **quiet, **options
+    )
 
 
 class Model(torch.nn.Linear):
@@ -172,10 +182,21 @@ def trainers():
 
 
 def packed_documents():
-    sizes = dict(vocab_size=8, hidden_size=8, intermediate_size=8, num_hidden_layers=2, num_attention_heads=2, num_key_value_heads=2)
+    sizes = dict(
+        vocab_size=8,
+        hidden_size=8,
+        intermediate_size=8,
+        num_hidden_layers=2,
+        num_attention_heads=2,
+        num_key_value_heads=2,
+    )
     llama = transformers.LlamaForCausalLM(transformers.LlamaConfig(**sizes))
     hybrid = transformers.Lfm2ForCausalLM(transformers.Lfm2Config(**sizes, layer_types=["conv", "full_attention"]))
-    for model, use_cache, words in (llama, False, ""), (llama, True, "use_cache = False"), (hybrid, False, "flatten=True"):
+    for model, use_cache, words in (
+        (llama, False, ""),
+        (llama, True, "use_cache = False"),
+        (hybrid, False, "flatten=True"),
+    ):
         with warns_once(words):
             train(Loader(Dataset("documents").pack(8), 2), model, use_cache=use_cache)
 
@@ -207,7 +228,9 @@ def mesh_of_lightning():
 
 
 def mesh_of_fabric():
-    fabric = lightning.Fabric(accelerator="cpu", devices=2, strategy=ModelParallelStrategy(lambda model, mesh: model, 1, 2))
+    fabric = lightning.Fabric(
+        accelerator="cpu", devices=2, strategy=ModelParallelStrategy(lambda model, mesh: model, 1, 2)
+    )
     fabric.launch()
     assert sum(rows(make(shuffle=False)), []) == list(range(16))
 
@@ -221,7 +244,9 @@ def device():
     assert next(iter(accelerator.prepare_data_loader(make()))).is_meta
     assert not next(iter(accelerator.prepare(make(device="cpu")))).is_meta
     assert not next(iter(accelerator.prepare(make(), device_placement=[False]))).is_meta
-    on_cpu = Loader("documents", pad={"input_ids": 0}, collate_fn=lambda batch: torch.tensor(batch["input_ids"].numpy()))
+    on_cpu = Loader(
+        "documents", pad={"input_ids": 0}, collate_fn=lambda batch: torch.tensor(batch["input_ids"].numpy())
+    )
     assert next(iter(accelerator.prepare(on_cpu))).is_meta
 
 

@@ -59,10 +59,14 @@ def in_lightning(make, place, resumes):
             return self.weight.sum()
 
         def configure_optimizers(self):
-            return torch.optim.SGD(self.parameters(), 1 / self.trainer.estimated_stepping_batches if place == "schedule" else 1)
+            return torch.optim.SGD(
+                self.parameters(), 1 / self.trainer.estimated_stepping_batches if place == "schedule" else 1
+            )
 
     saver = lightning.pytorch.callbacks.ModelCheckpoint(".", "{step}", every_n_train_steps=STOP, save_top_k=-1)
-    trainer = lightning.Trainer(max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer = lightning.Trainer(
+        max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False
+    )
     trainer.fit(Model(), make() if place == "fit" else None, ckpt_path=f"step={STOP}.ckpt" if resumes else None)
 
 
@@ -76,7 +80,9 @@ def in_trainer(make, place, resumes, base=transformers.Trainer, config=transform
             return next(model.parameters()).sum()
 
     model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
-    arguments = config(".", num_train_epochs=3, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True)
+    arguments = config(
+        ".", num_train_epochs=3, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True
+    )
     Own(model, arguments, **options).train(f"checkpoint-{STOP}" if resumes else None)
 
 
@@ -87,12 +93,20 @@ def tokenizer():
 
 
 def in_trl(*arguments):
-    in_trainer(*arguments, SFTTrainer, SFTConfig, train_dataset=datasets.Dataset.from_dict({"input_ids": [[0]]}), processing_class=tokenizer())
+    in_trainer(
+        *arguments,
+        SFTTrainer,
+        SFTConfig,
+        train_dataset=datasets.Dataset.from_dict({"input_ids": [[0]]}),
+        processing_class=tokenizer(),
+    )
 
 
 def in_manual(make, place, resumes):
     """Run the example of frameworks.md."""
-    with open(os.path.join(os.path.dirname(__file__), "../../../../docs/guides/frameworks.md"), encoding="utf-8") as page:
+    with open(
+        os.path.join(os.path.dirname(__file__), "../../../../docs/guides/frameworks.md"), encoding="utf-8"
+    ) as page:
         (code,) = [block.partition("```")[0] for block in page.read().split("```py\n") if "(SFTTrainer)" in block]
     os.makedirs("data/train", exist_ok=True)
     if not resumes:
@@ -100,8 +114,16 @@ def in_manual(make, place, resumes):
             file.writelines(f'{{"text": "{row} 1 2"}}\n' for row in range(8))
     model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
     model.transformer.wte.register_forward_pre_hook(lambda _, given: note({"input_ids": given[0]}))
-    arguments = SFTConfig(".", per_device_train_batch_size=2, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True)
-    names = dict(globals(), model=model, args=arguments, tokenizer=tokenizer(), Loader=importlib.import_module("shardfeed").Loader)
+    arguments = SFTConfig(
+        ".", per_device_train_batch_size=2, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True
+    )
+    names = dict(
+        globals(),
+        model=model,
+        args=arguments,
+        tokenizer=tokenizer(),
+        Loader=importlib.import_module("shardfeed").Loader,
+    )
     exec(code, names)
     names["trainer"].train(f"checkpoint-{STOP}" if resumes else None)
 
@@ -194,7 +216,9 @@ def run(framework, place, name, moment, resumes):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         framework(make, place, resumes)
-    return seen, [str(each.message) for each in caught if "rows" in str(each.message) or "shardfeed " in str(each.message)]
+    return seen, [
+        str(each.message) for each in caught if "rows" in str(each.message) or "shardfeed " in str(each.message)
+    ]
 
 
 def in_fork(*arguments):

@@ -55,11 +55,19 @@ def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **option
 
         def on_save_checkpoint(self, checkpoint):
             if as_list:  # as a program does that gathers the states of all ranks
-                checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"] = [[self.trainer.train_dataloader.state_dict()]]
+                checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"] = [
+                    [self.trainer.train_dataloader.state_dict()]
+                ]
 
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))
-    point = ModelCheckpoint("lightning", "{step}", every_n_train_steps=None if at_epoch_end else end, save_top_k=-1, enable_version_counter=False)
+    point = ModelCheckpoint(
+        "lightning",
+        "{step}",
+        every_n_train_steps=None if at_epoch_end else end,
+        save_top_k=-1,
+        enable_version_counter=False,
+    )
     quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False)
     trainer = lightning.Trainer(callbacks=point, max_steps=end, **quiet, **options)
     trainer.fit(model, loader, ckpt_path=f"lightning/step={start}.ckpt" if start else None)
@@ -107,12 +115,17 @@ def on_two_ranks(rank, world):
 
 
 def after_two_ranks(rank, world):
-    for train, folder, options in (by_trainer, "trainer/checkpoint-9", {}), (by_accelerate, "accelerate/9", {"registers": True}):
+    for train, folder, options in (
+        (by_trainer, "trainer/checkpoint-9", {}),
+        (by_accelerate, "accelerate/9", {"registers": True}),
+    ):
         files = [json.loads(file.read_text()) for file in Path(folder).glob("shardfeed_loaders_*.json")]
         saved = {word for file in files for word in file["loaders"][0]["state"]["bookmarks"].split()}
         loader, loaded = load(), []
         resume = loader._reader.resume
-        loader._reader.resume = lambda cursor, resume=resume, loaded=loaded: loaded.append(cursor["bookmarks"]) or resume(cursor)
+        loader._reader.resume = lambda cursor, resume=resume, loaded=loaded: (
+            loaded.append(cursor["bookmarks"]) or resume(cursor)
+        )
         assert train(loader, 9, 12, **options) == WANT[9:12]
         assert len(files) == 2 and set(loaded[-1].split()) == saved
 

@@ -40,7 +40,13 @@ class Augmented(ShardTrainer):
 def make(kind=Noted, **options):
     torch.manual_seed(1)
     arguments = TrainingArguments(
-        "run", per_device_train_batch_size=64, num_train_epochs=2, use_cpu=True, report_to="none", disable_tqdm=True, **options
+        "run",
+        per_device_train_batch_size=64,
+        num_train_epochs=2,
+        use_cpu=True,
+        report_to="none",
+        disable_tqdm=True,
+        **options,
     )
     return kind(Model(784, 10), arguments, eval_dataset="data/11", compute_metrics=metrics)
 

@@ -19,14 +19,18 @@ def gradients(model, tower, batches):
     counts = [(batch["labels"] != -100).sum() for batch in batches]
     loss = sum(model(**batch, use_cache=False).loss * count for batch, count in zip(batches, counts)) / sum(counts)
     loss.backward()
-    return loss.detach(), {name: weight.grad.clone() for name, weight in tower.named_parameters() if weight.grad is not None}
+    return loss.detach(), {
+        name: weight.grad.clone() for name, weight in tower.named_parameters() if weight.grad is not None
+    }
 
 
 def compare(model, tower, stream, alone):
     """alone returns the model's inputs for a stored row, without position_ids."""
     with Loader(stream, 6, origins=True, num_workers=0) as loader:
         batch = next(iter(loader))
-    chats = [json.loads(Path(file).read_text().splitlines()[row]) for origins in batch.origins for _, file, row in origins]
+    chats = [
+        json.loads(Path(file).read_text().splitlines()[row]) for origins in batch.origins for _, file, row in origins
+    ]
     assert {len(chat["images"]) for chat in chats} == {0, 1, 2} and len(chats) > 6
     loss, packed = gradients(model, tower, [batch])
     right_loss, right = gradients(model, tower, [alone(chat) for chat in chats])
@@ -62,16 +66,26 @@ def check_llava():
 
 def check_qwen():
     rope = {"rope_type": "default", "rope_theta": 100.0, "mrope_section": [2, 1, 1]}
-    sizes = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "num_key_value_heads": 2}
+    sizes = {
+        "hidden_size": 16,
+        "intermediate_size": 16,
+        "num_hidden_layers": 1,
+        "num_attention_heads": 2,
+        "num_key_value_heads": 2,
+    }
     text = {"vocab_size": 256, "bos_token_id": None, "eos_token_id": END, "rope_parameters": rope, **sizes}
     vision = {"depth": 1, "embed_dim": 16, "hidden_size": 16, "num_heads": 2, "patch_size": 2, "temporal_patch_size": 1}
-    model = with_large_weights(Qwen2VLForConditionalGeneration(Qwen2VLConfig(text_config=text, vision_config=vision, image_token_id=IMAGE)))
+    model = with_large_weights(
+        Qwen2VLForConditionalGeneration(Qwen2VLConfig(text_config=text, vision_config=vision, image_token_id=IMAGE))
+    )
     get_rope_index = model.model.get_rope_index
 
     def process(chat):
         """Give each image a size and patches that follow from its name. Four patches make a token."""
         grids = [[1, 4, 2 * (1 + len(name) % 3)] for name in chat["images"]]
-        prompt = [token for _, height, width in grids for token in [*b"<", *[IMAGE] * (height * width // 4)]] + [*chat["question"].encode()]
+        prompt = [token for _, height, width in grids for token in [*b"<", *[IMAGE] * (height * width // 4)]] + [
+            *chat["question"].encode()
+        ]
         answer = [*chat["answer"].encode(), END]
         document = {"input_ids": prompt + answer, "is_answer": [0] * len(prompt) + [1] * len(answer)}
         if not grids:
@@ -91,7 +105,9 @@ def check_qwen():
         positions, _ = get_rope_index(inputs["input_ids"], inputs["mm_token_type_ids"], inputs["image_grid_thw"])
         return {**process(chat), "position_ids": torch.cat([torch.arange(positions.shape[-1])[None], positions[:, 0]])}
 
-    stream = Stream("chats", with_positions).pack(LENGTH, loss_mask="is_answer", keep=["pixel_values", "image_grid_thw", "position_ids"])
+    stream = Stream("chats", with_positions).pack(
+        LENGTH, loss_mask="is_answer", keep=["pixel_values", "image_grid_thw", "position_ids"]
+    )
     compare(model, model.model.visual, stream, alone)
 
 

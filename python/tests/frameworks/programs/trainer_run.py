@@ -20,6 +20,10 @@ def by_trainer(loader, start, end, accumulation=1, callbacks=None):
             return loader
 
     quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
-    arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
-    Trainer(Model(1, 1), arguments, callbacks=callbacks).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
+    arguments = transformers.TrainingArguments(
+        "trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet
+    )
+    Trainer(Model(1, 1), arguments, callbacks=callbacks).train(
+        resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None
+    )
     return seen

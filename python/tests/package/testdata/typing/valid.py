@@ -64,7 +64,9 @@ def subclass() -> None:
 
 
 def operations(dataset: Dataset, stream: Stream, weights: list[float]) -> None:
-    dataset.select(slice(10)).select(range(5)).select([True, False]).select(numpy.arange(2)).select(torch.arange(2)).select({1})
+    dataset.select(slice(10)).select(range(5)).select([True, False]).select(numpy.arange(2)).select(
+        torch.arange(2)
+    ).select({1})
     train, test = dataset.split(0.9, 1, "label", by="row")
     dataset.split(0.9, stratify=[0, 1])
     dataset.weighted(weights).weighted(numpy.ones(2), 10).weighted(1 / n for n in range(1, 3))
@@ -81,7 +83,9 @@ def operations(dataset: Dataset, stream: Stream, weights: list[float]) -> None:
 
 
 def loops(stream: Stream, model: torch.nn.Module) -> None:
-    Loader("rows", as_="numpy", tail="uneven", split="train", config=None, csv={"sep": ";"}, in_order=True, generator=None)
+    Loader(
+        "rows", as_="numpy", tail="uneven", split="train", config=None, csv={"sep": ";"}, in_order=True, generator=None
+    )
     with Loader(stream, 8) as loader:
         assert_type(loader, Loader)
         for batch in loader:

@@ -72,6 +72,13 @@ short = 0
 for h in range(255):
     sector, rising = divmod(4 * h, 170)
     falling = 170 - rising
-    wheel = [(170, rising, 0), (falling, 170, 0), (0, 170, rising), (0, falling, 170), (rising, 0, 170), (170, 0, falling)]
+    wheel = [
+        (170, rising, 0),
+        (falling, 170, 0),
+        (0, 170, rising),
+        (0, falling, 170),
+        (rising, 0, 170),
+        (170, 0, falling),
+    ]
     short |= (h - Image.new("RGB", (1, 1), wheel[sector]).convert("HSV").tobytes()[0]) << h
 print("shortHues:", ", ".join(f"{short >> 32 * i & 0xFFFFFFFF:#010x}" for i in range(8)))

@@ -31,7 +31,9 @@ def length() -> int:
 
 
 def affine(image: Image.Image, kind: int) -> tuple[list[float], Image.Image]:
-    shear = math.tan(math.atan(random.choice([-1, 1]) * float(numpy.float32(random.choice([0.09, 0.3, 0.5, 0.99, random.random()])))))
+    shear = math.tan(
+        math.atan(random.choice([-1, 1]) * float(numpy.float32(random.choice([0.09, 0.3, 0.5, 0.99, random.random()]))))
+    )
     x, y = (random.randint(-n - 1, n + 1) for n in image.size)
     matrix = random.choice(
         [
@@ -47,12 +49,16 @@ def affine(image: Image.Image, kind: int) -> tuple[list[float], Image.Image]:
 
 
 def rotate(image: Image.Image, kind: int) -> tuple[list[float], Image.Image]:
-    degrees = random.choice([45 * random.randint(-8, 8), 4.5 * random.randint(-30, 30), random.randint(-30, 30), random.uniform(-400, 400)])
+    degrees = random.choice(
+        [45 * random.randint(-8, 8), 4.5 * random.randint(-30, 30), random.randint(-30, 30), random.uniform(-400, 400)]
+    )
     return [degrees], image.rotate(degrees, FILTERS[kind], fillcolor=FILL)
 
 
 def pad(image: Image.Image, kind: int) -> tuple[list[int], Image.Image]:
-    sides = [random.randint(-((n - 1) // 2), 12) if random.random() < 0.3 else random.randint(0, 12) for n in image.size * 2]
+    sides = [
+        random.randint(-((n - 1) // 2), 12) if random.random() < 0.3 else random.randint(0, 12) for n in image.size * 2
+    ]
     return sides, functional.pad(image, sides, FILL, MODES[kind])
 
 
