@@ -18,8 +18,8 @@ func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(str
 		return false
 	}
 	warn(first + ": the mount seems to show a placeholder for this file's modification time, so an upload of the same size " +
-		"can't be detected, and rows that an earlier run has decoded into the cache may be stale; " +
-		"with rclone, replace --no-modtime by --use-server-modtime, or else run shardfeed cache --remove --all after each upload")
+		"cannot be detected, and rows cached by an earlier run may be stale; " +
+		"with rclone, use --use-server-modtime instead of --no-modtime, or run shardfeed cache --remove --all after each upload")
 	return true
 }
 

@@ -25,7 +25,8 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	paths, train, sure := trainingSplit(path, opts)
 	train.Columns = slices.Sorted(maps.Keys(categories))
 	warn := func(err error) {
-		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/formats/columns.md shows: %v", redact.Path(path), err))
+		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
+			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), err))
 	}
 	for _, other := range paths {
 		found, err := find(other, &train)

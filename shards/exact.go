@@ -149,8 +149,8 @@ func (x *exactRows) warnOfLoss(whole *Table) {
 	if !slices.ContainsFunc(whole.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
 		return
 	}
-	message := redact.Path(x.path) + ": some rows are bad only in batches, so the copy keeps what batches have: " +
-		"times and decimals become numbers, and objects flat columns. To keep them, repair or remove the bad rows"
+	message := redact.Path(x.path) + ": some rows cannot be read into batches, so the copy uses the column types of batches: " +
+		"times and decimals become numbers, and objects are flattened; to keep the original types, repair or remove the bad rows"
 	if x.flat.Warn == nil {
 		slog.Warn(message)
 	} else {
@@ -315,7 +315,7 @@ func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column
 			}
 		}
 		if len(c.Data) > math.MaxInt32 {
-			return c, errors.New("some rows have more than 2 GiB: copy fewer at a time")
+			return c, errors.New("column data exceeds the 2 GiB limit; copy fewer rows at a time")
 		}
 		c.Offsets = append(c.Offsets, int32(len(c.Data)))
 	}

@@ -58,7 +58,7 @@ func withGaps(left mapped.Reader, names []string, lost map[string]int) *gapped {
 // inner returns the number that a row has among those that are left.
 func (g *gapped) inner(row int) (int, error) {
 	if row < 0 || row >= g.Len() {
-		return 0, &batch.SampleError{Sample: row, Err: fmt.Errorf("it is out of range: there are %d rows", g.Len())}
+		return 0, &batch.SampleError{Sample: row, Err: fmt.Errorf("sample index is out of range: the dataset has %d rows", g.Len())}
 	}
 	i := g.shards.At(row)
 	shard := g.shards.All[i]

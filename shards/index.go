@@ -65,9 +65,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	job := indexing.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1), Lengths: opts.Lengths}
 	if job.Part < 0 || job.Part >= job.Parts {
-		return false, fmt.Errorf("shards: there is no part %d of %d: they are counted from 0", job.Part, job.Parts)
+		return false, fmt.Errorf("shards: part %d is out of range for %d parts (parts are numbered from 0)", job.Part, job.Parts)
 	} else if file == "" || strings.HasSuffix(file, "/") {
-		return false, fmt.Errorf("shards: can't write the index to %q: name a file", redact.Path(file))
+		return false, fmt.Errorf("shards: cannot write the index to %q: the path must include a file name", redact.Path(file))
 	}
 	o := opts.Options
 	if source.IsRemote(file) {
@@ -90,21 +90,24 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	if err != nil {
 		return false, err
 	} else if found.Index != nil {
-		return false, fmt.Errorf("shards: %s is an index already: name its data", job.Path)
+		return false, fmt.Errorf("shards: %s is already an index; specify the path of the data files instead", job.Path)
 	} else if found.WouldRead(file) {
-		return false, fmt.Errorf("shards: %s would be taken for a data file of %s: end its name in .index, or put it elsewhere", file, job.Path)
+		return false, fmt.Errorf("shards: index file %s would be mistaken for a data file of %s; "+
+			"use the extension .index, or a different directory", file, job.Path)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
-		o.Warn(job.Path + ": an index stores no password or query: upload it to the same host, and put these into its URL")
+		o.Warn(job.Path + ": passwords and query strings are not stored in an index; " +
+			"upload the index to the same host as the data, and include them in the index URL")
 	}
 	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
-		advice := "upload the data beside it"
+		advice := "upload the data next to the index"
 		if source.IsRemote(found.Files[0].Name) { // a copy has other tags
 			advice = "copy the data to that bucket and index the copy"
 		}
-		o.Warn(file + ": an index in an object store reads only files of its own bucket: " + advice + ", or open a local copy of the index")
+		o.Warn(file + ": an index in object storage can only refer to files in the same bucket; " + advice + ", or open a local copy of the index")
 	}
 	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
-		o.Warn(job.Path + ": the server sends no ETag or Last-Modified, so a changed file of the same size may go unnoticed: for checksums, index a local copy, and upload that index")
+		o.Warn(job.Path + ": the server sends no ETag or Last-Modified header, " +
+			"so changes that keep a file's size may go unnoticed; to use checksums instead, index a local copy and upload that index")
 	}
 	warnOfUnknownTime(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)
@@ -172,7 +175,7 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 	}
 	for i, name := range found.Shards {
 		if job.Files[i].Name == "" {
-			return t, fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name)
+			return t, fmt.Errorf("shards: cannot index hidden file %s; rename the file", name)
 		}
 		if found.Counts != nil {
 			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked

@@ -48,7 +48,8 @@ func (o Options) retypingOf(x *index.Index) retype.Options {
 // indexedOptions returns the options with those that an index has stored.
 func indexedOptions(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
 	if name, stored := opts.conflict(x); name != "" {
-		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which has %q: leave it out, or give it to shardfeed index", path, name, fmt.Sprint(stored))
+		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which was built with %q; "+
+			"omit the option, or rebuild the index with the new value", path, name, fmt.Sprint(stored))
 	}
 	o := retypedOptions(&discover.Found{Files: []source.File{{Name: x.Files.Base + x.Files.Names[0]}}}, opts, r)
 	types := o.Format.Types

@@ -66,7 +66,8 @@ func join(dir string, tables []string) error {
 					return err
 				}
 				if info.Size() != s.Bytes {
-					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("it has %d bytes, but %d in %s: remove %s and write the tables again", info.Size(), s.Bytes, index.Path(), dir)}
+					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("file has %d bytes, but expected %d "+
+						"according to %s; remove %s and write the tables again", info.Size(), s.Bytes, index.Path(), dir)}
 				}
 			} else if err != nil {
 				return err
@@ -106,7 +107,7 @@ func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, er
 // checkVacant returns an error if joining the tables would overwrite a file in dir.
 func checkVacant(dir string, tables []string) error {
 	taken := func(name string) error {
-		return fmt.Errorf("%s: %w: join the tables in another directory, or move it", filepath.Join(dir, name), fs.ErrExist)
+		return fmt.Errorf("%s: %w; move the file, or join the tables in a different directory", filepath.Join(dir, name), fs.ErrExist)
 	}
 	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return taken(manifest.Name)

@@ -20,7 +20,7 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 		return nil, err
 	}
 	if first < 0 || end < first || end > t.Len() {
-		return nil, fmt.Errorf("shards: rows %d to %d are out of range: there are %d rows", first, end, t.Len())
+		return nil, fmt.Errorf("shards: rows %d to %d are out of range: the dataset has %d rows", first, end, t.Len())
 	}
 	if c := t.columns[i]; !c.Ragged() {
 		return slices.Repeat(c.Shape[:1], end-first), nil
@@ -56,7 +56,7 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 	return func(shard int) (map[int]int, error) {
 		switch {
 		case shard < 0 || shard >= len(rows):
-			return nil, fmt.Errorf("shards: shard %d is out of range: there are %d", shard, len(rows))
+			return nil, fmt.Errorf("shards: shard %d is out of range: the dataset has %d shards", shard, len(rows))
 		case rows[shard] == 0:
 			return map[int]int{}, nil
 		case !c.Ragged():
@@ -64,7 +64,7 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 		}
 		counts, err := histogram.Sum(groups[shard], column, cmp.Or(t.maxLength, math.MaxInt))
 		if err != nil {
-			return nil, fmt.Errorf("shards: column %q of shard %d: %w: write or index the data again", column, shard, err)
+			return nil, fmt.Errorf("shards: column %q of shard %d: %w; write or index the dataset again", column, shard, err)
 		}
 		return counts, nil
 	}, nil
@@ -99,7 +99,8 @@ func (t *Table) listColumn(name string) (int, error) {
 		lists = append(lists, c.Name)
 	}
 	if lists == nil {
-		return 0, fmt.Errorf("shards: neither %q nor another column has lists of numbers: tokenize text first", name)
+		return 0, fmt.Errorf("shards: cannot get the sequence lengths of column %q: no column contains lists of numbers; "+
+			"tokenize text first", name)
 	}
-	return 0, fmt.Errorf("shards: there is no column %q with lists of numbers: choose one of %q", name, lists)
+	return 0, fmt.Errorf("shards: there is no column %q with lists of numbers; choose one of %q", name, lists)
 }

@@ -18,13 +18,13 @@ type locator func(row int) (file string, rowThere int, err error)
 // The first call for a file that may have had bad rows reads the file again, to find them.
 func (t *Table) Locate(row int) (file string, rowThere int, err error) {
 	if t.locate == nil {
-		return "", 0, fmt.Errorf("shards: the rows of a stream have no fixed numbers: use Stream.Locate")
+		return "", 0, fmt.Errorf("shards: Table.Locate is not supported for the rows of a stream; use Stream.Locate")
 	}
 	if row < 0 || row >= t.Len() {
-		return "", 0, fmt.Errorf("shards: row %d is out of range: there are %d rows", row, t.Len())
+		return "", 0, fmt.Errorf("shards: row %d is out of range: the dataset has %d rows", row, t.Len())
 	}
 	if file, rowThere, err = t.locate(row); err != nil {
-		return "", 0, fmt.Errorf("shards: find the file of row %d: %w", row, err)
+		return "", 0, fmt.Errorf("shards: failed to find the file containing row %d: %w", row, err)
 	}
 	return file, rowThere, nil
 }

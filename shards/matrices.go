@@ -20,7 +20,8 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 		return
 	}
 	warn := func(other string, order []string) {
-		const text = "%s: the matrix %q has its columns in the order %s, unlike %s: for a model that was trained on that, give it the columns %s in Options.Matrices; otherwise give it the first list"
+		const text = "%s: matrix %q has the column order %s, which differs from %s; " +
+			"if your model was trained with the order %s, specify that order in Options.Matrices; otherwise specify the current order"
 		opts.Warn(fmt.Sprintf(text, redact.Path(path), name, printable.List(members), other, printable.List(order)))
 	}
 	var stored []string
@@ -29,7 +30,7 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	}
 	if old := otherOrder(members, stored); old != nil {
 		t.version += "-keys" // so that an unfinished write doesn't go on in another order
-		warn("this data up to shardfeed v0.5.0", old)
+		warn("the order used up to shardfeed v0.5.0", old)
 	}
 	trained, found := trainingMembers(path, name, opts)
 	if !found {
@@ -45,11 +46,12 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 // otherColumnsWarning describes a matrix with extra columns, which the training split lacks. Missing columns alone get
 // no warning: they are usually labels, and otherwise the model rejects the narrower matrix.
 func otherColumnsWarning(path, matrix string, extra, missing []string) string {
-	difference := fmt.Sprintf("has the columns %s, which the first rows of the training split lack", shortList(extra))
+	difference := fmt.Sprintf("has the columns %s, which are not in the first rows of the training split", shortList(extra))
 	if len(missing) > 0 {
-		difference += fmt.Sprintf(", and it lacks that split's columns %s", shortList(missing))
+		difference += fmt.Sprintf(", and is missing the training columns %s", shortList(missing))
 	}
-	const text = "%s: the matrix %q %s, so its features may differ from those in training; give both splits the same columns, and list them in Options.Matrices"
+	const text = "%s: matrix %q %s, so its features may differ from those used in training; " +
+		"use the same columns in both splits, and list them in Options.Matrices"
 	return fmt.Sprintf(text, redact.Path(path), matrix, difference)
 }
 

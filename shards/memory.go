@@ -16,7 +16,8 @@ import (
 func OpenPart(part format.Part, opts Options) (*Table, error) {
 	opts = opts.withDefaults()
 	if opts.Whole || opts.retyping().Any() {
-		return nil, fault.Optionf("shards: %s: categories and Options.Whole are for files: write the rows to one", part.Name)
+		return nil, fault.Optionf("shards: %s: categories and Options.Whole are not supported for in-memory data; "+
+			"write the rows to a file first", part.Name)
 	}
 	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.reading())
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {

@@ -117,7 +117,7 @@ const (
 
 func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	if opts.Timeout < 0 {
-		return nil, fault.Optionf("shards: Options.Timeout is %v: it must not be negative", opts.Timeout)
+		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}
 	*opts = opts.withDefaults()
 	var err error

@@ -127,7 +127,7 @@ func (t *Table) OldRows() string {
 	if t.oldRows == "" {
 		return ""
 	}
-	return "an earlier version of shardfeed may have read other rows from these files: to get those, " + t.oldRows
+	return "an earlier version of shardfeed may have read different rows from these files; to read the same rows, " + t.oldRows
 }
 
 // Follow tells the table in which order its rows will be read, so that it decodes and

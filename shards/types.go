@@ -34,7 +34,8 @@ func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader,
 
 // becomeFloat returns the warning for columns whose fill value needs float64.
 func becomeFloat(columns []string) string {
-	return fmt.Sprintf("Options.Fill: the columns %q become float64, since their types don't hold the value for their nulls", columns)
+	return fmt.Sprintf("Options.Fill: the columns %q are converted to float64 because their types cannot represent "+
+		"the fill value", columns)
 }
 
 // retyping returns the options about categories.

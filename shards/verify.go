@@ -81,7 +81,7 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 			listed += rows
 		}
 		if found.Counts != nil && v.Bad == 0 && v.Rows != listed {
-			format.WarnOfMismatch(ctx, redact.Path(path), "the list of its shards", fmt.Sprintf("it has %d rows instead of %d", v.Rows, listed))
+			format.WarnOfMismatch(ctx, redact.Path(path), "its shard list", fmt.Sprintf("found %d rows instead of %d", v.Rows, listed))
 		}
 		if _, err := histogramsOf(ctx, found)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1
@@ -121,7 +121,7 @@ func verifyFound(ctx context.Context, path string, found *discover.Found, opts f
 	for _, u := range found.Unlisted {
 		if filepath.Ext(u.File) == ".arrow" && filepath.Dir(u.File) == filepath.Dir(u.Index) {
 			v.Files++
-			bad(u.File, fmt.Errorf("%s does not list it, so its rows are not read: move it, or remove the index", u.Index))
+			bad(u.File, fmt.Errorf("file is not listed in %s, so its rows are not read; move the file, or remove the index", u.Index))
 		}
 	}
 	var first string       // the first good shard

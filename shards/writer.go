@@ -86,12 +86,13 @@ func (w *Writer) Write(columns ...batch.Column) error { return w.shards.Write(co
 // whether it is null. Such a row must be zero, or empty if the column is ragged.
 func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 	if len(null) != len(columns) {
-		return fmt.Errorf("shards: WriteNulls got nulls for %d of %d columns", len(null), len(columns))
+		return fmt.Errorf("shards: WriteNulls got %d null masks for %d columns", len(null), len(columns))
 	}
 	masks := make([]ipcfile.Null, len(columns))
 	for i, rows := range null {
 		if rows != nil && len(rows) != columns[i].Rows {
-			return fmt.Errorf("shards: column %s has %d rows, and nulls for %d", columns[i].Name, columns[i].Rows, len(rows))
+			return fmt.Errorf("shards: column %s has %d rows, but its null mask has length %d",
+				columns[i].Name, columns[i].Rows, len(rows))
 		}
 		masks[i].Rows = rows
 	}

@@ -48,7 +48,8 @@ func readRecord(name string) (r record, err error) {
 		return record{}, err
 	}
 	if err := json.Unmarshal(r.text, &r); err != nil {
-		return record{}, fmt.Errorf("%s is damaged: remove %s to write its rows again: %w", name, filepath.Dir(name), err)
+		return record{}, fmt.Errorf("progress file %s is corrupt: %w; remove %s to write its rows again",
+			name, err, filepath.Dir(name))
 	}
 	return r, nil
 }
@@ -116,7 +117,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 	}
 	trial, err := atomicdir.New(first)
 	if err != nil {
-		return false, fmt.Errorf("can't write to %s: %w: name another folder", f.Out, err)
+		return false, fmt.Errorf("cannot write to %s: %w; choose a different directory", f.Out, err)
 	}
 	_ = trial.Remove() // or the next job does
 	return false, atomicdir.Check(first)
@@ -179,7 +180,9 @@ func (f *folder) checkPlan() error {
 		return err
 	}
 	if plan.text == nil {
-		return fmt.Errorf("this task can't find %s: the write was given up, or its machine doesn't share that folder: write to a shared file system, or to a URL such as s3://bucket/data", f.dir)
+		return fmt.Errorf("this task cannot find directory %s: the write was aborted, "+
+			"or the directory is not shared with this machine; "+
+			"write to a shared file system, or to a URL such as s3://bucket/data", f.dir)
 	}
 	return f.Agree(plan.text)
 }

@@ -84,7 +84,8 @@ func (a *folderAttempt) claim() error {
 	}
 	return a.lock(a.Part, func(why error) error {
 		if a.Parts == 1 && !a.Announced {
-			return fmt.Errorf("%s is being written: wait, or give each process its own part: %w", a.Out, why)
+			return fmt.Errorf("%s is being written by another process: %w; "+
+				"wait for it to finish, or assign each process its own part", a.Out, why)
 		}
 		return a.Waiting(why)
 	})
@@ -203,7 +204,8 @@ func (a *folderAttempt) parts() ([]Part, error) {
 				return nil, err
 			}
 			if r.text == nil {
-				return nil, fmt.Errorf("%s lacks its %s: remove %s to write its rows again", a.segmentDir(i, k), RecordName, part.Name)
+				return nil, fmt.Errorf("directory %s is missing the file %s; remove %s to write its rows again",
+					a.segmentDir(i, k), RecordName, part.Name)
 			}
 			part.Segments[k] = r.text
 			a.joined[i] = append(a.joined[i], joinedSegment{filepath.Join(a.segmentDir(i, k), TableName), r.Table})

@@ -191,9 +191,9 @@ type Occupied string
 // source if the user has swapped the arguments.
 func (o Occupied) Error() string {
 	if upload.IsURL(string(o)) {
-		return fmt.Sprintf("%s exists already: name another prefix", string(o))
+		return fmt.Sprintf("%s already exists; choose a different prefix", string(o))
 	}
-	return fmt.Sprintf("%s exists already: name another folder", string(o))
+	return fmt.Sprintf("%s already exists; choose a different directory", string(o))
 }
 
 // Unwrap returns fs.ErrExist.

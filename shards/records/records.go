@@ -30,11 +30,12 @@ import (
 // its method Read to loader.New. The caller closes it.
 func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 	if len(records) == 0 || slices.Contains(records, nil) {
-		return nil, errors.New("records: got no record, or one that is nil")
+		return nil, errors.New("records: Open requires at least one record, and records must not be nil")
 	}
 	for i, record := range records {
 		if !record.Schema().Equal(records[0].Schema()) {
-			return nil, fmt.Errorf("records: record %d has the fields %v, and the first has %v", i, record.Schema().Fields(), records[0].Schema().Fields())
+			return nil, fmt.Errorf("records: schema mismatch: record %d has the fields %v, but the first record has %v",
+				i, record.Schema().Fields(), records[0].Schema().Fields())
 		}
 	}
 	part, err := arrowfile.PartOf(context.Background(), "records", records)
@@ -52,7 +53,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 	part, err := arrowfile.PartOfStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
 	if err != nil {
-		return nil, fmt.Errorf("records: read the IPC stream: %w", err)
+		return nil, fmt.Errorf("records: failed to read the IPC stream: %w", err)
 	}
 	return shards.OpenPart(part, opts)
 }
@@ -69,7 +70,7 @@ func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 // thousands of rows.
 func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	if record == nil {
-		return nil, errors.New("records: ToBatch got a nil record")
+		return nil, errors.New("records: ToBatch called with a nil record")
 	}
 	entry := cachedPlans.find(record.Schema(), opts)
 	known := entry.plan.Load()

@@ -75,7 +75,7 @@ func (b *builder) end(isNull bool) error {
 	}
 	b.offsets = append(b.offsets, int32(size))
 	if size > math.MaxInt32 {
-		return errors.New("some rows have more than 2 GiB: make them smaller")
+		return errors.New("column data exceeds the limit of 2 GiB per record batch; use smaller rows")
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (b *builder) addZero(isNull bool) {
 	_ = b.end(isNull) // the size hasn't grown
 }
 
-var errMisfit = errors.New("a value doesn't fit the type of its column")
+var errMisfit = errors.New("value does not match the column type")
 
 func (b *builder) add(v []byte) (err error) {
 	tag, body, _, err := value.Next(v)
@@ -253,7 +253,7 @@ func (b *builder) addDecimal(body []byte) error {
 	}
 	size := b.typ.(arrow.FixedWidthDataType).BitWidth() / 8
 	if n.BitLen() >= 8*size {
-		return fmt.Errorf("the decimal %s has too many digits", text)
+		return fmt.Errorf("decimal %s has too many digits for the column type", text)
 	}
 	if n.Sign() < 0 { // Arrow has the two's complement
 		n.Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size)))

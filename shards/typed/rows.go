@@ -246,7 +246,7 @@ func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 			return row, err
 		}
 	}
-	return 0, fmt.Errorf("the types of %d rows clash, and those of no single one", r.Len)
+	return 0, fmt.Errorf("found conflicting column types in %d rows, but could not identify the row that caused the conflict", r.Len)
 }
 
 func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {

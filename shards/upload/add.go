@@ -30,7 +30,7 @@ func (a *Attempt) Add(table, dir string, note json.RawMessage) error {
 		return err
 	}
 	if !slices.Contains(a.cfg.Tables, table) {
-		return fmt.Errorf("%s: the attempt has no table %q", a.out, table)
+		return fmt.Errorf("%s: table %q is not one of the tables configured for this upload", a.out, table)
 	}
 	shard, file, err := readTable(table, dir)
 	if err != nil {
@@ -79,7 +79,8 @@ func readTable(table, dir string) (shard *storedShard, file string, err error) {
 		return nil, "", err
 	}
 	if len(index.Shards) != 1 {
-		return nil, "", fmt.Errorf("%s has %d shards: upload a table of one, such as with RowsPerShard: math.MaxInt", dir, len(index.Shards))
+		return nil, "", fmt.Errorf("cannot upload table %s: it has %d shards, but must have exactly one; "+
+			"write it with RowsPerShard: math.MaxInt", dir, len(index.Shards))
 	}
 	shard = &storedShard{Table: table, Shard: index.Shards[0], Schema: index.Schema}
 	if index.Version != manifest.Plain {
@@ -101,9 +102,9 @@ func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err 
 	case a.finished:
 		return r, a.overtaken()
 	case isDone(a.steps):
-		return r, fmt.Errorf("%s: part %d is done, and takes no more shards", a.out, a.cfg.Part)
+		return r, fmt.Errorf("%s: cannot add a shard because part %d is already complete", a.out, a.cfg.Part)
 	case r.Step >= manifest.MaxPartShards && shard != nil:
-		return r, fmt.Errorf("%s: a part can have %d shards: write larger ones", a.out, manifest.MaxPartShards)
+		return r, fmt.Errorf("%s: a part can have at most %d shards; write larger shards", a.out, manifest.MaxPartShards)
 	case r.Step > 0:
 		r.Rows = a.steps[r.Step-1].Rows
 	}
@@ -113,16 +114,17 @@ func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err 
 	}
 	r.Note, err = normalize(note)
 	if err != nil {
-		return r, fmt.Errorf("%s: the note: %w", a.out, err)
+		return r, fmt.Errorf("%s: the progress note is not valid JSON: %w", a.out, err)
 	}
 	return r, nil
 }
 
 func (a *Attempt) overtaken() error {
 	if a.cfg.Temporary {
-		return fmt.Errorf("%s %w: %w", a.out, errExists, ErrOvertaken)
+		return fmt.Errorf("cannot write to %s: %w: %w", a.out, errExists, ErrOvertaken)
 	}
-	return fmt.Errorf("%s: part %d: %w, or has removed the prefix: wait for that process, and run this one again if the output isn't finished then", a.out, a.cfg.Part, ErrOvertaken)
+	return fmt.Errorf("%s: part %d: %w, or has removed the prefix; "+
+		"wait for that process to finish, then retry if the output is still incomplete", a.out, a.cfg.Part, ErrOvertaken)
 }
 
 // record makes r the next step of the part, or adopts an equal step of another attempt. file has its
@@ -288,7 +290,7 @@ func (a *Attempt) download(s *storedShard, dir string) error {
 		return err
 	}
 	if manifest.Checksum(sum.Sum32()) != s.CRC32C {
-		return a.out.damaged(s.path(), errors.New("its checksum is wrong"))
+		return a.out.damaged(s.path(), errors.New("checksum mismatch"))
 	}
 	index := manifest.Manifest{Version: s.Version, Schema: s.Schema, Shards: []manifest.Shard{s.Shard}}
 	return index.Write(dir, false)

@@ -22,7 +22,7 @@ func (a *Attempt) Clean() error {
 		return nil
 	}
 	if err := a.clean(a.ctx); err != nil {
-		return fmt.Errorf("%s is complete, but some objects of its writing are left: %w", a.out, err)
+		return fmt.Errorf("output %s is complete, but some temporary objects could not be removed: %w", a.out, err)
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 		return err
 	}
 	if len(parts) != a.cfg.Parts || slices.ContainsFunc(parts, func(p Part) bool { return !p.Done }) {
-		return fmt.Errorf("%s: not all of the %d parts are done", a.out, a.cfg.Parts)
+		return fmt.Errorf("cannot finish the upload to %s: not all of the %d parts are done", a.out, a.cfg.Parts)
 	}
 	var shards []*storedShard
 	for _, p := range parts {
@@ -74,7 +74,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 		}
 	}
 	if len(shards) == 0 {
-		return errors.Join(fmt.Errorf("%s: no part has a shard: there is nothing to write", a.out), a.removeEmptyOutput())
+		return errors.Join(fmt.Errorf("%s: there is nothing to write because no shards were uploaded", a.out), a.removeEmptyOutput())
 	}
 	c, err := a.newCommit(shards, hidden)
 	if err != nil {
@@ -87,7 +87,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 		return err
 	}
 	if failure == nil {
-		return fmt.Errorf("%s was removed while it was written", a.out.url(c.First))
+		return fmt.Errorf("object %s was removed during the upload", a.out.url(c.First))
 	}
 	return failure
 }
@@ -96,7 +96,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
-			return nil, fmt.Errorf("%s: %q can't be a hidden file: it needs a name such as .about, and content", a.out, name)
+			return nil, fmt.Errorf("%s: invalid hidden file %q: must not be empty, "+
+				"and must have an unreserved name that starts with a dot, such as .about", a.out, name)
 		}
 		c.Files[name] = content
 	}
@@ -119,7 +120,7 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 			lengths = append(lengths, histogram.Shard{Rows: s.Rows, Sum: s.CRC32C, Columns: s.Lengths})
 		}
 		if first == "" {
-			return nil, fmt.Errorf("%s has no shard: even a table without rows needs one", a.out.url(table))
+			return nil, fmt.Errorf("table %s has no shards; even an empty table requires one shard", a.out.url(table))
 		}
 		text, err := index.Encode()
 		if err != nil {
@@ -132,7 +133,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	}
 	for _, s := range shards {
 		if !slices.Contains(a.cfg.Tables, s.Table) {
-			return nil, fmt.Errorf("%s %w, with the table %q: use the same options, or remove the prefix to start again", a.out, errUnfinished, s.Table)
+			return nil, fmt.Errorf("%s: %w that includes table %q; use the same options, or remove the prefix to start again",
+				a.out, errUnfinished, s.Table)
 		}
 	}
 	return c, nil
@@ -196,7 +198,7 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	}
 	for _, s := range shards {
 		if found.files[s.path()].Size != s.Bytes {
-			return a.out.damaged(s.path(), errors.New("it was removed or replaced"))
+			return a.out.damaged(s.path(), errors.New("the object was removed or replaced"))
 		}
 	}
 	commits, err := a.out.commits(a.ctx)
@@ -210,7 +212,8 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	}
 	for _, other := range commits {
 		if other.First != "" && other.First != c.First {
-			return fmt.Errorf("%s %w, with other splits: finish that, or remove the prefix to start again", a.out, errUnfinished)
+			return fmt.Errorf("%s: %w with different splits; finish that write, or remove the prefix to start again",
+				a.out, errUnfinished)
 		}
 	}
 	return nil

@@ -42,8 +42,8 @@ func (e existsError) Error() string { return string(e) }
 func (e existsError) Unwrap() error { return fs.ErrExist }
 
 const (
-	errExists     = existsError("exists already")
-	errUnfinished = existsError("has an unfinished write")
+	errExists     = existsError("destination already exists")
+	errUnfinished = existsError("destination has an unfinished write")
 )
 
 // output is the URL of a prefix, without a slash at the end. Its methods take names below it.
@@ -58,12 +58,12 @@ func (o output) url(name string) string { return string(o) + "/" + name }
 
 // errTaken returns the error for an output that another write has finished.
 func (o output) errTaken() error {
-	return fmt.Errorf("%s %w: name another prefix", o, errExists)
+	return fmt.Errorf("cannot write to %s: %w; choose a different prefix", o, errExists)
 }
 
 // errForeign returns the error for an object that is in the way.
 func (o output) errForeign(name string) error {
-	return fmt.Errorf("%s %w, and is no part of this write: name another prefix, or move that object away", o.url(name), errExists)
+	return fmt.Errorf("found unrelated object %s: %w; choose a different prefix, or move the object elsewhere", o.url(name), errExists)
 }
 
 func section(content []byte) *io.SectionReader {
@@ -99,7 +99,7 @@ func (o output) getJSON(ctx context.Context, name string, value any) error {
 }
 
 func (o output) damaged(name string, cause error) error {
-	return fmt.Errorf("%s is damaged: %v: remove the prefix %s to start again", o.url(name), cause, o)
+	return fmt.Errorf("%s is corrupt: %v; remove the prefix %s to start again", o.url(name), cause, o)
 }
 
 func (o output) remove(ctx context.Context, names ...string) error {
@@ -224,7 +224,7 @@ func (o output) checkName(ctx context.Context) error {
 	}
 	_, err := source.Beside(ctx, source.File{Name: string(o)}, path.Base(string(o)))
 	if err == nil {
-		return fmt.Errorf("%s %w, as an object: name another prefix", o, errExists)
+		return fmt.Errorf("cannot write to %s: %w as an object; choose a different prefix", o, errExists)
 	}
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // as under a policy for the prefix
 		return nil

@@ -42,7 +42,8 @@ func (a *Attempt) storePlan() error {
 			return a.agree(&stored)
 		}
 	}
-	return fmt.Errorf("%s can't be created, since it exists, and can't be read, since it doesn't: check for a cache in front of the store", a.out.url(planName))
+	return fmt.Errorf("object storage reports that %s exists when creating it, but not when reading it; "+
+		"check for a caching proxy", a.out.url(planName))
 }
 
 // checkPlan checks the stored plan without writing one.
@@ -54,7 +55,8 @@ func (a *Attempt) checkPlan(found *contents) error {
 	}
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && a.cfg.Announced:
-		return fmt.Errorf("%s has no plan: the write was given up, or this machine sees another store: check its endpoint and credentials", a.out)
+		return fmt.Errorf("no upload in progress was found at %s: the write was aborted, "+
+			"or this machine is connected to different storage; check the endpoint and credentials", a.out)
 	case missing:
 		return nil
 	case err != nil:
@@ -68,9 +70,11 @@ func (a *Attempt) checkPlan(found *contents) error {
 func (a *Attempt) checkParts(stored *plan) error {
 	switch {
 	case stored.Version != version:
-		return fmt.Errorf("%s %w, with parts that another version of shardfeed wrote: finish them with that version, or remove the prefix", a.out, errUnfinished)
+		return fmt.Errorf("%s: %w started by a different version of shardfeed; "+
+			"finish it with that version, or remove the prefix", a.out, errUnfinished)
 	case stored.Parts != a.cfg.Parts:
-		return fmt.Errorf("%s %w, and the number of parts was %d, and is %d now: finish it with that number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
+		return fmt.Errorf("%s: %w: the number of parts was %d, but is now %d; "+
+			"use the original number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
 	}
 	return nil
 }
@@ -83,7 +87,8 @@ func (a *Attempt) agree(stored *plan) error {
 		return a.cfg.Agree(stored.Plan)
 	}
 	if !bytes.Equal(stored.Plan, a.cfg.Plan) {
-		return fmt.Errorf("%s %w, and has another plan: use the same source and options, or remove the prefix to start again", a.out, errUnfinished)
+		return fmt.Errorf("%s: %w with different settings; "+
+			"use the same source and options, or remove the prefix to start again", a.out, errUnfinished)
 	}
 	return nil
 }

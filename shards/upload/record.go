@@ -101,9 +101,9 @@ type log struct {
 func (l *log) apply(r record) error {
 	switch {
 	case r.After != l.last || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
-		return errors.New("it doesn't follow the record before it")
+		return errors.New("upload log record is out of sequence")
 	case r.Shard != nil && manifest.TokenOf(r.Shard.Name) == "":
-		return errors.New("it names no shard")
+		return errors.New("upload log record has an invalid shard name")
 	}
 	r.number = l.count
 	l.steps = append(l.steps[:r.Step], r)
@@ -132,7 +132,7 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 		name := recordName(ids[i].part, ids[i].number)
 		err := o.getJSON(ctx, name, &records[i])
 		if errors.Is(err, fs.ErrNotExist) {
-			return o.damaged(name, errors.New("it is missing"))
+			return o.damaged(name, errors.New("upload log record is missing"))
 		}
 		return err
 	})

@@ -21,7 +21,7 @@ import (
 
 // ErrOvertaken is wrapped by the error of an attempt that can't go on, because another one has
 // recorded other rows for its part, or has finished the output.
-var ErrOvertaken = errors.New("another process has written it meanwhile")
+var ErrOvertaken = errors.New("another process has written to the same output")
 
 // IsURL reports whether a name is in an object store: it begins with s3://, gs:// or az://.
 func IsURL(name string) bool { return scheme.IsStore(name) }
@@ -94,15 +94,15 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	cfg.Parts = cmp.Or(cfg.Parts, 1)
 	switch {
 	case cfg.Part < 0 || cfg.Part >= cfg.Parts:
-		return nil, fmt.Errorf("%s: there is no part %d of %d: they are counted from 0", out, cfg.Part, cfg.Parts)
+		return nil, fmt.Errorf("%s: part %d is out of range for %d parts (parts are numbered from 0)", out, cfg.Part, cfg.Parts)
 	case cfg.Parts > manifest.MaxParts:
-		return nil, fmt.Errorf("%s: %d parts are too many: use at most %d", out, cfg.Parts, manifest.MaxParts)
+		return nil, fmt.Errorf("%s: too many parts (%d): must be at most %d", out, cfg.Parts, manifest.MaxParts)
 	case cfg.Temporary && (cfg.Parts > 1 || cfg.Resume):
-		return nil, fmt.Errorf("%s: a temporary attempt has one part, and can't resume", out)
+		return nil, fmt.Errorf("%s: a temporary upload cannot have multiple parts or be resumed", out)
 	}
 	for _, table := range cfg.Tables {
 		if !fs.ValidPath(table) || table[0] == '.' {
-			return nil, fmt.Errorf("%s: %q can't be the name of a table: name a subdirectory that isn't hidden", out, table)
+			return nil, fmt.Errorf("%s: invalid table name %q: must be a relative path that does not start with a dot", out, table)
 		}
 		if err := target.CheckName(out.url(table), table); err != nil {
 			return nil, err
@@ -113,7 +113,7 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	}
 	cfg.Plan, err = normalize(cfg.Plan)
 	if err != nil {
-		return nil, fmt.Errorf("%s: the plan: %w", out, err)
+		return nil, fmt.Errorf("%s: the upload plan is not valid JSON: %w", out, err)
 	}
 	ctx = connect(ctx)
 	if cfg.Announced {
@@ -186,7 +186,7 @@ func Begin(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	}
 	a.temp, err = atomicdir.New(filepath.Join(os.TempDir(), "shardfeed-upload-"+strconv.Itoa(os.Getuid())))
 	if err != nil {
-		return nil, fmt.Errorf("%s: shards are written to a local directory first: set TMPDIR to one: %w", a.out, err)
+		return nil, fmt.Errorf("%s: cannot create a local staging directory: %w; set TMPDIR to a writable directory", a.out, err)
 	}
 	err = os.Chmod(a.temp.Name, 0o700) // other users share its parent
 	if err == nil {
@@ -284,7 +284,7 @@ func (a *Attempt) close(abort bool) error {
 		return nil
 	}
 	_ = a.wait() // Done reports it
-	a.err = fmt.Errorf("%s: the attempt is closed", a.out)
+	a.err = fmt.Errorf("%s: the upload attempt is closed", a.out)
 	err := a.temp.Remove()
 	a.temp = nil
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), closeTimeout)

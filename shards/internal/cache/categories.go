@@ -78,7 +78,9 @@ func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string
 		format.SortNames(others)
 		all[column] = slices.Concat(known, others)
 		if len(r.Categories[column]) > 0 && len(others) > 0 {
-			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that the training split or the given names lack, such as %q: they get the codes from %d on", s.path, column, others[:min(len(others), 5)], len(known)))
+			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that are not in the training split or the "+
+				"specified list, such as %q; they are assigned codes starting at %d",
+				s.path, column, others[:min(len(others), 5)], len(known)))
 		}
 	}
 	return all, nil

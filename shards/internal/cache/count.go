@@ -77,7 +77,8 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 // checkBad fails if more rows were left out than Options.SkipBad allows.
 func (d *dataset) checkBad() error {
 	if d.meta.Bad > d.opts.SkipBad {
-		return fault.Optionf("%s: more than %d rows can't be read (%d): raise Options.SkipBad", d.path, d.opts.SkipBad, d.meta.Bad)
+		return fault.Optionf("%s: more than %d rows cannot be read (found %d bad rows); increase Options.SkipBad to skip them",
+			d.path, d.opts.SkipBad, d.meta.Bad)
 	}
 	return nil
 }
@@ -104,7 +105,7 @@ func (s *scan) widen(ctx context.Context) error {
 		s.types = decode.Merge(s.types, c.types, decode.MergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
 	}
 	if len(s.types) == 0 {
-		return fmt.Errorf("%s has no rows", s.path)
+		return fmt.Errorf("dataset %s has no rows", s.path)
 	}
 	var again []int
 	for i, c := range s.counts {

@@ -18,7 +18,8 @@ func allChunks(entry string, chunks []chunkInfo, test func(dir string) bool) boo
 // warnDamaged warns if err says that a file of the entry is damaged. The warning is the same for all files.
 func (d *dataset) warnDamaged(err error) {
 	if errors.Is(err, cachedir.ErrDamaged) {
-		d.warn([]string{fmt.Sprintf("%s: its cache entry %s has damaged files, which are made again from the source: if the machine hasn't crashed, check that disk", d.path, d.dir)})
+		d.warn([]string{fmt.Sprintf("%s: cache entry %s contains corrupt files, which will be rebuilt from the source; "+
+			"unless the machine crashed recently, check the disk for errors", d.path, d.dir)})
 	}
 }
 
@@ -33,5 +34,6 @@ func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error
 
 // unrepaired returns the error for a damaged file whose rows could not be decoded again.
 func (d *dataset) unrepaired(damage, err error) error {
-	return fmt.Errorf("%s: the cached file %v, and making it again needs the source and a writable cache (SHARDFEED_CACHE): %w", d.path, damage, err)
+	return fmt.Errorf("%s: cached file %v; rebuilding it requires the source data and a writable cache directory "+
+		"(SHARDFEED_CACHE): %w", d.path, damage, err)
 }

@@ -18,7 +18,8 @@ func (d *dataset) advise(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
-	return fmt.Errorf("the disk with the cache %s is full: free some space, or set SHARDFEED_CACHE to a directory on another disk: %w", filepath.Dir(d.dir), err)
+	return fmt.Errorf("the disk containing cache directory %s is full: %w; "+
+		"free some space, or set SHARDFEED_CACHE to a directory on another disk", filepath.Dir(d.dir), err)
 }
 
 // check returns the first fault of some columns in a decoded shard, and warns of their notes.
@@ -103,7 +104,7 @@ func (d *dataset) explainNulls(err error) error {
 		warnings, _ := decode.ReadWarnings(d.chunkDir(i)) // the chunk may not be decoded
 		for _, message := range warnings {
 			if d.format.ExplainsNulls(message) {
-				return fmt.Errorf("%w; the cause may be: %s", err, message)
+				return fmt.Errorf("%w; possible cause: %s", err, message)
 			}
 		}
 	}

@@ -232,7 +232,7 @@ func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options
 				return write(columns)
 			})
 			if err == nil && rows != p.Rows {
-				err = d.differs(p.Name, fmt.Sprintf("%d rows instead of %d", rows, p.Rows))
+				err = d.differs(p.Name, fmt.Sprintf("found %d rows instead of %d", rows, p.Rows))
 			}
 			return err
 		}

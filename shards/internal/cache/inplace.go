@@ -47,7 +47,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 		rows += p.Raw.Rows
 	}
 	if rows != sum(d.meta.Shards) {
-		return nil, d.differs(d.path, "another number of rows")
+		return nil, d.differs(d.path, "the number of rows has changed")
 	}
 	opts.Read.Warn = d.warn
 	t, err := mapped.Open(ctx, files, opts.Read)

@@ -188,9 +188,9 @@ func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]
 	}
 	end := len(groups) - 1
 	if first.Nth >= len(groups[0]) {
-		return nil, d.differs(d.nameOf(first.Group), "fewer parts")
+		return nil, d.differs(d.nameOf(first.Group), "the file has fewer parts than expected")
 	} else if last.Nth >= len(groups[end]) {
-		return nil, d.differs(d.nameOf(last.Group), "fewer parts")
+		return nil, d.differs(d.nameOf(last.Group), "the file has fewer parts than expected")
 	}
 	groups[end] = groups[end][:last.Nth+1]
 	groups[0] = groups[0][first.Nth:]
@@ -239,10 +239,11 @@ func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 	return parts, err
 }
 
-// differs returns the error for a file that has something unexpected.
-func (d *dataset) differs(name, has string) error {
+// differs returns the error for a file that no longer matches what was recorded about it.
+func (d *dataset) differs(name, difference string) error {
 	if d.index != nil {
-		return fmt.Errorf("%s differs from the index %s: it has %s: run shardfeed index again, with a pattern that names only the data files", name, d.path, has)
+		return fmt.Errorf("%s differs from the index %s: %s; "+
+			"run shardfeed index again, with a glob pattern that matches only the data files", name, d.path, difference)
 	}
-	return fmt.Errorf("%s has %s: it was changed after its rows were counted", name, has)
+	return fmt.Errorf("file %s was changed after its rows were counted: %s", name, difference)
 }

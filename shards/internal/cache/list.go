@@ -190,7 +190,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		}
 		s.log.Put(keys[i], f)
 		if !recall(i) {
-			return fmt.Errorf("%s: its columns %v can't be stored", s.files[i].Name, columns)
+			return fmt.Errorf("%s: failed to store the metadata of columns %v", s.files[i].Name, columns)
 		}
 		if len(missing) > parallel.Requests {
 			s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})
@@ -220,7 +220,8 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 		}
 	}
 	if want := s.opts.Counts[first.Group]; model.Rows != want {
-		return nil, fmt.Errorf("%s has %d rows, and %d by the list beside it: name the data files with a pattern", model.Name, model.Rows, want)
+		return nil, fmt.Errorf("%s has %d rows, but the shard list next to it says %d; "+
+			"select the data files with a glob pattern to ignore the list", model.Name, model.Rows, want)
 	}
 	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
 	row, stored := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)

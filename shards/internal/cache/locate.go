@@ -148,7 +148,7 @@ func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
 		return nil, err
 	}
 	if rows != kept {
-		return nil, d.differs(d.nameOf(group), fmt.Sprintf("%d rows instead of %d", rows, kept))
+		return nil, d.differs(d.nameOf(group), fmt.Sprintf("found %d rows instead of %d", rows, kept))
 	}
 	slices.Sort(bad)
 	return slices.Compact(bad), nil

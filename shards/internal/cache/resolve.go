@@ -78,7 +78,8 @@ func (n *typeNeeds) apply(c *format.Column) {
 		c.Shape = []int{-1}
 		c.Kind = ipcfile.JSON
 	case c.Unit != 0 && n.unit > c.Unit: // see format.Column.LooseUnit
-		c.Note = fmt.Sprintf("column %q: its times count units of %v, since some are out of range in units of %v: finer digits are dropped", c.Name, n.unit, c.Unit)
+		c.Note = fmt.Sprintf("column %q: times are stored in units of %v because some values are out of range in units of "+
+			"%v; finer precision is lost", c.Name, n.unit, c.Unit)
 		c.Unit = n.unit
 	case c.Type == batch.Float64 && len(n.types) > 0:
 		c.Type = n.types[0]

@@ -37,7 +37,7 @@ type scan struct {
 type partRange struct{ first, end int }
 
 // errShareDone ends a scan that does only a share of the work.
-var errShareDone = errors.New("the share is done")
+var errShareDone = errors.New("this process has finished its part of the scan")
 
 // isMine reports whether this process reads file or chunk i.
 func (s *scan) isMine(i int) bool { return s.opts.survey == nil || s.opts.survey.Has(i) }
@@ -48,7 +48,8 @@ func (s *scan) partial() bool { return s.opts.survey != nil && s.opts.survey.Par
 func (s *scan) announce(work string) {
 	if s.remote() && s.opts.survey == nil {
 		s.announced.Do(func() {
-			s.warn([]string{fmt.Sprintf("%s: %s before the first batch, on each machine: to avoid that, run shardfeed index once, and open the index", s.path, work)})
+			s.warn([]string{fmt.Sprintf("%s: %s before the first batch, on each machine; "+
+				"to avoid this delay, run shardfeed index once and open the index instead", s.path, work)})
 		})
 	}
 }

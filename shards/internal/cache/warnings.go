@@ -24,7 +24,7 @@ func LimitWarnings(warn func(string)) func(messages []string) {
 			seen[message] = true
 			similar[kind]++
 			if similar[kind] == maxSimilar {
-				message += " (further warnings like this are not shown: shardfeed verify lists all)"
+				message += " (further warnings like this are not shown; run shardfeed verify to list them all)"
 			}
 			warn(message)
 		}

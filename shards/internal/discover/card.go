@@ -55,7 +55,8 @@ func (d *dataFiles) UnmarshalYAML(n *yaml.Node) error {
 		Split string
 		Path  patterns
 	}
-	wrong := fmt.Errorf("line %d: data_files needs patterns, or a list with split and path, and each split once", n.Line)
+	wrong := fmt.Errorf("line %d: data_files must be glob patterns, "+
+		"or a list of split and path entries with no duplicate splits", n.Line)
 	if n.Decode(&list) != nil {
 		return wrong
 	}
@@ -91,7 +92,7 @@ func parseCard(text []byte) ([]config, error) {
 		}
 	}
 	if slices.ContainsFunc(configs, func(c config) bool { return c.Name == "" }) {
-		return nil, errors.New("a config has no config_name")
+		return nil, errors.New("a config in the dataset card has no config_name")
 	}
 	return configs, nil
 }
@@ -108,7 +109,8 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 			configs, err = parseCard(text)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("shards: %s: can't read the data set card: %w: correct it, or name the files to read", card.Name, err)
+			return nil, fmt.Errorf("shards: %s: cannot read the dataset card: %w; "+
+				"fix the card, or specify the data files directly", card.Name, err)
 		}
 	}
 	if configs == nil && s.dir && (s.Config != "" && s.Config != "default" || converted().MatchString(s.base)) {
@@ -119,7 +121,7 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 	}
 	n := len(configs)
 	if configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil }); n > 0 && len(configs) == 0 {
-		format.Warn(ctx, card.Name+": its configs match no files, so they are ignored")
+		format.Warn(ctx, card.Name+": ignoring the configs in the dataset card because they match no files")
 	}
 	if len(configs) == 0 {
 		configs = []config{{Name: "default", files: s.files}}
@@ -196,16 +198,19 @@ func (s *search) choose(configs []config) (config, error) {
 	case len(fitting) == 1:
 		return fitting[0], nil
 	case s.Config != "":
-		return config{}, fault.Optionf("shards: %s has no config %q with files: set Options.Config to one of %s", s.path, s.Config, list)
+		return config{}, fault.Optionf("shards: dataset %s has no config %q with data files; set Options.Config to one of %s",
+			s.path, s.Config, list)
 	}
-	return config{}, fault.Optionf("shards: %s has the configs %s: choose one with Options.Config (Options.Split %q reads every file)", s.path, list, EveryFile)
+	return config{}, fault.Optionf("shards: dataset %s has multiple configs %s; "+
+		"choose one with Options.Config, or set Options.Split to %q to read every file", s.path, list, EveryFile)
 }
 
 // warnIgnored warns of the parts of a config that have no effect.
 func (s *search) warnIgnored(ctx context.Context, c config) {
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Others)), func(key string) bool { return key == "description" || key == "version" })
 	if len(settings) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored: check the columns with shardfeed inspect", s.base, settings, c.Name))
+		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored; "+
+			"check the columns with shardfeed inspect", s.base, settings, c.Name))
 	}
 	empty := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Patterns)), func(split string) bool { return c.splits[split] != nil })
 	if len(empty) > 0 && (s.Split == "" || s.Split == allSplits) {

@@ -125,10 +125,12 @@ func (s *search) number(ctx context.Context, own, train, others map[string]bool)
 	}
 	if len(train) > 0 && len(names) > len(train) {
 		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool { return !own[name] })
-		format.Warn(ctx, fmt.Sprintf("%s: the training split lacks %d of these classes, such as %q: their numbers follow those of the training split", s.path, len(extra), extra[:min(5, len(extra))]))
+		format.Warn(ctx, fmt.Sprintf("%s: %d classes are missing from the training split, such as %q; "+
+			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
 	}
 	if a, b := outOfOrder(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {
-		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in the order of their names, so %s comes before %s: for numeric order, pad the names with zeros", s.path, a, b))
+		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
+			"for numeric order, pad the names with zeros", s.path, a, b))
 	}
 	return names
 }
@@ -273,7 +275,7 @@ func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	}
 	group.Wait()
 	if failed != nil && found["training"] == nil {
-		format.Warn(ctx, fmt.Sprintf("%s: the class numbers may differ from those of the training split, which can't be listed: %v", s.path, failed))
+		format.Warn(ctx, fmt.Sprintf("%s: class indices may not match the training split, which cannot be listed: %v", s.path, failed))
 	}
 	return found
 }

@@ -43,14 +43,15 @@ func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []sour
 	if copies == nil {
 		return
 	}
-	message := fmt.Sprintf("%s and %s seem to be copies, and both are read, so their rows come twice", originals[key(copies[0])], copies[0])
+	message := fmt.Sprintf("%s and %s seem to be copies of the same data; both are read, so rows may be duplicated",
+		originals[key(copies[0])], copies[0])
 	if len(copies) > 1 {
-		message += fmt.Sprintf(" (%d files seem to be copies of others)", len(copies))
+		message += fmt.Sprintf(" (%d files seem to be duplicates)", len(copies))
 	}
 	if pattern := patternWithoutCopies(files, key, len(originals)); pattern != "" {
-		message += fmt.Sprintf(": open '%s', or move the copies away", pattern)
+		message += fmt.Sprintf("; open '%s' instead, or move the copies elsewhere", pattern)
 	} else {
-		message += ": move the copies away, or name the files to read"
+		message += "; move the copies elsewhere, or specify the files to read"
 	}
 	format.Warn(ctx, message)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrEmpty is the error for a file that IsEmptied detects.
-var ErrEmpty = errors.New("it has 0 bytes, which no file of its kind has: copy it again, or remove it if it should have no rows")
+var ErrEmpty = errors.New("file has 0 bytes, which is invalid for its format; copy it again, or remove it if it should have no rows")
 
 // neverEmpty has the extensions of files that have a header or a footer, even without rows.
 var neverEmpty = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
@@ -32,9 +32,9 @@ func warnOfEmptied(ctx context.Context, read []source.File) {
 	if len(emptied) == 0 {
 		return
 	}
-	message := fmt.Sprintf("%s is damaged, and gives no rows: %v", emptied[0].Name, ErrEmpty)
+	message := fmt.Sprintf("no rows can be read from corrupt file %s: %v", emptied[0].Name, ErrEmpty)
 	if len(emptied) > 1 {
-		message += fmt.Sprintf(" (%d files have 0 bytes: shardfeed verify lists them)", len(emptied))
+		message += fmt.Sprintf(" (%d files have 0 bytes; run shardfeed verify to list them)", len(emptied))
 	}
 	format.Warn(ctx, message)
 }

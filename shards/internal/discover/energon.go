@@ -47,7 +47,9 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 		inDir.Name = dir + path.Base(archive.Name)
 		_, err := source.Beside(ctx, inDir, energonSplits)
 		if err == nil {
-			const text = "%s: shardfeed doesn't read the splits that Megatron Energon lists in %s, so validation and test shards may be read together with the training shards; name the tar files of one split in the path, or set Options.Split to %q if you want all of them"
+			const text = "%s: shardfeed does not read the splits that Megatron Energon lists in %s, " +
+				"so validation and test shards may be read together with the training shards; " +
+				"specify the tar files of one split in the path, or set Options.Split to %q if you want all of them"
 			format.Warn(ctx, fmt.Sprintf(text, s.path, dir+energonSplits, allSplits))
 		}
 		if !errors.Is(err, fs.ErrNotExist) {

@@ -28,31 +28,31 @@ var foreignKinds = []foreignKind{
 		name:    "a Zarr store",
 		markers: []string{"/zarr.json", "/.zarray"},
 		own:     lazy.Regexp(`^(zarr\.json|(c[./])?\d+([./]\d+)*)$`),
-		advice:  "read its arrays with zarr, and save them as .npy files",
+		advice:  "read the arrays with zarr and save them as .npy files",
 	},
 	{
 		name:    "a Lance table",
 		markers: []string{".lance"},
 		own:     lazy.Regexp(`\.lance$`),
-		advice:  "export its rows to Parquet with lance",
+		advice:  "export the table to Parquet with lance",
 	},
 	{
-		name:    "a litdata folder",
+		name:    "a litdata directory",
 		markers: []string{"/index.json"},
 		own:     lazy.Regexp(`^chunk-\d+-\d+(\.\w+)?\.bin$`),
-		advice:  "read its rows with litdata, and store them with shardfeed.write",
+		advice:  "read the rows with litdata and save them with shardfeed.write",
 	},
 	{
-		name:    "a TFDS folder",
+		name:    "a TFDS directory",
 		markers: []string{"/dataset_info.json"},
 		own:     lazy.Regexp(`^(features\.json|[^/]*\.labels\.txt|[^/]*\.array_record-\d+-of-\d+)$`),
-		advice:  `prepare it with file_format="tfrecord" or "parquet"`,
+		advice:  `prepare the dataset with file_format="tfrecord" or "parquet"`,
 	},
 	{
-		name:    "a LeRobot folder",
+		name:    "a LeRobot directory",
 		markers: []string{"/meta/info.json"},
 		own:     lazy.Regexp(`^meta/`),
-		advice:  "download its directory data",
+		advice:  "download the data/ directory of the dataset",
 	},
 	{
 		name:    "a model or a tokenizer",
@@ -62,7 +62,7 @@ var foreignKinds = []foreignKind{
 			`(vocab|merges)\.txt|` +
 			`(\w*pytorch_model[^/]*|adapter_model|training_args|optimizer|scheduler)\.bin|` +
 			`[^/]*\.safetensors)$`),
-		advice: "name the directory with the data",
+		advice: "specify the directory that contains the dataset",
 	},
 }
 
@@ -135,7 +135,8 @@ func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
 
 // refusal returns the error for a path that has only foreign files.
 func (f foreignFiles) refusal(path string) error {
-	return fault.Optionf("shards: %s has %s, whose files such as %s can't be read as rows: %s; to read a file nonetheless, name it in the path", path, f.kind.name, f.files[0].Name, f.kind.advice)
+	return fault.Optionf("shards: %s contains %s, whose files (such as %s) cannot be read as rows; %s; "+
+		"to read a file anyway, specify its full path", path, f.kind.name, f.files[0].Name, f.kind.advice)
 }
 
 // checkForeign refuses a directory if all its rows would come from foreign files. It only warns if
@@ -153,15 +154,16 @@ func (s *search) checkForeign(ctx context.Context, f *format.Format, read []sour
 	advice := foreign.kind.advice
 	switch {
 	case len(rest) > 0:
-		advice = "move it away, or name the files to read"
+		advice = "move such files elsewhere, or specify the files to read"
 		if pattern := format.PatternOf(rest); !slices.ContainsFunc(foreign.files, func(f source.File) bool { return mayMatch(pattern, f.Name) }) {
-			advice = fmt.Sprintf("to leave it out, open '%s'", pattern)
+			advice = fmt.Sprintf("to exclude such files, open '%s'", pattern)
 		}
 	case s.dir && s.Split != EveryFile && s.Format.TokenType == 0:
 		return foreign.refusal(s.path)
 	}
 	name := format.FirstAndMore(foreign.files[0].Name, len(foreign.files))
-	format.Warn(ctx, fmt.Sprintf("%s: read as rows, though it belongs to %s, and may only describe other data: %s", name, foreign.kind.name, advice))
+	format.Warn(ctx, fmt.Sprintf("%s: the file is read as rows, but it belongs to %s and may contain only metadata; %s",
+		name, foreign.kind.name, advice))
 	return nil
 }
 

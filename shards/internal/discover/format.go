@@ -18,7 +18,9 @@ func Format(ctx context.Context, path string, files []source.File, opts format.O
 		if cause := all.FindTruncated(ctx, files); cause != nil {
 			return nil, nil, format.Mark(fmt.Errorf("shards: %w", cause), all.ErrUnknown)
 		}
-		const text = "shards: %s: its format is unknown: known are %s; JSON needs objects, or a list of them; only gzip and zstd are decompressed"
+		const text = "shards: %s: the file format is unknown; " +
+			"supported formats are %s (JSON must contain objects or a list of objects, " +
+			"and only gzip and zstd compression is supported)"
 		return nil, nil, format.Mark(fmt.Errorf(text, path, strings.Join(all.Names(), ", ")), all.ErrUnknown)
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("shards: %w", err)

@@ -67,12 +67,12 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 	if err == nil {
 		_, text, err = readBeside(ctx, shard, manifest.Name)
 	}
-	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("%w: copy the file again, or remove it", histogram.ErrDamaged)}
+	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("%w; copy the file again, or remove it", histogram.ErrDamaged)}
 	if errors.Is(err, histogram.ErrDamaged) {
 		return nil, damaged
 	} else if err != nil { // the lengths can still be taken from the rows, which may be cached
 		if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
-			format.Warn(ctx, fmt.Sprintf("stored lengths aren't used: %v", err))
+			format.Warn(ctx, fmt.Sprintf("ignoring the stored sequence lengths: %v", err))
 		}
 		return nil, context.Cause(ctx)
 	}
@@ -91,7 +91,7 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 		}
 	}
 	if len(found) < len(index.Shards) {
-		format.Warn(ctx, name+": not used, since it was written for other shards")
+		format.Warn(ctx, name+": ignoring this file because it was written for different shards")
 		return nil, nil
 	}
 	return found, nil

@@ -37,7 +37,8 @@ func savedByDatasets(dir string) (names []string, err error) {
 	case err != nil:
 		return nil, err
 	case len(splits) > 0:
-		return nil, fault.Optionf("shards: %s has the splits %q: open one of them, such as %s, or choose with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
+		return nil, fault.Optionf("shards: %s has the splits %q; "+
+			"open one of them, such as %s, or choose one with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
 	}
 	state := filepath.Join(dir, "state.json")
 	err = readMembers(state, func(in *jsonstream.Reader, name string) error {
@@ -51,7 +52,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 					return err
 				}
 				if err := json.Unmarshal(file["filename"], &name); err != nil || name != filepath.Base(name) || name == ".." || name == "." {
-					return fmt.Errorf("malformed: %s is not the name of a file in its folder", file["filename"])
+					return fmt.Errorf("malformed file name %s: must refer to a file in the same directory", file["filename"])
 				}
 				names = append(names, filepath.Join(dir, name))
 				return nil
@@ -61,7 +62,8 @@ func savedByDatasets(dir string) (names []string, err error) {
 			if err := in.Value(&files); err != nil || len(files) == 0 {
 				return err
 			}
-			return fmt.Errorf("%w: an old version of datasets has stored the order of the rows in another file: load the data set and save it again", ipcfile.ErrUnsupported)
+			return fmt.Errorf("%w: an old version of the datasets library stored the row order in a separate file; "+
+				"load the dataset and save it again", ipcfile.ErrUnsupported)
 		}
 		return in.Skip()
 	})
@@ -69,7 +71,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 	case err != nil || len(names) > 0:
 		return names, err
 	case names != nil:
-		return nil, fmt.Errorf("shards: no shards: the data set in %s has no rows", dir)
+		return nil, fmt.Errorf("shards: no shards found: the dataset in %s has no rows", dir)
 	}
 	return cachedByDatasets(dir)
 }
@@ -100,7 +102,8 @@ func cachedByDatasets(dir string) (names []string, err error) {
 		}
 	}
 	if len(tables) > 1 {
-		return nil, fault.Optionf("shards: %s has several tables: %q: open one of them, such as '%s*.arrow', or choose with Options.Split", dir, tables, filepath.Join(dir, tables[0]))
+		return nil, fault.Optionf("shards: %s contains several tables %q; "+
+			"open one of them, such as '%s*.arrow', or choose one with Options.Split", dir, tables, filepath.Join(dir, tables[0]))
 	}
 	return names, nil
 }
@@ -116,7 +119,7 @@ func readMembers(file string, member func(in *jsonstream.Reader, name string) er
 		return fmt.Errorf("shards: %w", err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe could block forever
-		return fmt.Errorf("shards: %s is not a file", file)
+		return fmt.Errorf("shards: %s is not a regular file", file)
 	}
 	f, err := os.Open(file)
 	if err != nil {

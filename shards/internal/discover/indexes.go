@@ -24,7 +24,8 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 	f := s.files[0]
 	if len(s.files) > 1 {
 		if !slices.ContainsFunc(s.files, func(f source.File) bool { return path.Ext(f.Name) != ".index" }) && isIndex(ctx, f) {
-			return nil, fmt.Errorf("%s has several indexes: open one, such as %s, or make one of all their files", s.path, f.Name)
+			return nil, fmt.Errorf("%s contains several indexes; "+
+				"open one of them, such as %s, or build a single index of all the data files", s.path, f.Name)
 		}
 		return nil, nil
 	}
@@ -185,7 +186,7 @@ func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	}
 	files, err := source.BesideAll(ctx, list, names)
 	if err != nil {
-		return nil, fmt.Errorf("%s: its archives must lie beside it: %w", list.Name, err)
+		return nil, fmt.Errorf("%s: the listed archives must be in the same directory as the shard list: %w", list.Name, err)
 	}
 	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(ctx, shards, list, files)}, nil
 }

@@ -66,7 +66,8 @@ func (r *snapshotRecorder) restore(d *Found, skipBad int) error {
 		return nil
 	}
 	if len(lost) > skipBad {
-		const text = "shards: %s is missing, and was there when the Stream was made: restore it, or set Options.SkipBad to %d or more to leave out lost files"
+		const text = "shards: file %s is missing, but existed when the Stream was created; " +
+			"restore it, or set Options.SkipBad to %d or more to skip missing files"
 		return fault.MarkUnreadable(fmt.Errorf(text, lost[0].Name, len(lost)))
 	}
 	d.Files = files

@@ -67,10 +67,11 @@ func (e *SplitError) Error() string {
 	names, example := slices.Sorted(maps.Keys(e.Splits)), ""
 	if len(names) > 0 {
 		if p := cmp.Or(e.Splits["train"], e.Splits[names[0]]); len(p) < len(e.Path)+200 {
-			example = fmt.Sprintf(", such as '%s', or choose", p)
+			example = fmt.Sprintf(", such as '%s', or choose one", p)
 		}
 	}
-	return fmt.Sprintf("shards: %s has the splits %q: open one of them%s with Options.Split (%q reads every file)", e.Path, names, example, EveryFile)
+	return fmt.Sprintf("shards: %s has the splits %q; open one of them%s with Options.Split (%q reads every file)",
+		e.Path, names, example, EveryFile)
 }
 
 // infer finds the splits of the files below a directory by their names. If the names don't clearly
@@ -160,11 +161,15 @@ func (s *search) checkGuess(ctx context.Context, g splitGuess, rels []string, sa
 		return false, nil
 	case !g.clear:
 		if !samples && s.dir {
-			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, though some names suggest the splits %q: set Options.Split to one of them, or to %q", s.path, g.names, EveryFile))
+			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, "+
+				"although some file names suggest the splits %q; "+
+				"set Options.Split to one of them, or to %q to read every file", s.path, g.names, EveryFile))
 		}
 		return false, nil
 	case wholeDir && len(g.names) == 1 && g.others != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
-		return false, fault.Optionf("shards: %s has the split %q, and files of no split, such as %s: name the files to read, or set Options.Split to %[2]q (%[4]q reads every file)", s.path, g.names[0], g.others[0], EveryFile)
+		return false, fault.Optionf("shards: %s has the split %q, but also files that belong to no split, such as %s; "+
+			"specify the files to read, or set Options.Split to %[2]q (%[4]q reads every file)",
+			s.path, g.names[0], g.others[0], EveryFile)
 	}
 	return true, nil
 }
@@ -228,7 +233,8 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
 		}
 		for _, word := range slices.Sorted(maps.Keys(keywords)) {
 			if other := names[before+word+after]; other != "" && keywords[word] != "train" {
-				format.Warn(ctx, fmt.Sprintf("%s: %s and %s are read together, though they may be splits: open one of them, or set Options.Split to %q", s.path, names[name], other, EveryFile))
+				format.Warn(ctx, fmt.Sprintf("%s: %s and %s are read together, although they may be different splits; "+
+					"open one of them, or set Options.Split to %q to read every file", s.path, names[name], other, EveryFile))
 				return
 			}
 		}
@@ -274,7 +280,8 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 				split = names[0] // the path has chosen it
 			}
 			if split == "" {
-				return nil, fault.Optionf("shards: %s has no split %q: set Options.Split to one of %q, or join several with +", s.path, name, names)
+				return nil, fault.Optionf("shards: %s has no split %q; "+
+					"set Options.Split to one of %q, or combine several with +", s.path, name, names)
 			}
 			chosen = append(chosen, split)
 		}
@@ -298,7 +305,8 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 	}
 	// A pattern names its files, but a wildcard may match more than the user thinks.
 	if several && s.Split == "" && s.pattern != "" && strings.ContainsAny(s.pattern, "*?[") && len(splitsOf(s.pattern)) < 2 {
-		format.Warn(ctx, fmt.Sprintf("%s joins the splits %q: set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
+		format.Warn(ctx, fmt.Sprintf("pattern %s matches multiple splits %q; "+
+			"set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
 	}
 	return s.files, nil
 }

@@ -128,6 +128,7 @@ func (d *Found) warnUnlisted(ctx context.Context) {
 		if len(u) > 1 {
 			what += fmt.Sprintf(" and %d more", len(u)-1)
 		}
-		format.Warn(ctx, fmt.Sprintf("%s: not read, because not listed in %s: name such files in the path to read them", what, u[0].Index))
+		format.Warn(ctx, fmt.Sprintf("%s: skipping files that are not listed in %s; to read them, specify them in the path",
+			what, u[0].Index))
 	}
 }

@@ -113,7 +113,8 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 		if err == nil {
 			continue
 		}
-		err = fault.Optionf("%s is a table in the %s format, and its files may not have its current rows: %w: export them to Parquet with %s (Options.Split %q reads every file, with deleted rows)",
+		err = fault.Optionf("%s is a table in the %s format, and its data files may not match its current contents: %w; "+
+			"export the table to Parquet with %s (Options.Split %q reads every file, including deleted rows)",
 			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
 		if byDirectory {
 			return fmt.Errorf("shards: %w", err)
@@ -178,14 +179,15 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 		switch {
 		case s.ID != table.Current || s.Summary["total-data-files"] == "":
 		case differs("total-delete-files", 0):
-			return errors.New("it has delete files")
+			return errors.New("the Iceberg table has delete files, which are not supported")
 		case differs("total-data-files", int64(len(files))) || differs("total-files-size", size):
-			return fmt.Errorf("its %d files aren't the %s of the current snapshot", len(files), s.Summary["total-data-files"])
+			return fmt.Errorf("the %d data files found do not match the %s files of the current snapshot",
+				len(files), s.Summary["total-data-files"])
 		default:
 			return nil
 		}
 	}
-	return fmt.Errorf("%s doesn't count the files of a current snapshot", f.Name)
+	return fmt.Errorf("metadata file %s has no file count for the current snapshot", f.Name)
 }
 
 var (
@@ -200,16 +202,16 @@ func checkHudi(_ context.Context, t *loggedTable) error {
 		if m := hudiInstant().FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
 			committed[m[1]] = true
 			if m[2] != "commit" {
-				return fmt.Errorf("its timeline has a %s", m[2])
+				return fmt.Errorf("the Hudi timeline contains unsupported action %s", m[2])
 			}
 		}
 	}
 	for _, f := range t.data {
 		m := hudiData().FindStringSubmatch(f.Name)
 		if m == nil || !committed[m[2]] {
-			return fmt.Errorf("its timeline has no commit of %s", f.Name)
+			return fmt.Errorf("the Hudi timeline has no commit for file %s", f.Name)
 		} else if groups[m[1]] {
-			return fmt.Errorf("%s has several versions", m[1])
+			return fmt.Errorf("Hudi file group %s has several versions", m[1])
 		}
 		groups[m[1]] = true
 	}

@@ -58,22 +58,22 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	for version := start; version < last; version++ {
 		f, ok := commits[version+1]
 		if !ok {
-			return fmt.Errorf("its log lacks version %d", version+1)
+			return fmt.Errorf("the Delta log is missing version %d", version+1)
 		}
 		if err := state.apply(ctx, f, download); err != nil {
 			return err
 		}
 	}
 	if state.mapped {
-		return errors.New("it uses column mapping")
+		return errors.New("the Delta table uses column mapping, which is not supported")
 	}
 	for _, f := range t.data {
 		name := strings.TrimPrefix(filepath.ToSlash(f.Name), t.dir)
 		live := state.files[name]
 		if live == nil {
-			return fmt.Errorf("%s isn't part of version %d", name, last)
+			return fmt.Errorf("file %s is not part of table version %d", name, last)
 		} else if live.DeletionVector != nil {
-			return fmt.Errorf("%s has a deletion vector", name)
+			return fmt.Errorf("file %s has a deletion vector, which is not supported", name)
 		}
 		if live.Size > 0 {
 			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.dir, live.Size)
@@ -81,7 +81,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 		delete(state.files, name)
 	}
 	if t.whole && len(state.files) > 0 {
-		return fmt.Errorf("%s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
+		return fmt.Errorf("data file %s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
 	}
 	return nil
 }

@@ -41,11 +41,12 @@ func (s *search) keepLost(d *Found) error {
 		return nil
 	}
 	if s.Streaming && s.SkipBad < len(lost) {
-		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more to leave out lost files", len(lost))
+		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more to skip missing files", len(lost))
 		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
 	}
 	if !s.Streaming && s.SkipBad < max(1, rows) {
-		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more, so that other rows replace the lost ones in training", max(1, rows))
+		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more to replace the missing rows with other "+
+			"rows during training", max(1, rows))
 		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
 	}
 	for _, f := range lost {
@@ -75,6 +76,7 @@ func positionOf(name string, n int, other func(i int) string) (position int) {
 // missingShard returns the error for a shard that an index.json lists.
 func missingShard(name string, index *manifest.Manifest, advice string) error {
 	dir, _ := filepath.Split(name)
-	err := fmt.Errorf("it is missing: %s lists it: %s; to read only the others, open '%s*.arrow'", index.Path(), advice, dir)
+	err := fmt.Errorf("file is missing, but is listed in %s; %s; to read only the remaining files, open '%s*.arrow'",
+		index.Path(), advice, dir)
 	return fault.MarkUnreadable(&ipcfile.Error{File: name, Batch: -1, Err: err})
 }

@@ -186,10 +186,11 @@ func (shards shardSeries) staleWarning() string {
 		for _, export := range exports[:min(len(exports), maxListed)] {
 			counts = append(counts, fmt.Sprintf("%d matching '%s'", len(export), export[0].pattern()))
 		}
-		evidence := fmt.Sprintf("the names of these shards give %d different totals, and all files are read (%s)", len(exports), strings.Join(counts, ", "))
+		evidence := fmt.Sprintf("the shard file names indicate %d different totals, and all files are read (%s)",
+			len(exports), strings.Join(counts, ", "))
 		return format.RepeatedRows(shards[0].prefix()+"*", evidence, "remove the files of the older export, or open one of these patterns")
 	}
-	const advice = "remove the files that don't belong to the latest export, or name the files to read"
+	const advice = "remove the files that do not belong to the latest export, or specify the files to read"
 	subject, total := shards[0].pattern(), shards[0].total
 	names := map[int]string{}
 	for _, shard := range shards {
@@ -198,12 +199,14 @@ func (shards shardSeries) staleWarning() string {
 			return format.RepeatedRows(subject, fmt.Sprintf("%s and %s have the same shard number, and both are read", other, name), advice)
 		}
 		if shard.number > total {
-			return format.RepeatedRows(subject, fmt.Sprintf("%s is read, but its number exceeds the total of %d shards", name, total), advice)
+			return format.RepeatedRows(subject, fmt.Sprintf("file %s is read, but its shard number exceeds the "+
+				"total of %d shards", name, total), advice)
 		}
 		names[shard.number] = name
 	}
 	if names[0] != "" && names[total] != "" {
-		return format.RepeatedRows(subject, fmt.Sprintf("both %s and %s are read, but a series of %d shards can't have both numbers", names[0], names[total], total), advice)
+		return format.RepeatedRows(subject, fmt.Sprintf("both %s and %s are read, "+
+			"but a series of %d shards cannot include both shard numbers", names[0], names[total], total), advice)
 	}
 	return ""
 }
@@ -311,7 +314,8 @@ func (c numberingCheck) gapWarning(shards shardSeries) string {
 		missing[maxListed] = "and more"
 	}
 	evidence := fmt.Sprintf("only %d of %d shards were found, and these numbers are missing: %s", len(present), model.total, strings.Join(missing, ", "))
-	return format.MissingRows(model.pattern(), evidence, "download or copy the missing files, or name the files to read if you want only a subset")
+	return format.MissingRows(model.pattern(), evidence, "download or copy the missing files, "+
+		"or specify the files to read if you want only a subset")
 }
 
 // isSpread reports whether other splits or directories have the rest of a shard's series.
@@ -438,7 +442,8 @@ func (s *search) warnOfNumbering(ctx context.Context, warnings []string) {
 		more := len(warnings) - i - 1
 		isLastShown := !s.Verifying && i == maxListed-1
 		if isLastShown && more > 0 {
-			format.Warn(ctx, fmt.Sprintf("%s (%d more warnings about numbered shards are not shown: shardfeed verify lists all)", warning, more))
+			format.Warn(ctx, fmt.Sprintf("%s (%d more warnings about numbered shards are not shown; "+
+				"run shardfeed verify to list them all)", warning, more))
 			return
 		}
 		format.Warn(ctx, warning)

@@ -22,7 +22,8 @@ func warnOfOrder(ctx context.Context, files []source.File) {
 		names[i] = f.Name
 	}
 	if a, b := outOfOrder(names); a != "" {
-		format.Warn(ctx, fmt.Sprintf("files are read in the order of their names, so %s comes before %s: for numeric order, pad the numbers with zeros", a, b))
+		format.Warn(ctx, fmt.Sprintf("files are read in alphabetical order, so %s comes before %s; "+
+			"for numeric order, pad the numbers with zeros", a, b))
 	}
 }
 

@@ -33,7 +33,7 @@ type search struct {
 // list lists the files of a path.
 func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
-		return nil, errors.New("shards: no path: name a data set")
+		return nil, errors.New("shards: the dataset path is empty")
 	}
 	listing := ctx
 	var lost []Lost

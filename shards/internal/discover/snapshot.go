@@ -19,10 +19,11 @@ import (
 )
 
 // ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
-var ErrChanged = fault.MarkUnreadable(errors.New("restore the files, or make the Dataset again, and every split or selection of it"))
+var ErrChanged = fault.MarkUnreadable(errors.New("restore the original files, " +
+	"or recreate the Dataset and any splits or selections derived from it"))
 
 // errStreamChanged is ErrChanged for a stream.
-var errStreamChanged = fault.MarkUnreadable(errors.New("restore the files, or make the Stream again"))
+var errStreamChanged = fault.MarkUnreadable(errors.New("restore the original files, or recreate the Stream"))
 
 // snapshot records the files of a path, so that a later search finds the same. It has hashes in
 // place of names, since a data set may have millions of files.
@@ -51,7 +52,7 @@ const (
 const keptMark = "streamed"
 
 func damagedSnapshot() error {
-	return fault.Optionf("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
+	return fault.Optionf("shards: Options.Snapshot is corrupt; pass a value returned by Table.Snapshot")
 }
 
 func parseSnapshot(data []byte) (s snapshot, err error) {
@@ -162,7 +163,8 @@ func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]s
 		return nil, r.removed()
 	}
 	if added != "" {
-		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the %[2]s was first opened are not read, such as %[3]s: to read them, make the %[2]s again from its path", r.path, r.noun(), added))
+		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the %[2]s was first opened are not read, "+
+			"such as %[3]s; to read them, recreate the %[2]s from its path", r.path, r.noun(), added))
 	}
 	r.entries = r.entriesOf(files)
 	return files, nil
@@ -247,15 +249,15 @@ func (r *snapshotRecorder) noun() string {
 
 func (r *snapshotRecorder) changed(file string) error {
 	if r.streamed {
-		return fmt.Errorf("shards: %s has changed since the Stream was made: %w", file, errStreamChanged)
+		return fmt.Errorf("shards: %s has changed since the Stream was created; %w", file, errStreamChanged)
 	}
-	return fmt.Errorf("shards: %s has changed since the Dataset was first opened: %w", file, ErrChanged)
+	return fmt.Errorf("shards: %s has changed since the Dataset was first opened; %w", file, ErrChanged)
 }
 
 func (r *snapshotRecorder) removed() error {
 	if r.streamed {
-		return fmt.Errorf("shards: %s lacks files that it had when the Stream was made: %w", r.path, errStreamChanged)
+		return fmt.Errorf("shards: %s is missing files that existed when the Stream was created; %w", r.path, errStreamChanged)
 	}
-	const note = "Options.SkipBad covers a lost file only if an index has its number of rows: see shardfeed index"
-	return fmt.Errorf("shards: %s lacks files that it had when the Dataset was first opened: %w (%s)", r.path, ErrChanged, note)
+	const note = "Options.SkipBad can skip a missing file only if an index records its row count; see shardfeed index"
+	return fmt.Errorf("shards: %s is missing files that existed when the Dataset was first opened; %w (%s)", r.path, ErrChanged, note)
 }

@@ -28,7 +28,7 @@ func extOf(name string) string {
 	if slices.Contains(compressionExts, ending) {
 		ending = path.Ext(strings.TrimSuffix(name, ending)) + ending
 	}
-	return cmp.Or(ending, "without an ending")
+	return cmp.Or(ending, "without an extension")
 }
 
 // reportUnread reports the files that look like data, and are neither read nor in another split
@@ -54,11 +54,14 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		if len(endings) > 20 {
 			endings = append(endings[:20], "others")
 		}
-		message := fmt.Sprintf("%s: some files are not read (%s), such as %s: shardfeed inspect lists them; name them in the path to read them", s.path, strings.Join(endings, ", "), names[0])
+		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; "+
+			"run shardfeed inspect to list them, or specify them in the path to read them",
+			s.path, strings.Join(endings, ", "), names[0])
 		if len(found) == 1 && mayDescribe(found[0], files) {
-			message += fmt.Sprintf("; the rows come from %s, which may only describe them", format.FirstAndMore(found[0].Files[0].Name, len(found[0].Files)))
+			message += fmt.Sprintf("; the rows come from %s, which may contain only metadata",
+				format.FirstAndMore(found[0].Files[0].Name, len(found[0].Files)))
 			if slices.ContainsFunc(names, array.NPY.HasSuffix) {
-				message += "; if the .npy files have raw tokens, set Options.TokenType"
+				message += "; if the .npy files contain raw tokens, set Options.TokenType"
 			}
 		}
 		local := source.Filter(files, func(f *source.File) bool { return !source.IsRemote(f.Name) })

@@ -77,7 +77,8 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 			return nil, unfinished(dir) // its index.json is someone else's
 		}
 	}
-	format.Warn(ctx, fmt.Sprintf("%s: not read, because an interrupted write has left it, and %s doesn't list it: you can remove such files", what, manifest.Name))
+	format.Warn(ctx, fmt.Sprintf("%s: skipping files that were left by an interrupted write and are not listed in %s; "+
+		"you can remove them", what, manifest.Name))
 	return kept, nil
 }
 
@@ -108,7 +109,8 @@ func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*
 	}
 	index, err := manifest.Parse(dir+manifest.Name, text)
 	if err != nil {
-		return nil, fault.MarkUnreadable(fmt.Errorf("%s%s doesn't list the shards beside it: %w: restore it, or move it away and run the write again", dir, manifest.Name, err))
+		return nil, fault.MarkUnreadable(fmt.Errorf("cannot parse shard list %s%s: %w; "+
+			"restore the file, or move it elsewhere and run the write again", dir, manifest.Name, err))
 	}
 	return index, nil
 }
@@ -157,18 +159,19 @@ func (u *uploads) checkComplete(ctx context.Context) error {
 		return err
 	}
 	if added := minus(now, u.files); slices.ContainsFunc(added, isUploaded) {
-		return fault.MarkUnreadable(fmt.Errorf("%s was still being written when it was listed: open it again", redact.Path(u.path)))
+		return fault.MarkUnreadable(fmt.Errorf("dataset %s was still being written when its files were listed; open it again",
+			redact.Path(u.path)))
 	}
 	return nil
 }
 
 func unfinished(dir string) error {
 	dir = cmp.Or(strings.TrimSuffix(dir, "/"), ".")
-	advice := "wait for its end, or run the write or convert again to finish it"
+	advice := "wait for the upload to finish, or run the write or convert again to complete it"
 	if !scheme.IsStore(dir) {
-		advice = "copy it again with its " + manifest.Name + ", once the write or convert has ended"
+		advice = "copy the dataset again, including " + manifest.Name + ", after the write or convert has finished"
 	}
-	return fault.MarkUnreadable(fmt.Errorf("%s is an unfinished upload, since no %s lists its shards: %s", dir, manifest.Name, advice))
+	return fault.MarkUnreadable(fmt.Errorf("%s is an unfinished upload (no %s lists its shards); %s", dir, manifest.Name, advice))
 }
 
 // explainEmpty returns a better error than err if a path has no files. Its upload may have
@@ -191,5 +194,5 @@ func explainEmpty(ctx context.Context, name string, err error) error {
 	if len(hidden) > 0 {
 		return unfinished(dir)
 	}
-	return fmt.Errorf("%w: check the spelling, and add * if it is only the start of a name", err)
+	return fmt.Errorf("%w; check the spelling, or append * to match names with this prefix", err)
 }

@@ -25,8 +25,8 @@ const family, magic = "shardfeed lengths ", family + "1\n"
 
 // Errors of Parse.
 var (
-	ErrDamaged = errors.New("the stored lengths are damaged")
-	ErrNewer   = errors.New("a newer shardfeed has stored the lengths")
+	ErrDamaged = errors.New("the stored sequence lengths are corrupt")
+	ErrNewer   = errors.New("the sequence lengths were stored by a newer version of shardfeed")
 )
 
 // Counts is an encoded histogram: pairs of varints, which are the increase of the length and

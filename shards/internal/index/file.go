@@ -35,7 +35,7 @@ func (x *Index) Encode() ([]byte, error) {
 	if err = errors.Join(err, x.check()); err != nil {
 		return nil, err
 	} else if len(text) > maxSize {
-		return nil, fmt.Errorf("%d files are too many for an index: run shardfeed convert", len(x.Files.Names))
+		return nil, fmt.Errorf("too many files for an index (%d); combine them into shards with shardfeed convert", len(x.Files.Names))
 	}
 	content := seal(text)
 	if lengths := histogram.Format(x.Lengths); lengths != nil {
@@ -82,7 +82,7 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 }
 
 // ErrOther is the error of ReadFile for a file that isn't known to be an index.
-var ErrOther = errors.New("no index")
+var ErrOther = errors.New("not an index file")
 
 // ReadFile reads a local index, without locating its files.
 func ReadFile(name string) (*Index, error) {
@@ -110,16 +110,17 @@ var firstLine = lazy.Regexp(`^` + magic + `(\d{1,9}) `)
 func decode(name string, content []byte) (*Index, error) {
 	line, body, _ := bytes.Cut(content, []byte("\n"))
 	if m := firstLine().FindSubmatch(line); m != nil && string(m[1]) != version {
-		return nil, fmt.Errorf("%s: the index has version %s, and this shardfeed reads version %s: upgrade, or run shardfeed index again", name, m[1], version)
+		return nil, fmt.Errorf("%s: unsupported index version %s (expected version %s); "+
+			"upgrade shardfeed, or run shardfeed index again", name, m[1], version)
 	}
 	x := &Index{Sum: fmt.Sprintf("%x", sha256.Sum256(body))}
 	line, x.lengthsSize = cutLengths(line)
-	err := errors.New("its checksum is wrong")
+	err := errors.New("checksum mismatch")
 	if string(line) == magic+version+" sha256:"+x.Sum {
 		err = x.parse(body)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: the index is damaged: %v: copy it again, or run shardfeed index again", name, err)
+		return nil, fmt.Errorf("%s: the index is corrupt: %v; copy it again, or run shardfeed index again", name, err)
 	}
 	return x, nil
 }
@@ -131,7 +132,7 @@ func (x *Index) parse(body []byte) error {
 	}
 	size := int64(binary.LittleEndian.Uint32(body[len(body)-4:])) // gzip ends with it
 	if size > min(maxSize, 1100*int64(len(body))) {
-		return fmt.Errorf("it claims to have %d bytes", size)
+		return fmt.Errorf("declared uncompressed size of %d bytes is too large", size)
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(z, text); err != nil {

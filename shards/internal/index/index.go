@@ -77,16 +77,16 @@ func (x *Index) Listed() int { return len(x.Files.Names) - x.Files.Beside }
 func (x *Index) check() error {
 	f := all.Named(x.Format)
 	if f == nil {
-		return fmt.Errorf("its format %q is unknown", x.Format)
+		return fmt.Errorf("unknown data format %q", x.Format)
 	}
 	if err := x.Files.Check(); err != nil {
 		return err
 	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
-		return errors.New("its groups don't fit its format")
+		return errors.New("the file groups in the index are invalid for the data format")
 	}
 	for _, list := range x.Groups.Lists {
 		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.Listed() {
-			return errors.New("a group has a file that isn't listed")
+			return errors.New("a file group is empty or refers to a file that is not in the index")
 		}
 	}
 	err := x.Flat.check(x.Groups.Len(x.Listed()))
@@ -100,13 +100,13 @@ func (v *View) check(groups int) error {
 	p, n := v.Parts, len(v.Parts.Groups)
 	switch {
 	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
-		return errors.New("it has no table")
+		return errors.New("the index has no parts, columns or shards")
 	case len(p.Rows) != n || len(p.Bytes) != n:
-		return errors.New("its lists of parts differ in length")
+		return errors.New("the lists of row counts, sizes and file groups differ in length")
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
-		return errors.New("a part has a group that isn't listed")
+		return errors.New("file group numbers are unsorted or out of range")
 	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
-		return errors.New("its counts don't add up")
+		return errors.New("the row or byte counts in the index are inconsistent")
 	}
 	fields := make([]batch.Field, len(v.Columns))
 	for i, c := range v.Columns {

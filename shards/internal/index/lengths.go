@@ -46,7 +46,7 @@ func readFront(r io.Reader, name string, size int64) ([]byte, error) {
 func parseLengths(name string, data []byte, shards int) ([]histogram.Shard, error) {
 	all, err := histogram.Parse(data, shards)
 	if err != nil {
-		return nil, fmt.Errorf("%s: the index is damaged: %w: copy it again, or run shardfeed index again", name, err)
+		return nil, fmt.Errorf("%s: the index is corrupt: %w; copy it again, or run shardfeed index again", name, err)
 	}
 	return all, nil
 }

@@ -124,7 +124,7 @@ func (j *Job) finished(ctx context.Context) (bool, error) {
 }
 
 func errNoIndex(name string) error {
-	return fmt.Errorf("%s: %w, and it is no index: name another file", name, fs.ErrExist)
+	return fmt.Errorf("cannot overwrite %s: %w and is not an index; choose a different file name", name, fs.ErrExist)
 }
 
 // scanShare publishes what this process's share of the files has, unless an earlier run has.
@@ -154,7 +154,8 @@ func (j *Job) allDone(ctx context.Context) (bool, error) {
 		}
 		for name := range shares {
 			if strings.HasPrefix(name, j.shareName(part, "")) {
-				j.Options.Warn(fmt.Sprintf("%s: part %d/%d saw other files or options than part %d: run it again", j.Out, part, j.Parts, j.Part))
+				j.Options.Warn(fmt.Sprintf("%s: part %d/%d was indexed with different files or options than part %d; "+
+					"run the outdated part again", j.Out, part, j.Parts, j.Part))
 				break
 			}
 		}
@@ -237,7 +238,7 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	x.Made = j.inputsKey
 	content, err := x.Encode()
 	if err != nil {
-		return false, fmt.Errorf("%s can't be indexed: %w", j.Path, err)
+		return false, fmt.Errorf("cannot index %s: %w", j.Path, err)
 	}
 	return true, j.storage.write(ctx, content)
 }

@@ -43,14 +43,15 @@ func CheckURL(ctx context.Context, url string) error {
 		return err
 	}
 	if strings.Count(url, "/") == 2 {
-		return fmt.Errorf("%s is a bucket: add a name, such as %s/train.index", url, url)
+		return fmt.Errorf("%s is a bucket; add a file name, such as %s/train.index", url, url)
 	}
 	below, err := source.Objects(ctx, url+"/")
 	if err != nil && !errors.Is(err, fs.ErrPermission) { // a policy may allow only some listings
 		return err
 	}
 	if len(below) > 0 {
-		return fmt.Errorf("%s: %w, and is a prefix of other objects: name a file, such as %s/train.index", url, fs.ErrExist, url)
+		return fmt.Errorf("cannot write the index to %s: %w as a prefix of other objects; "+
+			"specify a file name, such as %s/train.index", url, fs.ErrExist, url)
 	}
 	if _, err := olderIndex(ctx, url); err != nil {
 		return err
@@ -153,7 +154,7 @@ func (j objectStorage) write(ctx context.Context, content []byte) error {
 	if ours, err := j.current(ctx); ours || err != nil {
 		return err
 	}
-	return fmt.Errorf("%s: another process has written another index meanwhile: run this one again to replace it", j.Out)
+	return fmt.Errorf("%s: another process wrote a different index at the same time; run the command again to replace it", j.Out)
 }
 
 func (j objectStorage) clean(ctx context.Context) error {

@@ -37,7 +37,8 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 	}
 	for _, name := range columns {
 		if _, ok := ragged[name]; !ok {
-			return nil, fmt.Errorf("%s has no lists of numbers in a column %q, to store their lengths: choose one of %q, or tokenize text first", x.Path, name, slices.Sorted(maps.Keys(ragged)))
+			return nil, fmt.Errorf("%s: cannot store sequence lengths: there is no column %q with lists of numbers; "+
+				"choose one of %q, or tokenize text first", x.Path, name, slices.Sorted(maps.Keys(ragged)))
 		}
 	}
 	measured, err := x.measureAll(ctx, found, slices.DeleteFunc(columns, func(name string) bool { return !ragged[name] }))
@@ -52,7 +53,8 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 		groups := histogram.Group(lengths, shards)
 		for _, name := range histogram.Columns(lengths) {
 			if groups == nil {
-				return nil, fmt.Errorf("%s: the lengths of column %q are for other rows than the files have: write the data again", x.Path, name)
+				return nil, fmt.Errorf("%s: the stored lengths of column %q do not match the rows in the files; "+
+					"write the dataset again", x.Path, name)
 			}
 			for i, group := range groups {
 				counts, err := histogram.Sum(group, name, math.MaxInt)
@@ -105,7 +107,7 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns
 
 // errChanged returns the error for a part that has more or fewer rows than the scan has counted.
 func errChanged(part format.Part, moreOrFewer string) error {
-	return fmt.Errorf("%s has %s rows: it was changed after its rows were counted", part.Name, moreOrFewer)
+	return fmt.Errorf("file %s was changed after its rows were counted: found %s rows than expected", part.Name, moreOrFewer)
 }
 
 // measure reads a part, and returns a histogram for each shard that has rows of it.

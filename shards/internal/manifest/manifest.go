@@ -68,9 +68,9 @@ func read(path string) (*Manifest, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
-		return nil, errors.New("not a file")
+		return nil, errors.New("not a regular file")
 	} else if info.Size() > MaxSize {
-		return nil, fmt.Errorf("it has %d bytes, more than %d: write fewer, larger shards", info.Size(), MaxSize)
+		return nil, fmt.Errorf("file size of %d bytes exceeds the limit of %d; write fewer, larger shards", info.Size(), MaxSize)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -117,7 +117,7 @@ func parse(text io.Reader) (*Manifest, error) {
 				return m.add(s)
 			})
 		}
-		return fmt.Errorf("malformed: unknown field %q", name)
+		return fmt.Errorf("malformed shard list: unknown field %q", name)
 	})
 	if err == nil {
 		err = in.End()
@@ -133,14 +133,14 @@ func parse(text io.Reader) (*Manifest, error) {
 
 func (m *Manifest) checkVersion() error {
 	if m.Version != Plain && m.Version != Typed {
-		return fmt.Errorf("version %d: this program reads versions %d and %d", m.Version, Plain, Typed)
+		return fmt.Errorf("unsupported format version %d: expected version %d or %d", m.Version, Plain, Typed)
 	}
 	return nil
 }
 
 func checkSchema(fields []batch.Field) error {
 	if _, err := batch.NewLayout(fields, 1); err != nil {
-		return fmt.Errorf("schema: %w", err)
+		return fmt.Errorf("invalid schema: %w", err)
 	}
 	return nil
 }
@@ -150,11 +150,11 @@ func (m *Manifest) add(s Shard) error {
 	_, twice := m.byName[s.Name]
 	switch {
 	case s.Name == "" || s.Name == "." || s.Name == ".." || strings.ContainsAny(s.Name, `/\`):
-		return fmt.Errorf("%q is not the name of a file in its directory", s.Name)
+		return fmt.Errorf("invalid shard name %q: must refer to a file in the same directory", s.Name)
 	case twice:
-		return fmt.Errorf("%s is listed twice", s.Name)
+		return fmt.Errorf("shard %s is listed twice", s.Name)
 	case s.Rows < 0 || s.Bytes < 0:
-		return fmt.Errorf("%s: %d rows, %d bytes", s.Name, s.Rows, s.Bytes)
+		return fmt.Errorf("shard %s has a negative size: %d rows, %d bytes", s.Name, s.Rows, s.Bytes)
 	}
 	m.byName[s.Name] = len(m.Shards)
 	m.Shards = append(m.Shards, s)

@@ -68,8 +68,10 @@ func (w *bucketWait) add(began, ended time.Time) (warn bool) {
 // waitedForBucket notes that a reader has waited for a file on a bucket mount until now.
 func (t *Table) waitedForBucket(file string, began time.Time) {
 	if t.bucket.add(began, time.Now()) && t.opts.Warn != nil {
-		t.opts.Warn([]string{file + ` is read in place from a bucket mount, which fetches far more than each row, and loading waits for it: ` +
-			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto". On rclone and gcsfuse, a cache that holds all files helps too`})
+		t.opts.Warn([]string{file + " is read in place from a bucket mount, " +
+			"which slows down loading by fetching far more data than needed; " +
+			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto"; ` +
+			"with rclone or gcsfuse, a cache large enough for all files also helps"})
 	}
 }
 

@@ -95,7 +95,8 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 	n := len(slices.Concat(t.members...)) // without packed rows
 	for i, c := range columns[:min(n, len(columns))] {
 		if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
-			return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+			return nil, file.Err(fmt.Errorf("column %q: %w: the logical type differs from the same column in %s",
+				c.Field.Name, ErrMeaning, t.shards[0].Name))
 		}
 	}
 	if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
@@ -107,13 +108,16 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 			first.Encodings = first.Encodings.Merge(columns[i].Encodings)
 		}
 		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
-			return nil, file.Err(fmt.Errorf("column %q: %w: it has another unit than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+			return nil, file.Err(fmt.Errorf("column %q: %w: the time unit differs from the same column in %s",
+				c.Field.Name, ErrMeaning, t.shards[0].Name))
 		} else if c.Kind != first.Kind || c.Unit != first.Unit {
-			return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
+			return nil, file.Err(fmt.Errorf("column %q: %w: the logical type or time unit differs from the same column in %s",
+				c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 		}
 	}
 	if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
-		return nil, fmt.Errorf("shards: %s and %s store their rows in different ways: open them separately, or convert both", t.shards[0].Name, file.Name)
+		return nil, fmt.Errorf("shards: files %s and %s have different row layouts; open them separately, or convert both",
+			t.shards[0].Name, file.Name)
 	}
 	return columns, nil
 }

@@ -36,7 +36,8 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 		}
 	}
 	if len(unused) > 0 && !o.LooseFill {
-		return fault.Optionf("shards: Options.Fill has values for columns that are not read: name only columns of the batches, not %q", slices.Sorted(maps.Keys(unused)))
+		return fault.Optionf("shards: Options.Fill has values for columns that are not read: %q; remove these entries",
+			slices.Sorted(maps.Keys(unused)))
 	}
 	return nil
 }

@@ -39,7 +39,8 @@ func (t *Table) leaveRest(file *ipcfile.File, names []string, matrices map[strin
 	}
 	switch {
 	case len(t.shards) > 1 && !slices.Equal(rest, t.rest.Columns):
-		return nil, file.Err(fmt.Errorf("%w: other columns need decoding than in %s", ErrMeaning, t.shards[0].Name))
+		return nil, file.Err(fmt.Errorf("%w: the set of columns that require decoding differs from file %s",
+			ErrMeaning, t.shards[0].Name))
 	case rest == nil:
 		return names, nil
 	case len(t.shards) == 1:
@@ -65,7 +66,8 @@ type Joined struct {
 func Join(t *Table, decoded Reader) (*Joined, error) {
 	j := &Joined{Table: t, Decoded: decoded}
 	if decoded.Len() != t.Len() || len(decoded.Fields()) != len(t.rest.Columns) {
-		return j, fmt.Errorf("shards: %s and the files beside it were changed while they were opened: open them again", t.shards[0].Name)
+		return j, fmt.Errorf("shards: the dataset containing %s was changed while it was being opened; open it again",
+			t.shards[0].Name)
 	}
 	j.fields = interleave(t.inRest, t.fields, decoded.Fields())
 	j.columns = interleave(t.inRest, t.about, decoded.Columns())

@@ -84,7 +84,7 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 
 func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
-		return nil, nil, fault.Optionf("shards: a table with Options.Whole can't be copied: leave it out")
+		return nil, nil, fault.Optionf("shards: cannot copy a table that was opened with Options.Whole; open it without that option")
 	}
 	b, err := t.readFrom(ctx, step, subtables, rest)
 	if err != nil {

@@ -224,7 +224,8 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 		return err
 	}
 	if entry != nil && entry.Rows != s.rows {
-		return fault.MarkUnreadable(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
+		return fault.MarkUnreadable(file.Err(fmt.Errorf("file has %d rows, but expected %d according to %s",
+			s.rows, entry.Rows, index.Path())))
 	}
 	return nil
 }
@@ -253,9 +254,9 @@ func (t *Table) checkShard(s *shard, files Files, index *manifest.Manifest, entr
 			err = s.sum.check(context.Background(), s.Name)
 		}
 	case t.opts.Checksums:
-		err = s.Err(errors.New("it has no checksum: no " + manifest.Name + " beside it lists it"))
+		err = s.Err(fmt.Errorf("file has no checksum because it is not listed in an %s in its directory", manifest.Name))
 	case index != nil && files.Indexes.Whole[filepath.Dir(s.Name)]:
-		err = s.Err(fmt.Errorf("%s does not list it: move it to another folder, or remove the index", index.Path()))
+		err = s.Err(fmt.Errorf("file is not listed in %s; move the file to a different directory, or remove the index", index.Path()))
 	}
 	return err
 }
@@ -278,7 +279,7 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 			return err
 		}
 		if t.rows+rows < t.rows {
-			return file.BatchErr(k, errors.New("the shards have more rows than an int can count"))
+			return file.BatchErr(k, errors.New("the total number of rows overflows int"))
 		}
 		for i, of := range t.members {
 			for _, k := range of {
@@ -305,7 +306,8 @@ func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
 // compare compares a file's size and columns with its manifest.
 func compare(f *ipcfile.File, stored func() ([]ipcfile.Column, error), index *manifest.Manifest, entry *manifest.Shard) error {
 	if entry.Bytes != int64(len(f.Data)) {
-		return f.Err(fmt.Errorf("it has %d bytes, but %d in %s: it was truncated or replaced", len(f.Data), entry.Bytes, index.Path()))
+		return f.Err(fmt.Errorf("file has %d bytes, but expected %d according to %s: it was truncated or replaced",
+			len(f.Data), entry.Bytes, index.Path()))
 	}
 	columns, err := stored()
 	if err != nil {

@@ -219,7 +219,7 @@ func (r *reader) at(sample int, p *rowLocation) error {
 }
 
 func (r *reader) outOfRange(sample int) error {
-	return &batch.SampleError{Sample: sample, Err: fmt.Errorf("it is out of range: there are %d rows", r.rows)}
+	return &batch.SampleError{Sample: sample, Err: fmt.Errorf("sample index is out of range: the dataset has %d rows", r.rows)}
 }
 
 // find sets next to the run at the beginning of samples.

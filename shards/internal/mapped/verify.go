@@ -173,7 +173,9 @@ func (c checksum) check(ctx context.Context, name string) error {
 		return fmt.Errorf("shards: %w", err)
 	}
 	if got := manifest.Checksum(sum); got != c.crc32c {
-		return &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("it is damaged: its checksum is %s, but %s in %s: copy or convert it again; shardfeed verify lists all damaged files", got, c.crc32c, c.manifest)}
+		return &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("file is corrupt: its checksum is %s, "+
+			"but expected %s according to %s; copy or convert it again, and run shardfeed verify to list all corrupt files",
+			got, c.crc32c, c.manifest)}
 	}
 	return nil
 }

@@ -28,7 +28,8 @@ func (t *Table) warningsOf(file *ipcfile.File) (all []string) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.opts.Types)) {
 		if have, read := types[name]; read && have != t.opts.Types[name] {
-			all = append(all, fmt.Sprintf("Options.Types has no effect on column %q, which is %s: outside CSV files, the only type to choose is category", name, have))
+			all = append(all, fmt.Sprintf("Options.Types has no effect on column %q of type %s: "+
+				"formats other than CSV only support conversion to category", name, have))
 		} else if !read && !file.Has(name) {
 			all = append(all, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))
 		}

@@ -101,7 +101,7 @@ func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 				return nil, r.fail(fmt.Errorf("column %q: %w", from.Name, err))
 			}
 			if offsets[k+1] = int32(len(values)); int(offsets[k+1]) != len(values) {
-				return nil, fmt.Errorf("shards: column %q has more than 2 GiB in a batch: use fewer rows", from.Name)
+				return nil, fmt.Errorf("shards: column %q exceeds the limit of 2 GiB per batch; use a smaller batch size", from.Name)
 			}
 		}
 		columns[i] = batch.Column{Field: batch.Field{Name: from.Name, Type: batch.Uint8, Shape: []int{-1}}, Rows: from.Rows, Data: values, Offsets: offsets}
@@ -144,7 +144,7 @@ func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) err
 		null := v.Null(r.row, c.Field.Values())
 		switch nulls = v.NullsIn(r.row, item.Values()); {
 		case matrix && (null || nulls != nil):
-			to.Add(value.Bad, fmt.Appendf(nil, "its column %q has a null: set a value for it with fill", c.Field.Name))
+			to.Add(value.Bad, fmt.Appendf(nil, "matrix column %q contains a null; set a replacement value with fill", c.Field.Name))
 			return nil
 		case null && !(c.Kind == ipcfile.Image && v.OnlyPath(r.row)):
 			to.Null(string(c.Kind))

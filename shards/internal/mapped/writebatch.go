@@ -28,7 +28,8 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 	for name := range cfg.Meanings {
 		unit := b.Traits.Units[name]
 		if stored := value.ParseMeaning(w.Config.Meanings[name]).Unit; unit > 0 && stored > 0 && unit != stored {
-			return fmt.Errorf("shards: column %q has times in units of %v, and had %v: read the sources with pipeline.Concat, which gives them one", name, unit, stored)
+			return fmt.Errorf("shards: column %q has time unit %v, but earlier batches used %v; "+
+				"read the sources with pipeline.Concat to convert them to a common unit", name, unit, stored)
 		}
 	}
 	columns, nulls := record.Columns, record.Null
@@ -70,7 +71,7 @@ func EncodeBatch(to io.Writer, b *batch.Batch) error {
 // recordOf returns the columns and nulls of a batch, and a config with their kinds, units and encodings.
 func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
 	if b == nil || b.Slab == nil && b.Bytes() > 0 {
-		return record, cfg, errors.New("shards: got a batch that is nil, released, or in device memory")
+		return record, cfg, errors.New("shards: cannot write a batch that is nil, released, or in device memory")
 	}
 	cfg = WriterConfig{Kinds: map[string]string{}, Meanings: map[string]string{}}
 	for i, f := range b.Layout.Fields() {

@@ -79,13 +79,14 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	if cfg.RowsPerShard < 0 || cfg.RowsPerBatch < 0 {
-		return nil, fmt.Errorf("shards: RowsPerShard is %d and RowsPerBatch is %d: they must not be negative", cfg.RowsPerShard, cfg.RowsPerBatch)
+		return nil, fmt.Errorf("shards: RowsPerShard (%d) and RowsPerBatch (%d) must not be negative",
+			cfg.RowsPerShard, cfg.RowsPerBatch)
 	}
 	if info, err := os.Lstat(dir); err == nil && !info.IsDir() {
-		return nil, fmt.Errorf("shards: %w: %s is not a directory: name another", fs.ErrExist, dir)
+		return nil, fmt.Errorf("shards: %w: %s is not a directory; choose a different output path", fs.ErrExist, dir)
 	}
 	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-		return nil, fmt.Errorf("shards: %w: directory %s has files already: name another", fs.ErrExist, dir)
+		return nil, fmt.Errorf("shards: %w: directory %s is not empty; choose a different output path", fs.ErrExist, dir)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -435,7 +436,7 @@ func (w *Writer) Close() error {
 	}
 	defer w.Abort()
 	if w.err == nil && w.index.Schema == nil {
-		w.err = errors.New("shards: Close without Write: to write a table without rows, call Write with columns without rows")
+		w.err = errors.New("shards: Close called before Write; to write an empty table, call Write with empty columns")
 	}
 	if w.err == nil && (w.shard.rows > 0 || len(w.index.Shards) == 0) { // even an empty table has a shard
 		if w.err = w.flush(); w.err == nil {

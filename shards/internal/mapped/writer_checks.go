@@ -17,7 +17,7 @@ func (w *Writer) check(columns []batch.Column) error {
 		return w.err
 	}
 	if w.temp == nil {
-		return errors.New("shards: Write after Close")
+		return errors.New("shards: Write called after Close")
 	}
 	if w.index.Schema != nil {
 		return checkColumns(columns, w.index.Schema, w.sizes)
@@ -40,7 +40,7 @@ func (w *Writer) check(columns []batch.Column) error {
 // checkFields checks whether a file can have the columns.
 func checkFields(fields []batch.Field) error {
 	if len(fields) == 0 {
-		return errors.New("shards: a table needs at least one column")
+		return errors.New("shards: a table must have at least one column")
 	}
 	for _, f := range fields {
 		sizes := f.Shape
@@ -49,11 +49,11 @@ func checkFields(fields []batch.Field) error {
 		}
 		switch {
 		case slices.ContainsFunc(sizes, func(d int) bool { return d < 1 || d > math.MaxInt32 }):
-			return fmt.Errorf("shards: column %v: dimensions must be from 1 to 2³¹-1", f)
+			return fmt.Errorf("shards: column %v: dimensions must be between 1 and 2147483647", f)
 		case len(f.Shape) > 32: // Arrow's writer fails at 64
-			return fmt.Errorf("shards: column %s: it has more than 32 dimensions", f.Name)
+			return fmt.Errorf("shards: column %s has more than 32 dimensions", f.Name)
 		case !utf8.ValidString(f.Name):
-			return fmt.Errorf("shards: column %q: its name is not UTF-8", f.Name)
+			return fmt.Errorf("shards: column name %q is not valid UTF-8", f.Name)
 		}
 	}
 	if _, err := batch.NewLayout(fields, 1); err != nil {
@@ -66,15 +66,15 @@ func checkFields(fields []batch.Field) error {
 // of rows, with all their bytes.
 func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) error {
 	if len(columns) != len(fields) {
-		return fmt.Errorf("shards: Write got %d columns, expected %d as before: %v", len(columns), len(fields), fields)
+		return fmt.Errorf("shards: Write got %d columns, expected %d as in the first call: %v", len(columns), len(fields), fields)
 	}
 	for i := range columns {
 		c, size := &columns[i], sizes[i]
 		switch {
 		case !c.Field.Equal(fields[i]):
-			return fmt.Errorf("shards: column %d is %v, expected %v as before", i, c.Field, fields[i])
+			return fmt.Errorf("shards: column %d is %v, expected %v as in the first call to Write", i, c.Field, fields[i])
 		case c.Rows != columns[0].Rows || c.Rows < 0:
-			return fmt.Errorf("shards: column %s has %d rows, and column %s has %d", c.Name, c.Rows, columns[0].Name, columns[0].Rows)
+			return fmt.Errorf("shards: column %s has %d rows, but column %s has %d", c.Name, c.Rows, columns[0].Name, columns[0].Rows)
 		case c.Ragged():
 			if err := checkRagged(c, size); err != nil {
 				return err
@@ -89,11 +89,12 @@ func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) err
 // checkRagged checks the offsets of a ragged column whose items have the size.
 func checkRagged(c *batch.Column, item int) error {
 	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
-		return fmt.Errorf("shards: column %s has wrong offsets: they must be %d numbers that increase from 0 to the number of items, which have %d bytes each", c.Name, c.Rows+1, item)
+		return fmt.Errorf("shards: column %s has invalid offsets: "+
+			"expected %d non-decreasing values from 0 to the number of items (%d bytes per item)", c.Name, c.Rows+1, item)
 	}
 	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
 		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {
-			return fmt.Errorf("shards: column %s: row %d has %d bytes: a row can have 1 GiB", c.Name, i, n)
+			return fmt.Errorf("shards: column %s: row %d has %d bytes, which exceeds the limit of 1 GiB", c.Name, i, n)
 		}
 	}
 	return nil

@@ -83,7 +83,7 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 		if !m.timedOut && m.Account.Demand().Active > 0 {
 			return false
 		}
-		m.warnSmallCache("the cache exceeds its budget, since it has no room for the shards of one batch")
+		m.warnSmallCache("the cache is exceeding its size limit because the shards needed for one batch do not fit")
 		m.reserve(absent, cachedir.Forced, keepAll)
 	}
 	m.waitingSince = time.Time{}
@@ -100,7 +100,9 @@ func (m *manager) warnSmallCache(problem string) {
 
 // advice says what to do about a small cache, for a caller that has only given its steps.
 func (r *readers) advice() string {
-	return fmt.Sprintf("use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming:auto, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)", r.Shards)
+	return fmt.Sprintf("use a larger cache (increase SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk), "+
+		"or use the sampling order streaming:auto, "+
+		"which reads only a few of the %d shards at a time (streaming:N reads N shards across all ranks)", r.Shards)
 }
 
 // reserve reserves room for all of some chunks or for none, and evicts others if necessary.

@@ -39,7 +39,7 @@ func (r *readers) follow(order order) error {
 		for _, chunk := range r.Chunks {
 			total += chunk.Bytes
 		}
-		problem := fmt.Sprintf("shards: %s takes about %s when it is decoded, the cache has room for %v, and %d steps need %s of it",
+		problem := fmt.Sprintf("shards: dataset %s is about %s when decoded; the cache is limited to %v, but %d steps require %s",
 			r.Name, disk.FormatSize(total), budget, steps, disk.FormatSize(needed))
 		return &footprint.Refusal{Problem: problem, Advice: r.advice()}
 	}

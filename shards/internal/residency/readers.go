@@ -187,7 +187,8 @@ func (r *readers) call(f func(*manager)) error {
 // whyStopped returns the error for a reader after r.ctx has ended.
 func (r *readers) whyStopped() error {
 	if cause := context.Cause(r.opened); cause != nil {
-		return fmt.Errorf("shards: %s: the context of Open has ended, but must last while the data is read: %w", r.Name, cause)
+		return fmt.Errorf("shards: %s: the context passed to Open must not be canceled while the dataset is being read: %w",
+			r.Name, cause)
 	}
 	return mapped.ErrClosed
 }

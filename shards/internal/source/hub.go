@@ -43,7 +43,8 @@ func warnPartial(ctx context.Context, files []File) {
 	for _, f := range files {
 		if dir := partialSplit().FindString(f.Name); dir != "" && dir != last {
 			last = dir
-			remote.Warnf(ctx, "%s is partial: the Hub converts only the first 5 GB of a large split to Parquet: open the data set without this revision to read all rows", dir)
+			remote.Warnf(ctx, "%s is partial: the Hub converts only the first 5 GB of a large split to Parquet; "+
+				"open the dataset without this revision to read all rows", dir)
 		}
 	}
 }

@@ -38,15 +38,15 @@ func (f File) uploaded() bool {
 }
 
 func (p *indexEntry) differs(why string) error {
-	return fmt.Errorf("%w in the index %s: %s: restore the file, or run shardfeed index again", remote.ErrChanged, p.index.Name, why)
+	return fmt.Errorf("%w in the index %s: %s; restore the file, or run shardfeed index again", remote.ErrChanged, p.index.Name, why)
 }
 
 // checkIndexed compares what a server says about a file with the index.
 func (f File) checkIndexed(size int64, tag string) error {
 	if size != f.Size {
-		return f.indexed.differs(fmt.Sprintf("it had %d bytes, and has %d", f.Size, size))
+		return f.indexed.differs(fmt.Sprintf("expected %d bytes, but the file has %d", f.Size, size))
 	} else if tag != f.Tag && f.Tag != "" && !f.uploaded() {
-		return f.indexed.differs(fmt.Sprintf("it had the tag %q, and has %q", f.Tag, tag))
+		return f.indexed.differs(fmt.Sprintf("expected version tag %q, but the file has %q", f.Tag, tag))
 	}
 	return nil
 }
@@ -79,11 +79,11 @@ func Current(ctx context.Context, f File) (File, error) {
 	}
 	info, err := inflight.Of(ctx).Stat(ctx, f.Name)
 	if err != nil {
-		return f, fmt.Errorf("%w: the index %s lists it", err, p.index.Name)
+		return f, fmt.Errorf("%w (the file is listed in the index %s)", err, p.index.Name)
 	} else if !info.Mode().IsRegular() {
-		return f, fmt.Errorf("%s %w", f.Name, p.differs("it is no regular file"))
+		return f, fmt.Errorf("%s: %w", f.Name, p.differs("not a regular file"))
 	} else if err := f.checkIndexed(info.Size(), f.Tag); err != nil {
-		return f, fmt.Errorf("%s %w", f.Name, err)
+		return f, fmt.Errorf("%s: %w", f.Name, err)
 	}
 	now := describe(f.Name, info)
 	if same, _ := p.same.Load(p.number); now.Tag == f.Tag || same == now.Tag {
@@ -93,7 +93,7 @@ func Current(ctx context.Context, f File) (File, error) {
 	if sum, err := sumFrom(ctx, disk{}.open, now, 0); err != nil {
 		return f, err
 	} else if sum != p.Sums[p.number] {
-		return f, fmt.Errorf("%s %w", f.Name, p.differs("it has another checksum"))
+		return f, fmt.Errorf("%s: %w", f.Name, p.differs("checksum mismatch"))
 	}
 	p.same.Store(p.number, now.Tag)
 	return now, nil
@@ -125,7 +125,7 @@ func (f File) saw(b []byte, off int64) error {
 		p.tail, p.wrong = true, p.wrong || crc32.Checksum(b[tail-off:], remote.Castagnoli) != p.Tails[p.number]
 	}
 	if p.wrong || len(p.unseen) == 0 && p.sum != p.Sums[p.number] {
-		return p.differs("it has another checksum")
+		return p.differs("checksum mismatch")
 	}
 	return nil
 }

@@ -51,11 +51,12 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 		name, depth := absolute(f.Name), 0
 		switch {
 		case storeOf(name) != storeOf(files[0].Name):
-			return v, fmt.Errorf("%s and %s are in different stores: make an index for each", files[0].Name, f.Name)
+			return v, fmt.Errorf("%s and %s are in different storage locations; create a separate index for each",
+				files[0].Name, f.Name)
 		case !utf8.ValidString(name):
-			return v, fmt.Errorf("the name %q isn't UTF-8: rename the file", name)
+			return v, fmt.Errorf("file name %q is not valid UTF-8; rename the file", name)
 		case len(web.Selectors(f.address)) > 0 && (path.Ext(name) == "" || strings.Contains(name, "?") || i > 0 && f.Name == files[i-1].Name):
-			return v, fmt.Errorf("%s: an index stores no query of a URL: download the files, and index the copies", name)
+			return v, fmt.Errorf("%s: an index cannot store URL query strings; download the files and index the local copies", name)
 		case f.Root != f.Name:
 			depth = strings.Count(filepath.ToSlash(f.Below()), "/") + 1
 		}
@@ -71,7 +72,8 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	for i, name := range v.Names {
 		v.Names[i] = strings.TrimPrefix(name, v.Base)
 		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), glob.IsUncleanElement) {
-			return v, fmt.Errorf("%s: an index can't list a name with //, /./ or /../ below %s: rename the file, or make an index for each folder", name, v.Base)
+			return v, fmt.Errorf("%s: cannot index a path that contains //, /./ or /../ below %s; "+
+				"rename the file, or create an index for each directory", name, v.Base)
 		}
 	}
 	if rel, err := filepath.Rel(absolute(dir), v.Base); err == nil && !IsRemote(v.Base) {
@@ -111,9 +113,9 @@ func (v *Inventory) Check() error {
 	}
 	switch {
 	case v.Beside < 0 || v.Beside >= n:
-		return errors.New("it lists no files")
+		return errors.New("the index lists no files")
 	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
-		return errors.New("its lists of files differ in length")
+		return errors.New("the lists of file names and file attributes differ in length")
 	case slices.Min(v.Sizes) < 0 || slices.Max(v.Sizes) > 1<<50:
 		return errors.New("the size of a file is out of range")
 	}
@@ -122,11 +124,11 @@ func (v *Inventory) Check() error {
 
 func (v *Inventory) checkNames() error {
 	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || web.IsURL(v.Base) && web.Name(v.Base) != v.Base {
-		return fmt.Errorf("%q is not a directory", web.Name(v.Base))
+		return fmt.Errorf("invalid base directory %q", web.Name(v.Base))
 	}
 	for i, name := range v.Names {
 		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {
-			return fmt.Errorf("the file %q is outside the directory of the data", name)
+			return fmt.Errorf("file %q is outside the dataset directory", name)
 		}
 	}
 	return nil

@@ -13,7 +13,8 @@ import (
 
 // ErrPointer is wrapped by the errors for a file that Git LFS hasn't downloaded. No read returns
 // the text of such a file.
-var ErrPointer = fault.MarkUnreadable(errors.New("it is a Git LFS pointer, not the data: install Git LFS, run git lfs pull in the clone, and use those files"))
+var ErrPointer = fault.MarkUnreadable(errors.New("file is a Git LFS pointer, not the actual data; " +
+	"install Git LFS, run git lfs pull in the cloned repository, and use the downloaded files"))
 
 // A pointer has three lines, with a hash of 64 digits. Extensions add lines, and are rare.
 const (

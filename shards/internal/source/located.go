@@ -132,13 +132,14 @@ type notInAnyDir struct{ error }
 // unlocated returns the error for an index none of whose files was found. cause is the error for file i.
 func (l *Located) unlocated(i int, cause error) error {
 	if remote.Rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
-		return fmt.Errorf("the store refuses the files of the index %s: %v", l.index.Name, cause)
+		return fmt.Errorf("cannot access the files listed in the index %s: %v", l.index.Name, cause)
 	}
-	advice := "keep the index beside its files, or make it again"
+	advice := "keep the index next to its data files, or rebuild it"
 	if IsRemote(l.index.Name) {
-		advice = "a remote index reads only from its own host or bucket: put it beside its files, or open a local copy of it"
+		advice = "move it next to its data files or open a local copy of it, " +
+			"because a remote index can only refer to its own host or bucket"
 	}
-	return fmt.Errorf("the index %s lists %s%s, which isn't beside it (%v), and %w; if the index was moved, %s",
+	return fmt.Errorf("the index %s lists file %s%s, which was not found (%v), and %w; if the index was moved, %s",
 		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
 }
 

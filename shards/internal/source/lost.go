@@ -71,7 +71,7 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 	folder := filepath.Dir(f.Name)
 	beside := func(other File) bool { return other.Name != f.Name && filepath.Dir(other.Name) == folder }
 	if !IsRemote(f.Name) && slices.ContainsFunc(witnesses, beside) && isEmpty(folder) {
-		return fmt.Errorf("all of the folder %s is missing: check that it is mounted", folder)
+		return fmt.Errorf("directory %s is missing or empty; check that it is mounted", folder)
 	}
 	for _, other := range witnesses {
 		err := exists(ctx, other)
@@ -79,17 +79,17 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("%s can't be read either: %v", other.Name, err)
+			return fmt.Errorf("file %s cannot be read either: %v", other.Name, err)
 		}
 		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the store may just have come back
-			return errors.New("it was missing only for a moment: try again")
+			return errors.New("the file was temporarily missing; try again")
 		}
 		return nil
 	}
 	return errNoneFound
 }
 
-var errNoneFound = errors.New("no other file of the data was found either: check the bucket, server or mount")
+var errNoneFound = errors.New("no other file of the dataset was found either; check the bucket, server or mount")
 
 // isEmpty reports whether a folder has no entries, or can't be read.
 func isEmpty(folder string) bool {

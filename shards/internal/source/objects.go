@@ -29,7 +29,7 @@ func storeAt(url string) (s *objectStore, bucket, key string, err error) {
 	b, _ := backendOf(url)
 	s, ok := b.(*objectStore)
 	if !ok {
-		return nil, "", "", fmt.Errorf("%s isn't in an object store", redact.Path(url))
+		return nil, "", "", fmt.Errorf("%s is not an object storage URL", redact.Path(url))
 	}
 	bucket, key, err = s.split(url)
 	return s, bucket, key, err
@@ -39,7 +39,7 @@ func storeAt(url string) (s *objectStore, bucket, key string, err error) {
 func objectAt(url string) (s *objectStore, bucket, key string, err error) {
 	s, bucket, key, err = storeAt(url)
 	if err == nil && key == "" {
-		err = fmt.Errorf("%s is a bucket: add the name of an object", url)
+		err = fmt.Errorf("%s is a bucket; add an object name to the URL", url)
 	}
 	return s, bucket, key, err
 }
@@ -98,7 +98,7 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 	case err != nil:
 		return nil, File{}, s.missingIfUnlisted(ctx, url, remote.NotMissing(fmt.Errorf("%s: %w", url, err)))
 	case f.Size > remote.MaxGet:
-		return nil, File{}, fmt.Errorf("%s has more than %d bytes: check the URL", url, remote.MaxGet)
+		return nil, File{}, fmt.Errorf("object %s exceeds the size limit of %d bytes; check the URL", url, remote.MaxGet)
 	}
 	return content.Bytes(), f, nil
 }
@@ -126,7 +126,7 @@ func Replace(ctx context.Context, f File, content *io.SectionReader) error {
 type replacedError string
 
 func (e replacedError) Error() string {
-	return string(e) + " was changed or removed by another program, so it isn't overwritten: start again"
+	return string(e) + " was changed or removed by another program, so it was not overwritten; try again"
 }
 
 func (replacedError) Is(target error) bool { return target == fs.ErrExist }
@@ -150,7 +150,7 @@ func write(ctx context.Context, url string, content *io.SectionReader, over *rem
 		}
 	}
 	if err != nil {
-		return remote.NotMissing(fmt.Errorf("can't write %s: %w", url, err))
+		return remote.NotMissing(fmt.Errorf("cannot write %s: %w", url, err))
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func Remove(ctx context.Context, url string) error {
 	}
 	err = remote.Try(ctx, url, remote.FewTries, func(ctx context.Context) error { return s.Remove(ctx, bucket, key) })
 	if err != nil && !remote.IsMissing(err) {
-		return remote.NotMissing(fmt.Errorf("can't remove %s: %w", url, err))
+		return remote.NotMissing(fmt.Errorf("cannot remove %s: %w", url, err))
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func Expand(name string) ([]string, error) {
 	}
 	parts, end := alternatives(name[open:])
 	if end == 0 {
-		return nil, fmt.Errorf("%s: a { without }: write {000..099} or {a,b}", name)
+		return nil, fmt.Errorf("unmatched { in pattern %s: expected a form like {000..099} or {a,b}", name)
 	}
 	rest, err := Expand(name[open+end:])
 	if err != nil {
@@ -44,7 +44,7 @@ func Expand(name string) ([]string, error) {
 			return nil, err
 		}
 		if len(all)+len(inner)*len(rest) > maxNames {
-			return nil, fmt.Errorf("%s: more than %d names", name, maxNames)
+			return nil, fmt.Errorf("pattern %s expands to more than %d names", name, maxNames)
 		}
 		for _, s := range inner {
 			for _, r := range rest {
@@ -81,7 +81,7 @@ func numbers(text string) (all []string, err error) {
 	a, errA := strconv.ParseUint(first, 10, 32)
 	b, errB := strconv.ParseUint(last, 10, 32)
 	if !ok || errA != nil || errB != nil || a > b || b-a >= maxNames {
-		return nil, fmt.Errorf("{%s}: write {000..099} or {a,b}", text)
+		return nil, fmt.Errorf("invalid brace expression {%s}: expected a form like {000..099} or {a,b}", text)
 	}
 	width := 0
 	if len(first) > 1 && first[0] == '0' || len(last) > 1 && last[0] == '0' {

@@ -27,7 +27,8 @@ func (f File) check(resp *http.Response, off, end int64) error {
 	if isRange(resp) {
 		var first, last int64
 		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil || first != off || last != min(end, size)-1 {
-			return fmt.Errorf("the server sent %q instead of the bytes from %d to %d", resp.Header.Get("Content-Range"), off, end-1)
+			return fmt.Errorf("the server sent Content-Range %q, but bytes %d-%d were requested",
+				resp.Header.Get("Content-Range"), off, end-1)
 		}
 	} else if off != 0 || end != f.Size {
 		return remote.ErrNoRanges
@@ -40,7 +41,8 @@ func (f File) compare(size int64, tag string) error {
 	if f.indexed != nil {
 		return f.checkIndexed(size, tag)
 	} else if size != f.Size || tag != f.Tag {
-		return fmt.Errorf("%w: it had %d bytes and the tag %q, and has %d bytes and %q", remote.ErrChanged, f.Size, f.Tag, size, tag)
+		return fmt.Errorf("%w: expected %d bytes and version tag %q, but got %d bytes and %q",
+			remote.ErrChanged, f.Size, f.Tag, size, tag)
 	}
 	return nil
 }

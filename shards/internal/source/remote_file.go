@@ -66,7 +66,7 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 	defer timing.Start(r.ctx, timing.Downloading).Stop()
 	switch {
 	case off < 0:
-		return 0, fmt.Errorf("%s: read at %d", r.file.Name, off)
+		return 0, fmt.Errorf("%s: cannot read at negative offset %d", r.file.Name, off)
 	case r.ctx.Err() != nil:
 		return 0, context.Cause(r.ctx)
 	case len(b) == 0:

@@ -61,14 +61,15 @@ func schemeOf(url string) (scheme.Scheme, error) {
 	}
 	name, _, _ := strings.Cut(url, "://")
 	if s.Name != "" {
-		return scheme.Scheme{}, fmt.Errorf("unknown kind of URL %s://: %s", name, s.Advice(redact.Path(url)))
+		return scheme.Scheme{}, fmt.Errorf("unsupported URL scheme %s://; %s", name, s.Advice(redact.Path(url)))
 	}
 	var known []string
 	for _, s := range scheme.All {
 		known = append(known, s.Name)
 	}
 	last := len(known) - 1
-	return scheme.Scheme{}, fmt.Errorf("unknown kind of URL %s:// (known are %s and %s)", name, strings.Join(known[:last], ", "), known[last])
+	return scheme.Scheme{}, fmt.Errorf("unsupported URL scheme %s:// (supported schemes are %s and %s)",
+		name, strings.Join(known[:last], ", "), known[last])
 }
 
 // IsRemote reports whether a path is a URL, and not a path of this machine.
@@ -87,7 +88,8 @@ func CheckURL(url string) error {
 	case shown == url || web.IsURL(url):
 		return nil
 	default:
-		return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set %s", shown, s.Credentials)
+		return fmt.Errorf("%s: only http:// and https:// URLs can contain a password or a query string; set %s instead",
+			shown, s.Credentials)
 	}
 }
 
@@ -108,7 +110,8 @@ func backendOf(path string) (backend, error) {
 	if b := ObjectStores()[s.Name]; b != nil {
 		return b, nil
 	}
-	return nil, fmt.Errorf("%s: this program has no object stores: build it without the tag nocloud", redact.Path(path))
+	return nil, fmt.Errorf("%s: this program was built without object storage support; "+
+		"rebuild it without the nocloud build tag", redact.Path(path))
 }
 
 // identity returns a text that is the same for all URLs of the same files.

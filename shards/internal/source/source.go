@@ -96,7 +96,7 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if !IsRemote(path) && inflight.Of(ctx).Do(ctx, path, 0, exists) == nil { // a file may have braces in its name
 		names = []string{path}
 	} else if shown := redact.Path(path); err != nil && shown != path {
-		return nil, fmt.Errorf("%s: malformed braces: write {000..099} or {a,b}, and %%7B for a { in a URL", shown)
+		return nil, fmt.Errorf("%s: malformed braces; use {000..099} or {a,b}, or %%7B for a literal { in a URL", shown)
 	} else if err != nil {
 		return nil, err
 	}
@@ -241,7 +241,7 @@ func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 
 // changed returns the error for a file whose content is no longer what List saw.
 func changed(name string) error {
-	return fmt.Errorf("%s %w: start again to read what it is now", name, remote.ErrChanged)
+	return fmt.Errorf("%s: %w; reopen the dataset to read the new contents", name, remote.ErrChanged)
 }
 
 // skipCounter also counts the bytes of a local file that its reader skips.

@@ -32,7 +32,7 @@ func (s *objectStore) url(bucket, key string) string {
 func (s *objectStore) split(url string) (bucket, key string, err error) {
 	bucket, key = remote.SplitURL(url)
 	if bucket == "" || glob.IsPattern(bucket) {
-		return "", "", fmt.Errorf("%s: write %s with the name of a bucket", url, s.scheme.Form)
+		return "", "", fmt.Errorf("missing or invalid bucket name in %s: expected %s", url, s.scheme.Form)
 	}
 	return bucket, key, nil
 }

@@ -25,12 +25,13 @@ func describeUnclean(files []File) string {
 		return ""
 	}
 	name := unclean[0].Name
-	text := name + " is left out, since its name has //, /./ or /../, or ends in a slash: rename it"
+	text := name + " is skipped because its name contains //, /./ or /../, or ends in a slash; rename it"
 	if len(unclean) > 1 {
-		text = fmt.Sprintf("%d objects are left out, such as %s, since their names have //, /./ or /../, or end in a slash: rename them", len(unclean), name)
+		text = fmt.Sprintf("%d objects are skipped, such as %s, because their names contain //, /./ or /../, "+
+			"or end in a slash; rename them", len(unclean), name)
 	}
 	if dir, base := path.Split(name); !glob.IsUncleanElement(base) {
-		text += ", or spell out the folder, as in " + dir
+		text += ", or specify the directory explicitly, as in " + dir
 	}
 	return text
 }

@@ -34,9 +34,10 @@ func checkURL(url string) error {
 	}
 	switch {
 	case !scheme.IsStore(url) || rest == "":
-		return fmt.Errorf("can't write to %s: name a place in a bucket, such as s3://bucket/name, gs://bucket/name or az://container/name", shown)
+		return fmt.Errorf("cannot write to %s: expected an object storage URL, such as s3://bucket/name, "+
+			"gs://bucket/name or az://container/name", shown)
 	case !fs.ValidPath(rest):
-		return fmt.Errorf("can't write to %s: choose a name in UTF-8, without // and without . or .. between slashes", shown)
+		return fmt.Errorf("cannot write to %s: the path must be valid UTF-8, and must not contain //, /./ or /../", shown)
 	}
 	return CheckName(shown, rest)
 }
@@ -45,7 +46,7 @@ func checkURL(url string) error {
 func CheckName(shown, name string) error {
 	if strings.ContainsAny(name, source.Special) {
 		list := strings.Join(strings.Split(source.Special, ""), " ")
-		return fmt.Errorf("can't write to %s: readers would take it for a pattern: choose a name without any of %s", shown, list)
+		return fmt.Errorf("cannot write to %s: the name would be read as a glob pattern; choose a name without any of %s", shown, list)
 	}
 	return nil
 }

@@ -50,7 +50,8 @@ func azureAccountFromEnv() (*azureAccount, error) {
 	if _, text := firstVariable(azureConnectionVariable); text != "" {
 		account, err := parseAzureConnection(text)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w: copy it again, and put it in quotes in a shell", azureConnectionVariable, err)
+			return nil, fmt.Errorf("invalid %s: %w; copy the connection string again, and quote it in the shell",
+				azureConnectionVariable, err)
 		}
 		return account, nil
 	}
@@ -59,12 +60,12 @@ func azureAccountFromEnv() (*azureAccount, error) {
 	keyVariable, key := firstVariable("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY")
 	sasVariable, sas := firstVariable("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY")
 	if name == "" && (endpoint == "" || key != "") {
-		return nil, errors.New("az:// needs a storage account: set AZURE_STORAGE_ACCOUNT or " + azureConnectionVariable)
+		return nil, errors.New("az:// URLs require a storage account; set AZURE_STORAGE_ACCOUNT or " + azureConnectionVariable)
 	}
 	account, err := azureSettings{name: name, endpoint: endpoint, key: key, sas: sas}.account()
 	if err != nil {
 		used := strings.Fields(strings.Join([]string{nameVariable, endpointVariable, keyVariable, sasVariable}, " "))
-		return nil, fmt.Errorf("%w: check %s", err, strings.Join(used, " and "))
+		return nil, fmt.Errorf("invalid Azure settings: %w; check %s", err, strings.Join(used, " and "))
 	}
 	account.origin = cmp.Or(keyVariable, sasVariable)
 	account.tokens = account.key == nil && account.sas == nil
@@ -103,7 +104,7 @@ func (s *azureSettings) parse(text string) error {
 		switch {
 		case name == "" && !isPair:
 		case value == "":
-			return fmt.Errorf("field %d isn't of the form Name=value", i+1)
+			return fmt.Errorf("connection string field %d is not of the form Name=value", i+1)
 		case name == "accountname":
 			s.name = value
 		case name == "accountkey":
@@ -126,8 +127,9 @@ func (s *azureSettings) parse(text string) error {
 			s.key = cmp.Or(s.key, emulator.key)
 		case strings.HasSuffix(name, "endpoint"): // of queues, tables, files or a replica
 		default:
-			return fmt.Errorf("field %d is none of AccountName, AccountKey, SharedAccessSignature, BlobEndpoint, "+
-				"DefaultEndpointsProtocol, EndpointSuffix and UseDevelopmentStorage=true", i+1)
+			return fmt.Errorf("connection string field %d must be one of AccountName, AccountKey, SharedAccessSignature, "+
+				"BlobEndpoint, "+
+				"DefaultEndpointsProtocol, EndpointSuffix or UseDevelopmentStorage=true", i+1)
 		}
 	}
 	return nil
@@ -136,27 +138,27 @@ func (s *azureSettings) parse(text string) error {
 // account checks the settings. A key takes precedence over a SAS token.
 func (s azureSettings) account() (*azureAccount, error) {
 	if s.name == "" && (s.endpoint == "" || s.key != "") {
-		return nil, errors.New("the account's name is missing")
+		return nil, errors.New("the storage account name is missing")
 	}
 	if s.name != "" && !azureName().MatchString(s.name) {
-		return nil, errors.New("the account's name must be 3 to 24 lowercase letters and digits")
+		return nil, errors.New("the storage account name must be 3 to 24 lowercase letters and digits")
 	}
 	usual := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
 	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // the portal offers a URL with a SAS token
 	a := &azureAccount{name: s.name, endpoint: strings.TrimRight(endpoint, "/")}
 	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint().MatchString(a.endpoint) {
-		return nil, errors.New("the endpoint isn't a URL like https://account.blob." + azureSuffix)
+		return nil, errors.New("the endpoint must be a URL like https://account.blob." + azureSuffix)
 	}
 	var err error
 	if s.key != "" {
 		a.key, err = base64.StdEncoding.DecodeString(s.key)
 		if err != nil {
-			return nil, errors.New("the account key isn't base64")
+			return nil, errors.New("the account key is not valid base64")
 		}
 	} else if sas := cmp.Or(s.sas, query); sas != "" {
 		a.sas, err = url.ParseQuery(strings.TrimPrefix(sas, "?"))
 		if err != nil || a.sas.Get("sig") == "" {
-			return nil, errors.New("the SAS token isn't a query with a signature, like sv=...&sig=...&sp=rl")
+			return nil, errors.New("the SAS token must be a query string with a signature, like sv=...&sig=...&sp=rl")
 		}
 		a.sas.Set("sig", strings.ReplaceAll(a.sas.Get("sig"), " ", "+")) // base64 that wasn't escaped
 	}

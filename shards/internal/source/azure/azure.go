@@ -68,7 +68,7 @@ func (s *azureStore) Request(ctx context.Context, method string, f remote.File, 
 	}
 	if isAzureFolder(resp.Header.Get("X-Ms-Meta-Hdi_isfolder"), resp.ContentLength) {
 		resp.Body.Close()
-		return nil, &remote.Refusal{Status: http.StatusNotFound, Text: "it is a directory"}
+		return nil, &remote.Refusal{Status: http.StatusNotFound, Text: "the path is a directory"}
 	}
 	return resp, nil
 }
@@ -94,8 +94,8 @@ func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, err
 		return nil, azureUnsent(err.Error())
 	}
 	if !azureContainer().MatchString(c.container) {
-		return nil, azureUnsent("the name of a container has 3 to 63 lowercase letters, digits and hyphens: " +
-			"write az://container/path, and put the account in AZURE_STORAGE_ACCOUNT")
+		return nil, azureUnsent("the container name must be 3 to 63 lowercase letters, digits and hyphens; " +
+			"use az://container/path, and set the account name in AZURE_STORAGE_ACCOUNT")
 	}
 	if !account.tokens || !strings.HasPrefix(account.endpoint, "https://") {
 		return s.send(ctx, account, c, "")
@@ -152,7 +152,7 @@ func (s *azureStore) send(ctx context.Context, account *azureAccount, c azureCal
 		account.explain(r, c, token != "", h)
 	})
 	if errors.Is(err, remote.ErrNoHost) {
-		return nil, fmt.Errorf("no such storage account, or no network: %w", err)
+		return nil, fmt.Errorf("no such storage account, or the network is unreachable: %w", err)
 	}
 	return resp, err
 }

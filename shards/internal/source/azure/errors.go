@@ -43,26 +43,27 @@ func (a *azureAccount) explain(r *remote.Refusal, c azureCall, withToken bool, h
 	switch {
 	case r.Code == "ContainerNotFound":
 		r.NoBucket = true
-		r.Text = fmt.Sprintf("no such container: %s at %s: check both names, or create it", c.container, a.endpoint)
+		r.Text = fmt.Sprintf("no such container: %s at %s; check the container and account names, or create the container",
+			c.container, a.endpoint)
 	case r.Code == "AccountIsDisabled":
-		r.Text = "the storage account is disabled: check its subscription: " + r.Text
+		r.Text = "the storage account is disabled; check its subscription: " + r.Text
 	case anonymous && (denied || hidden):
 		r.Status = http.StatusUnauthorized // a 404 doesn't say that the blob is missing
-		r.Text = fmt.Sprintf("access denied: there are no credentials for %s: %s: %s", a.endpoint, a.adviceAnonymous(), r.Text)
+		r.Text = fmt.Sprintf("access denied: no credentials found for %s; %s: %s", a.endpoint, a.adviceAnonymous(), r.Text)
 	case r.Status == http.StatusNotFound && (r.Code == "ResourceNotFound" || c.key == ""):
 		r.NoBucket = true
-		r.Text = fmt.Sprintf("no such account or container: check %s/%s: %s", a.endpoint, c.container, r.Text)
+		r.Text = fmt.Sprintf("no such account or container; check %s/%s: %s", a.endpoint, c.container, r.Text)
 	case r.Code == "BlobArchived", r.Code == "BlobBeingRehydrated":
-		r.Text = "the blob is in the archive tier: move it to another with az storage blob set-tier, which takes hours: " + r.Text
+		r.Text = "the blob is in the archive tier; rehydrate it with az storage blob set-tier, which can take hours: " + r.Text
 	case r.Code == "InsufficientAccountPermissions" && !c.reads(), r.Code == "BlobImmutableDueToPolicy", r.Code == "BlobImmutableDueToLegalHold":
 		r.Text = remote.AdviceReadOnly + r.Text
 	case r.Status == http.StatusInsufficientStorage:
 		r.Text = remote.AdviceFull + r.Text
 	case r.Code == "Md5Mismatch":
 		r.Again = true
-		r.Text = "damaged on its way: " + r.Text
+		r.Text = "the data was corrupted in transit: " + r.Text
 	case r.Status/100 == 3:
-		r.Text = "credentials aren't sent across a redirect: check the endpoint " + a.endpoint + ": " + r.Text
+		r.Text = "credentials are not forwarded on a redirect; check the endpoint " + a.endpoint + ": " + r.Text
 	case denied:
 		r.Text = a.adviceRefused(r, c, h) + r.Text
 	}
@@ -73,7 +74,7 @@ func (a *azureAccount) adviceAnonymous() string {
 	if a.origin == azureConnectionVariable {
 		return "add AccountKey or SharedAccessSignature to " + a.origin
 	}
-	return "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use an https:// endpoint, which tokens need"
+	return "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use an https:// endpoint to enable token authentication"
 }
 
 // azureDateLag is how far the header Date may be behind: it has whole seconds, and servers reuse it.
@@ -93,22 +94,25 @@ func (a *azureAccount) adviceRefused(r *remote.Refusal, c azureCall, h http.Head
 	}
 	expiry, expires := azureExpiry(a.sas.Get("se"))
 	unproven := r.Status == http.StatusUnauthorized || r.Code == "AuthenticationFailed"
-	const firewall = ", and that the account's firewall admits this machine: "
+	const firewall = ", and that the account's firewall allows this machine: "
 	switch {
 	case r.Code == "KeyBasedAuthenticationNotPermitted":
-		return "access denied: the account takes no keys: unset " + a.origin + ", set AZURE_STORAGE_ACCOUNT, and run az login: "
+		return "access denied: the account does not allow key authentication; unset " + a.origin +
+			", set AZURE_STORAGE_ACCOUNT, and run az login: "
 	case a.key != nil && time.Since(serverTime).Abs() > azureClockSkew:
-		return fmt.Sprintf("access denied: this machine's clock is wrong by %v: set it: ", time.Since(serverTime).Abs().Round(time.Minute))
+		return fmt.Sprintf("access denied: this machine's clock is off by %v; correct the system time: ",
+			time.Since(serverTime).Abs().Round(time.Minute))
 	case a.key != nil:
-		return "access denied: check that " + a.origin + " has a current key of the account " + a.name + firewall
+		return "access denied; check that " + a.origin + " contains a current key for the account " + a.name + firewall
 	case expires && expiry.Before(serverTime.Add(azureDateLag)):
-		return "the SAS token expired at " + expiry.Format(time.RFC3339) + ": put a new one in " + a.origin + ": "
+		return "the SAS token expired at " + expiry.Format(time.RFC3339) + "; set a new one in " + a.origin + ": "
 	case a.sas != nil && unproven:
-		return "access denied: the SAS token in " + a.origin + " isn't valid for this account and container, or not yet: make a new one: "
+		return "access denied: the SAS token in " + a.origin + " is not valid for this account and container, " +
+			"or is not valid yet; generate a new one: "
 	case a.sas != nil:
 		return remote.AdviceDenied(verb) + "check that the SAS token in " + a.origin + " is valid and has the permissions " + letters + firewall
 	case unproven:
-		return "access denied: the token has expired, or is for another tenant: run az login, with --tenant for the account's: "
+		return "access denied: the token has expired or is for another tenant; run az login --tenant with the account's tenant: "
 	}
 	return remote.AdviceDenied(verb) + "check that the identity has the role Storage Blob Data " + role + firewall
 }
@@ -126,8 +130,9 @@ func azureExpiry(text string) (time.Time, bool) {
 // explain returns the error for a request that needs the token.
 func (e *azureTokenError) explain(a *azureAccount, c azureCall) error {
 	if e.expired { // the login server may be down, so later tries may succeed
-		return fmt.Errorf("the credentials can't be renewed: %s: %s", azureCredentials, e.why)
+		return fmt.Errorf("the credentials cannot be renewed: %s; %s", e.why, azureCredentials)
 	}
-	text := fmt.Sprintf("access denied: there are no credentials for %s/%s: check both names, and %s: %s", a.endpoint, c.container, azureCredentials, e.why)
+	text := fmt.Sprintf("access denied: no credentials found for %s/%s; check the account and container names, and %s: %s",
+		a.endpoint, c.container, azureCredentials, e.why)
 	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text, Renew: e.again}
 }

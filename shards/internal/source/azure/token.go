@@ -85,7 +85,7 @@ func (t *azureTokens) ask(ctx context.Context) (azcore.AccessToken, error) {
 	}
 	token, err := t.chain.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{azureScope}})
 	if err == nil && token.Token == "" {
-		err = errors.New("the token is empty")
+		err = errors.New("the Azure access token is empty")
 	}
 	return token, err
 }

@@ -35,7 +35,7 @@ type azureWrite struct {
 
 func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, over *remote.File) error {
 	if azureRenames().MatchString(key) {
-		return errors.New(`the name of a blob can have no \, and no folder . or ..: choose another`)
+		return errors.New(`invalid blob name: must not contain a backslash, or a "." or ".." path element`)
 	}
 	w := azureWrite{s, container, key, over}
 	parts := remote.PartsOf(content, maxAzureBlocks)

@@ -76,7 +76,7 @@ func (l *googleLogin) whyNone() string {
 	if l.ended() && l.err != nil {
 		return l.err.Error()
 	}
-	return "the metadata server hasn't answered"
+	return "the metadata server has not responded"
 }
 
 // stale reports whether the next request needs another attempt.
@@ -150,15 +150,15 @@ func (t *googleTokens) login() *googleLogin {
 		defer close(l.done)
 		switch {
 		case inFile && err != nil: // the variable may have a key in place of a path
-			l.err = badCredentials("their file can't be read: %v", errors.Unwrap(err))
+			l.err = badCredentials("cannot read the credentials file: %v", errors.Unwrap(err))
 		case inFile:
 			l.token, l.err = t.fromFile(text)
 		case strings.EqualFold(os.Getenv("NO_GCE_CHECK"), "true"):
-			l.err = errors.New("NO_GCE_CHECK is set, and no file has credentials")
+			l.err = errors.New("no credentials file was found, and NO_GCE_CHECK disables the metadata server")
 		default:
 			l.token, l.err = fromMetadata()
 			if l.err != nil && !l.optional {
-				l.err = fmt.Errorf("the credentials can't be renewed: %w: %v", remote.ErrNoAnswer, l.err)
+				l.err = fmt.Errorf("the credentials cannot be renewed: %w: %v", remote.ErrNoAnswer, l.err)
 			}
 		}
 	}()
@@ -195,11 +195,11 @@ func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
 	ctx := context.WithValue(context.Background(), oauth2.HTTPClient, &client)
 	var file struct{ Type google.CredentialsType }
 	if json.Unmarshal(text, &file) != nil || file.Type == "" {
-		return nil, badCredentials("their file isn't JSON with a type")
+		return nil, badCredentials("the credentials file must be JSON with a type field")
 	}
 	credentials, err := google.CredentialsFromJSONWithType(ctx, text, file.Type, googleScope)
 	if err != nil {
-		return nil, badCredentials("their file is malformed, or of an unknown type")
+		return nil, badCredentials("the credentials file is malformed or has an unknown type")
 	}
 	token, err := credentials.TokenSource.Token()
 	if err == nil {
@@ -207,21 +207,22 @@ func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
 	}
 	if answer, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		r := &remote.Refusal{Status: answer.Response.StatusCode, After: remote.RetryAfter(answer.Response)}
-		r.Text = "no token for the credentials: " + remote.Answered(r.Status)
+		r.Text = "failed to get an access token: " + remote.Answered(r.Status)
 		if r.Unavailable() {
 			return nil, r
 		}
-		return nil, badCredentials("they may have expired: %s", strings.TrimSpace(r.Text+" "+answer.ErrorCode))
+		return nil, badCredentials("the credentials may have expired: %s", strings.TrimSpace(r.Text+" "+answer.ErrorCode))
 	}
 	why := err.Error()
 	why = remote.WithoutSecrets(why[:strings.IndexAny(why+"\n", "{<\n")])
 	if strings.Contains(why, `Post "`) || strings.Contains(why, `Get "`) { // the library doesn't wrap a url.Error
-		return nil, fmt.Errorf("no token for the credentials: %w: %s", remote.ErrNoAnswer, why)
+		return nil, fmt.Errorf("failed to get an access token: %w: %s", remote.ErrNoAnswer, why)
 	}
-	return nil, fmt.Errorf("no token for the credentials: %s: %s", adviceGoogleLogin, why)
+	return nil, fmt.Errorf("failed to get an access token: %s; %s", why, adviceGoogleLogin)
 }
 
 // badCredentials returns an error that no further try cures.
 func badCredentials(format string, args ...any) error {
-	return &remote.Refusal{Status: http.StatusUnauthorized, Text: "the credentials don't work: " + adviceGoogleLogin + ": " + fmt.Sprintf(format, args...)}
+	text := "invalid Google Cloud credentials: " + fmt.Sprintf(format, args...) + "; " + adviceGoogleLogin
+	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text}
 }

@@ -73,7 +73,7 @@ func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 	address := gcsURL(cmp.Or(c.api, "/storage/v1"), c.bucket, c.key, c.query)
 	req, err := http.NewRequestWithContext(ctx, c.method, address, strings.NewReader(c.body))
 	if err != nil || req.URL.Host == "" || !web.IsURL(address) {
-		return nil, &remote.Refusal{Text: "STORAGE_EMULATOR_HOST is malformed: write host:port or http://host:port"}
+		return nil, &remote.Refusal{Text: "STORAGE_EMULATOR_HOST is malformed: expected host:port or http://host:port"}
 	}
 	if c.header != nil {
 		req.Header = c.header
@@ -93,14 +93,14 @@ func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 		switch {
 		case r.Status == http.StatusNotFound && (c.key == "" || strings.Contains(message, "bucket does not exist")):
 			r.NoBucket = true
-			r.Text = "no such bucket: " + c.bucket + ": check its name, and STORAGE_EMULATOR_HOST if it is set"
+			r.Text = "no such bucket: " + c.bucket + "; check the bucket name, and STORAGE_EMULATOR_HOST if it is set"
 		case login == nil:
 		case token == "" && errors.Is(r, fs.ErrPermission):
 			r.Renew = g.tokens.renew(login)
-			r.Text = "access denied: there are no credentials: " + adviceGoogleLogin + ": " + login.whyNone()
+			r.Text = "access denied: no credentials found; " + adviceGoogleLogin + ": " + login.whyNone()
 		case r.Status == http.StatusUnauthorized:
 			r.Renew = g.tokens.renew(login)
-			r.Text = "the credentials may have expired: " + adviceGoogleLogin + ": " + r.Text
+			r.Text = "the credentials may have expired; " + adviceGoogleLogin + ": " + r.Text
 		}
 	})
 }
@@ -152,7 +152,7 @@ func readJSON(ctx context.Context, resp *http.Response, into any) error {
 		return err
 	}
 	if err := json.Unmarshal(body, into); err != nil {
-		return fmt.Errorf("the answer isn't one of Google Cloud Storage: %v", err)
+		return fmt.Errorf("invalid response from Google Cloud Storage: %v", err)
 	}
 	return nil
 }
@@ -192,7 +192,7 @@ func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, err
 		return nil, err
 	}
 	if o == (gcsObject{}) { // it would pass for an empty file
-		return nil, errors.New("the answer isn't one of Google Cloud Storage: it describes no object")
+		return nil, errors.New("invalid response from Google Cloud Storage: the object metadata is missing")
 	}
 	header := http.Header{"Etag": {o.Generation}, remote.HeaderCRC32C: {o.CRC32C}}
 	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: o.Size, Body: http.NoBody}, nil

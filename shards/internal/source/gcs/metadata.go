@@ -55,7 +55,7 @@ func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 			case <-ctx.Done():
 			}
 		}
-		return nil, fmt.Errorf("no token from Google's metadata server: %v", err)
+		return nil, fmt.Errorf("failed to get a token from Google's metadata server: %v", err)
 	}
 }
 
@@ -63,7 +63,7 @@ func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 func askMetadata(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/instance/service-accounts/default/token", nil)
 	if err != nil {
-		return nil, errors.New("GCE_METADATA_HOST is malformed: write host:port")
+		return nil, errors.New("GCE_METADATA_HOST is malformed: expected host:port")
 	}
 	req.Header.Set("Metadata-Flavor", "Google")
 	resp, err := transport.RoundTrip(req)
@@ -76,7 +76,7 @@ func askMetadata(ctx context.Context, transport http.RoundTripper, host string) 
 	}
 	var token oauth2.Token
 	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&token) != nil || token.AccessToken == "" || token.ExpiresIn <= 0 {
-		return nil, errors.New("its answer isn't a token")
+		return nil, errors.New("the response does not contain a valid access token")
 	}
 	token.Expiry = time.Now().Add(time.Duration(token.ExpiresIn) * time.Second)
 	return &token, nil

@@ -83,7 +83,7 @@ func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsU
 	resp.Body.Close()
 	session, err := resp.Location()
 	if err != nil {
-		return "", errors.New("the server doesn't begin an upload: check STORAGE_EMULATOR_HOST")
+		return "", errors.New("the server did not return an upload session URL; check STORAGE_EMULATOR_HOST")
 	}
 	return session.String(), nil
 }
@@ -123,7 +123,8 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 		return err
 	}
 	if stored.Size != size || stored.CRC32C != u.crc32c && stored.CRC32C != "" || stored.Generation == "" {
-		return &remote.Refusal{Text: fmt.Sprintf("the server has stored %d bytes with the CRC-32C %q, not %d with %q: remove the object", stored.Size, stored.CRC32C, size, u.crc32c)}
+		return &remote.Refusal{Text: fmt.Sprintf("upload is corrupt: the server stored %d bytes with CRC-32C %q, "+
+			"but expected %d bytes with %q; remove the object", stored.Size, stored.CRC32C, size, u.crc32c)}
 	}
 	u.done = true
 	return nil

@@ -52,7 +52,7 @@ var hubURL = lazy.Regexp(`(?s)^hf://datasets/([^/@?#]+/[^/@?#]+)(?:@(refs/conver
 func parseURL(name string) (r repository, path string, err error) {
 	m := hubURL().FindStringSubmatch(name)
 	if m == nil {
-		return r, "", fmt.Errorf("%s: write hf://datasets/USER/NAME, with a path if you like", name)
+		return r, "", fmt.Errorf("invalid Hub URL %s: expected hf://datasets/USER/NAME, optionally followed by a path", name)
 	}
 	r = repository{m[1], cmp.Or(m[2], "main")}
 	if plain, err := url.PathUnescape(r.revision); err == nil {
@@ -94,7 +94,7 @@ func isHub(u *url.URL) bool {
 func offline() error {
 	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
 		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
-			return fmt.Errorf("%w, and %s is set: read it once without that variable", remote.ErrOffline, name)
+			return fmt.Errorf("%w, and %s is set; unset the variable to download the data", remote.ErrOffline, name)
 		}
 	}
 	return nil
@@ -126,7 +126,8 @@ func (h *Hub) ask(ctx context.Context, address string, into any) (next string, e
 		err = json.NewDecoder(bytes.NewReader(body)).Decode(into)
 		_, syntax := errors.AsType[*json.SyntaxError](err)
 		if _, other := errors.AsType[*json.UnmarshalTypeError](err); syntax || other {
-			return &remote.Refusal{Status: http.StatusNotImplemented, Text: "the answer isn't the Hub's JSON: check HF_ENDPOINT"}
+			return &remote.Refusal{Status: http.StatusNotImplemented, Text: "the response is not valid Hugging Face Hub " +
+				"JSON; check HF_ENDPOINT"}
 		}
 		if err != nil {
 			return remote.NoListing("HF_ENDPOINT")
@@ -144,7 +145,7 @@ func (h *Hub) get(ctx context.Context, c *http.Client, address string, header ht
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return nil, fmt.Errorf("%s is not a URL: check the name and HF_ENDPOINT", redact.Path(address))
+		return nil, fmt.Errorf("%s is not a valid URL; check the dataset name and HF_ENDPOINT", redact.Path(address))
 	}
 	req.Header = header
 	if !isHub(req.URL) {
@@ -177,9 +178,10 @@ func hubAdvice(resp *http.Response, token string) (text string) {
 	}
 	switch status := resp.StatusCode; {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
-		text += ": check the name; if the data set is private or gated, or the token has expired, set HF_TOKEN or run hf auth login"
+		text += "; check the dataset name; " +
+			"if the dataset is private or gated, or the token has expired, set HF_TOKEN or run hf auth login"
 	case status == http.StatusTooManyRequests && token == "":
-		text += ": the Hub allows more requests with HF_TOKEN"
+		text += "; set HF_TOKEN to get a higher rate limit"
 	}
 	return text
 }

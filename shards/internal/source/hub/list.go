@@ -197,7 +197,7 @@ func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []e
 		case first && err != nil:
 			return nil, err
 		case err != nil:
-			return nil, remote.NotMissing(fmt.Errorf("a later page of the listing: %w", err))
+			return nil, remote.NotMissing(fmt.Errorf("failed to fetch the next page of the file listing: %w", err))
 		case page == nil || slices.ContainsFunc(page, listedEntry.malformed):
 			return nil, fault.MarkUnreadable(remote.NoListing("HF_ENDPOINT"))
 		}
@@ -245,7 +245,8 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 		return nil, err
 	}
 	if len(info.Siblings) >= maxSiblings {
-		remote.Warnf(ctx, "the listing of %s may be incomplete, since the mirror has no pages for so many files: check the number of rows, or set HF_ENDPOINT to another server", s.set)
+		remote.Warnf(ctx, "the file listing of %s may be incomplete because the mirror does not support pagination; "+
+			"check the number of rows, or set HF_ENDPOINT to a different server", s.set)
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)

@@ -124,7 +124,7 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 	if err != nil {
 		return ranges, nil // range requests can resume after a slow connection breaks off
 	} else if int64(len(content)) != f.Size {
-		return nil, fmt.Errorf("%w: it had %d bytes", remote.ErrChanged, f.Size)
+		return nil, fmt.Errorf("%w: the size is no longer %d bytes", remote.ErrChanged, f.Size)
 	}
 	if sum := remote.ChecksumOf(listedHeader(f)); sum != nil {
 		sum.Write(content)
@@ -169,7 +169,7 @@ func hubTag(resp *http.Response) string {
 // That happens after a push to a mirror that doesn't name commits.
 func sameObject(f remote.File, tag string) error {
 	if tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`); len(tag) == len(f.Tag) && tag != f.Tag {
-		return fmt.Errorf("%w: it had the tag %q, and has %q", remote.ErrChanged, f.Tag, tag)
+		return fmt.Errorf("%w: expected ETag %q, but got %q", remote.ErrChanged, f.Tag, tag)
 	}
 	return nil
 }

@@ -64,7 +64,8 @@ func renewToken(ctx context.Context, file string, done chan<- struct{}) {
 	renew.Env = append(os.Environ(), "HF_HUB_DISABLE_UPDATE_CHECK=1")
 	failed := renew.Run() != nil || expiresSoon(file)
 	if failed && ctx.Err() == nil { // a closed table gets no warnings
-		remote.Warnf(ctx, "the Hub token in %s expires, and the command hf didn't renew it: run hf auth login, or set HF_TOKEN", file)
+		remote.Warnf(ctx, "the Hub token in %s expires soon, and the hf command did not renew it; "+
+			"run hf auth login, or set HF_TOKEN", file)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-const adviceVirtualHost = "if the store needs the bucket in its host name, run aws configure set s3.addressing_style virtual"
+const adviceVirtualHost = "if the server requires virtual-hosted-style URLs, run aws configure set s3.addressing_style virtual"
 
 // usePathStyle reports whether a request has the bucket in its path, and not in the host name. The
 // AWS tools take that from the profile's addressing_style, which the SDK for Go doesn't read.
@@ -34,7 +34,7 @@ func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 		return false
 	case "", "auto":
 	default:
-		remote.Warnf(ctx, "the AWS profile %s has an unknown addressing_style, which is ignored: write virtual, path or auto", profile)
+		remote.Warnf(ctx, "the AWS profile %s has an unknown addressing_style, which is ignored; use virtual, path or auto", profile)
 	}
 	return ownEndpoint
 }

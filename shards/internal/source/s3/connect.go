@@ -69,7 +69,7 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	case err == nil:
 		s.signed = true
 	case s.signed:
-		return nil, fmt.Errorf("the credentials can't be renewed: %v", c.nobody)
+		return nil, fmt.Errorf("the credentials cannot be renewed: %v", c.nobody)
 	default:
 		s.misses++
 		cfg.Credentials = aws.AnonymousCredentials{}
@@ -121,7 +121,8 @@ func (c *connection) secrets(ctx context.Context) []string {
 // credentialError returns an error of the SDK without the secrets that it may quote.
 func credentialError(err error) error {
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
-		return errors.New("the profile's credential_process failed, or printed malformed credentials: run it to see why")
+		return errors.New("the AWS profile's credential_process failed or printed malformed credentials; " +
+			"run it manually to see the error")
 	}
 	return err
 }

@@ -164,13 +164,13 @@ func (l *s3Listing) parse(body []byte) error {
 		return err
 	}
 	if l.XMLName.Local != "ListBucketResult" && l.IsTruncated == nil { // some stores have another name for it
-		return errors.New("not a listing")
+		return errors.New("the response is not a bucket listing")
 	}
 	keys := []*string{&l.NextMarker}
 	for i := range l.Contents {
 		o := &l.Contents[i]
 		if o.Key == "" || o.Size == nil || *o.Size < 0 {
-			return errors.New("an object has no key or size")
+			return errors.New("an object in the bucket listing has no key or size")
 		}
 		keys = append(keys, &o.Key)
 	}
@@ -227,9 +227,9 @@ func (l *s3Listing) next(at s3Position) (s3Position, error) {
 	case l.NextMarker != "":
 		return s3Position{byMarker, l.NextMarker}, nil
 	case last == "":
-		return at, remote.Incomplete("a truncated page is empty, and has no token for the next one")
+		return at, remote.Incomplete("a truncated listing page is empty and has no continuation token")
 	case !slices.IsSorted(l.keys()): // the missing keys needn't follow the last one
-		return at, remote.Incomplete("a truncated page isn't sorted, and has no token for the next one")
+		return at, remote.Incomplete("a truncated listing page is not sorted and has no continuation token")
 	case at.by == byMarker:
 		return s3Position{byMarker, last}, nil
 	default:

@@ -97,7 +97,7 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 	switch {
 	case code == "NoSuchBucket":
 		r.NoBucket = true
-		r.Text = "no such bucket: " + bucket + ": check its name, and AWS_ENDPOINT_URL if it isn't one of AWS"
+		r.Text = "no such bucket: " + bucket + "; check the bucket name, and AWS_ENDPOINT_URL if the bucket is not hosted on AWS"
 	case code == "BadDigest", code == "XAmzContentSHA256Mismatch", code == "IncompleteBody", code == "RequestTimeout", code == "OperationAborted":
 		r.Again = true
 	case code == codeConflict:
@@ -109,20 +109,21 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 		r.Text = remote.AdviceReadOnly + r.Text
 	case code == "InvalidObjectState": // it is in an archive, which the message says
 	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed":
-		r.Text = "wrong region: set AWS_REGION to the region of the bucket " + bucket + ": " + r.Text
+		r.Text = "wrong region; set AWS_REGION to the region of the bucket " + bucket + ": " + r.Text
 	case errors.Is(r, fs.ErrPermission) && c.nobody != nil:
 		r.Renew = s.renew(c)
-		r.Text = fmt.Sprintf("access denied: there are no credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: %v", c.nobody)
+		r.Text = fmt.Sprintf("access denied: no credentials found: %v; "+
+			"set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", c.nobody)
 	case strings.Contains(code, "Expired"), code == "TokenRefreshRequired",
 		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"): // the answer to HEAD has only a status
 		r.Renew = s.renew(c)
-		r.Text = "the credentials may have expired: renew them, or use a profile or role that renews itself: " + r.Text
+		r.Text = "the credentials may have expired; renew them, or use a profile or role that refreshes automatically: " + r.Text
 	case c.Options().UsePathStyle && refusesPathStyle(code):
-		r.Text += ": " + adviceVirtualHost
+		r.Text += "; " + adviceVirtualHost
 	case status == http.StatusForbidden:
-		r.Text = remote.AdviceDenied(verb) + r.Text + ": check the keys and their permissions"
+		r.Text = remote.AdviceDenied(verb) + r.Text + "; check the access keys and their permissions"
 		if !requesterPays() {
-			r.Text += " (if the requester pays for this bucket, set AWS_REQUEST_PAYER=requester)"
+			r.Text += " (for a Requester Pays bucket, set AWS_REQUEST_PAYER=requester)"
 		}
 	}
 	return r

@@ -194,7 +194,8 @@ func (w *s3Write) abort(ctx context.Context, id *string) {
 		return err
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		remote.Warnf(ctx, "%s: the parts of a failed upload stay in the bucket until you or a lifecycle rule abort it: %v", w.url(), err)
+		remote.Warnf(ctx, "%s: failed to abort a multipart upload: %v; "+
+			"its parts stay in the bucket until you or a lifecycle rule abort it", w.url(), err)
 	}
 }
 

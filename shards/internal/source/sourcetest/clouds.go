@@ -27,7 +27,7 @@ func init() {
 // No test can reach Google, the metadata server or the user's credentials.
 func init() {
 	gcs.Endpoint = ""
-	gcs.Metadata = func() (*oauth2.Token, error) { panic("a test asks the metadata server") }
+	gcs.Metadata = func() (*oauth2.Token, error) { panic("tests must not contact the metadata server") }
 	os.Setenv("CLOUDSDK_CONFIG", os.DevNull)
 	for _, name := range []string{"GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CLOUD_QUOTA_PROJECT", "STORAGE_EMULATOR_HOST"} {
 		os.Unsetenv(name)

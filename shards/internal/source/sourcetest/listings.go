@@ -34,7 +34,7 @@ func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 		for _, p := range paths {
 			ctx, said := Warned(t)
 			files, err := source.ListAll(ctx, dir+p)
-			if err != nil || NamesBelow(dir, files) != "a.bin" || strings.Count(said.String(), dir+key+" is left out") != 1 {
+			if err != nil || NamesBelow(dir, files) != "a.bin" || strings.Count(said.String(), dir+key+" is skipped") != 1 {
 				t.Errorf("%s beside %s: %v, %v, and the warnings %q", p, key, files, err, said)
 			}
 		}

@@ -31,11 +31,11 @@ func (w *Server) Request(ctx context.Context, method string, f remote.File, off,
 		switch resp.StatusCode {
 		case http.StatusUnauthorized, http.StatusForbidden:
 			if req.URL.RawQuery != "" {
-				return ": the signature may have expired: sign the URL again"
+				return ": the signature may have expired; sign the URL again"
 			}
-			return ": sign the URL, or download the file and read the copy"
+			return "; use a signed URL, or download the file and read the local copy"
 		case http.StatusNotFound:
-			return ": check the URL"
+			return "; check the URL"
 		}
 		return ""
 	})
@@ -46,11 +46,13 @@ func CheckURL(address string) error {
 	name := Name(address)
 	u, err := url.Parse(address)
 	if err != nil { // it may quote the password
-		return fmt.Errorf("%s is not a URL: check its port, and escape special characters, as in %%2F for / and %%25 for %%", name)
+		return fmt.Errorf("%s is not a valid URL; check the port, and escape special characters, "+
+			"such as %%2F for / and %%25 for %%", name)
 	} else if u.Host == "" {
-		return fmt.Errorf("%s is not a URL: it has no host", name)
+		return fmt.Errorf("%s is not a valid URL: the host is missing", name)
 	} else if strings.HasSuffix(u.Path, "/") || u.Path == "" || strings.Contains(u.Path, "*") {
-		return fmt.Errorf("%s: a web server doesn't list its files: name them, as in https://host/train-{000..099}.tar", name)
+		return fmt.Errorf("%s: cannot list files on a web server; "+
+			"specify them explicitly, as in https://host/train-{000..099}.tar", name)
 	}
 	return nil
 }

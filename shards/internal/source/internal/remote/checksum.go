@@ -99,15 +99,16 @@ func (m *checksumMismatch) settled() bool {
 }
 
 func (m *checksumMismatch) Error() string {
-	facts := fmt.Sprintf("the stored property %s is %s, and the bytes have %s", m.header, m.want, m.got)
+	facts := fmt.Sprintf("the stored checksum %s is %s, but the downloaded data has %s", m.header, m.want, m.got)
 	cure := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
 	switch {
 	case !m.settled():
-		return fmt.Sprintf("damaged on its way: %s: if that happens again, the property may be wrong: %s", facts, cure)
+		return fmt.Sprintf("data was corrupted in transit: %s; if this happens again, the stored checksum may be wrong; %s",
+			facts, cure)
 	case m.header == headerMD5:
-		return fmt.Sprintf("%s in %d downloads, so the property is stale, unless the file is damaged on its way each time: %s", facts, m.downloads, cure)
+		return fmt.Sprintf("%s in %d downloads, so the stored checksum is probably stale; %s", facts, m.downloads, cure)
 	default:
-		return fmt.Sprintf("damaged on its way or in the store: %s in %d downloads: %s", facts, m.downloads, cure)
+		return fmt.Sprintf("data was corrupted in transit or in storage: %s in %d downloads; %s", facts, m.downloads, cure)
 	}
 }
 

@@ -51,9 +51,9 @@ func classify(err error, late, reachable, fallback bool) failureKind {
 
 // These errors mark failures of the network.
 var (
-	ErrNoAnswer = errors.New("no answer")
+	ErrNoAnswer = errors.New("no response from the server")
 	ErrNoHost   = errors.New("no such host")
-	ErrBroken   = errors.New("the connection broke off")
+	ErrBroken   = errors.New("the connection was interrupted")
 )
 
 // limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
@@ -94,7 +94,7 @@ func (r *Refusal) Error() string { return r.Text }
 
 // Answered returns the start of the error for an HTTP status.
 func Answered(status int) string {
-	text := fmt.Sprintf("the server answers %d %s", status, http.StatusText(status))
+	text := fmt.Sprintf("the server returned %d %s", status, http.StatusText(status))
 	if status == http.StatusRequestedRangeNotSatisfiable {
 		text = ErrChanged.Error() + ": " + text
 	}
@@ -185,7 +185,7 @@ func Unanswered(err error) error {
 		return fmt.Errorf("%w: %w", ErrNoHost, dns)
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return fmt.Errorf("%w: if the server has a private certificate authority, set SSL_CERT_FILE", err)
+		return fmt.Errorf("%w; if the server uses a private certificate authority, set SSL_CERT_FILE", err)
 	}
 	if errors.Is(err, ErrChanged) || errors.Is(err, ErrBadRedirect) { // from a redirect
 		return err
@@ -197,13 +197,13 @@ func Unanswered(err error) error {
 }
 
 // ErrBadRedirect marks a redirect that can't be followed.
-var ErrBadRedirect = errors.New("the server redirects to a malformed URL, or in a loop")
+var ErrBadRedirect = errors.New("redirect loop or malformed redirect URL")
 
 // ErrOffline marks a request that wasn't sent, because the user has asked to work offline.
-var ErrOffline = errors.New("it isn't in the cache")
+var ErrOffline = errors.New("the requested data is not in the cache")
 
 // ErrTaken means that the condition of a write doesn't hold.
-var ErrTaken = errors.New("another object has this name")
+var ErrTaken = errors.New("an object with this name already exists")
 
 // NotMissing returns an error that doesn't wrap fs.ErrNotExist, so it can't mean a missing object.
 func NotMissing(err error) error {
@@ -220,20 +220,20 @@ func IsMissing(err error) bool {
 }
 
 // ErrNoRanges means that the server has ignored the header Range.
-var ErrNoRanges = errors.New("the server doesn't send parts of files")
+var ErrNoRanges = errors.New("the server does not support range requests")
 
 // checkAddress returns the error for a URL whose host doesn't exist, with what to check.
 func checkAddress(url string, err error) error {
 	if s, exact := scheme.Of(url); exact && s.Endpoint != "" {
-		return fmt.Errorf("%w: check the URL, and %s", err, s.Endpoint)
+		return fmt.Errorf("%w; check the URL and %s", err, s.Endpoint)
 	}
-	return fmt.Errorf("%w: check the URL", err)
+	return fmt.Errorf("%w; check the URL", err)
 }
 
 // ErrChanged marks a file whose size or tag differs from the listing.
-var ErrChanged = errors.New("changed since it was listed")
+var ErrChanged = errors.New("file has changed since it was listed")
 
 // NoFiles returns the error for a path that stands for no files.
 func NoFiles(path string) error {
-	return fmt.Errorf("%s: no files: %w", path, fs.ErrNotExist)
+	return fmt.Errorf("%s: no files found: %w", path, fs.ErrNotExist)
 }

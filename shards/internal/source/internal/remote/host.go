@@ -51,6 +51,6 @@ func (h *Host) works(ctx context.Context) {
 	defer h.mu.Unlock()
 	if h.down {
 		h.down = false
-		Warnf(ctx, "%s answers again", h.name)
+		Warnf(ctx, "%s is available again", h.name)
 	}
 }

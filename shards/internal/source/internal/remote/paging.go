@@ -43,14 +43,14 @@ func (p *Paging) Add(name string, isDir bool) bool {
 // Turn ends the current page. next is the token or URL of the next one, or "" after the last.
 func (p *Paging) Turn(next string) error {
 	if p.tokens[next] || p.repeated && !p.advanced {
-		return Incomplete("the server sends the same page again")
+		return Incomplete("the server returned the same page twice")
 	}
 	p.idle++
 	if p.advanced {
 		p.idle = 0
 	}
 	if p.idle >= maxIdlePages {
-		return Incomplete(fmt.Sprintf("the server has sent %d pages in a row without a file", p.idle))
+		return Incomplete(fmt.Sprintf("the server returned %d consecutive pages without any files", p.idle))
 	}
 	p.tokens[next] = true
 	p.advanced, p.repeated = false, false
@@ -58,16 +58,17 @@ func (p *Paging) Turn(next string) error {
 }
 
 // ErrIncomplete marks a listing that can't be followed to its end.
-var ErrIncomplete = errors.New("the listing is incomplete")
+var ErrIncomplete = errors.New("the file listing is incomplete")
 
 // Incomplete returns an ErrIncomplete with a reason and advice.
 func Incomplete(why string) error {
-	return fmt.Errorf("%w: %s: check the server and any proxy before it, or name the files, as in train-{000..099}.tar", ErrIncomplete, why)
+	return fmt.Errorf("%w: %s; check the server and any proxy, or specify the files explicitly, as in train-{000..099}.tar",
+		ErrIncomplete, why)
 }
 
 // NoListing returns the error for an answer that has the status 200, and isn't a whole page. It
 // doesn't quote the answer, which may repeat the request with its signature.
 func NoListing(check string) error {
-	text := "the server's answer isn't a listing, or is truncated: check " + check + ", and any proxy"
+	text := "the server returned an invalid or truncated file listing; check " + check + " and any proxy"
 	return &Refusal{Status: http.StatusOK, Text: text, doubt: true}
 }

@@ -84,7 +84,7 @@ func deadlineOf(ctx context.Context) time.Duration {
 // the store's fault.
 func timedOut(err error, timeout time.Duration) error {
 	const option = "Options.Timeout"
-	return fmt.Errorf("%w; waiting ends after %v, which %s sets", err, timeout, option)
+	return fmt.Errorf("%w; gave up at the timeout of %v (set by %s)", err, timeout, option)
 }
 
 // Try calls do, which sends a request for the URL name, until it succeeds or retrying is of no use.
@@ -132,7 +132,7 @@ func Try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 func explainFailure(ctx context.Context, name string, err error, late bool) error {
 	switch {
 	case late:
-		return fmt.Errorf("%w in time after %v", ErrNoAnswer, deadlineOf(ctx))
+		return fmt.Errorf("%w: request timed out after %v", ErrNoAnswer, deadlineOf(ctx))
 	case errors.Is(err, ErrNoHost) && !isNested(ctx): // else the outer Try adds the advice
 		return checkAddress(name, err)
 	}
@@ -209,7 +209,7 @@ func (b *backoff) requestedWait(ctx context.Context, err error, r *Refusal) (pau
 		return 0, err
 	}
 	if b.hasUserTimeout() && elapsed+r.After > b.timeout() {
-		return 0, timedOut(fmt.Errorf("%w (it asks for a wait of %v)", err, r.After), b.timeout())
+		return 0, timedOut(fmt.Errorf("%w (the server asked to retry after %v)", err, r.After), b.timeout())
 	}
 	warnWait(ctx, r)
 	pause = r.After + time.Second + rand.N(minWait) // servers round to seconds

@@ -51,7 +51,7 @@ func CleaningUp(ctx context.Context) (context.Context, context.CancelFunc) {
 func NewUpload(ctx context.Context, method, url string, content *io.SectionReader) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
-		return nil, errors.New("the address of the store is malformed") // err may quote a signature
+		return nil, errors.New("the object storage URL is malformed") // err may quote a signature
 	}
 	if content.Size() > 0 {
 		req.ContentLength = content.Size()
@@ -91,11 +91,11 @@ func ReadAnswer(ctx context.Context, resp *http.Response) ([]byte, error) {
 
 // The advice of all stores.
 const (
-	AdviceFull     = "the store is full, or its quota is used up: make room, or choose another place: "
-	AdviceReadOnly = "the store is read-only: choose another place: "
+	AdviceFull     = "the object storage is full or over quota; free some space, or choose a different location: "
+	AdviceReadOnly = "the object storage is read-only; choose a different location: "
 )
 
 // AdviceDenied returns the advice for credentials that lack the right to read, write or delete.
 func AdviceDenied(verb string) string {
-	return "access denied: these credentials may not " + verb + " it: "
+	return "access denied: the credentials do not have " + verb + " permission: "
 }

@@ -50,6 +50,6 @@ func warnWait(ctx context.Context, r *Refusal) {
 	defer s.mu.Unlock()
 	if now := time.Now(); !now.Before(s.quiet) {
 		s.quiet = now.Add(max(r.After, MaxWait))
-		Warnf(ctx, "waiting %v for a rate limit: %v", r.After.Round(time.Second), r)
+		Warnf(ctx, "waiting %v because of a rate limit: %v", r.After.Round(time.Second), r)
 	}
 }

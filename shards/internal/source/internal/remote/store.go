@@ -55,7 +55,7 @@ func SplitURL(url string) (bucket, key string) {
 // Fresh checks a page of the listing of prefix, and returns it without the entries of earlier pages.
 func (p Page) Fresh(prefix string, progress *Paging) (Page, error) {
 	outside := func(key string) error {
-		return Incomplete(fmt.Sprintf("the server lists %q, which doesn't begin with %q", key, prefix))
+		return Incomplete(fmt.Sprintf("the server listed key %q, which does not have the requested prefix %q", key, prefix))
 	}
 	kept := Page{Next: p.Next}
 	for _, o := range p.Objects {
