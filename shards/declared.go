@@ -13,11 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// Declare returns the types that the source of a copy declares. columns are those of a table with
-// Options.Whole, and classes has their class names. It is plumbing for convert and the Python package.
+// Declare returns the column types that the source of a copy declares. It is used by convert and the Python package.
+// columns must come from a table opened with Options.Whole, and classes maps column names to class names.
 //
-// Such columns don't tell the types in nested values, or whether bytes are UUIDs. If there are any, Declare calls each function in
-// inFiles, which returns [DeclaredInFiles] for one path of the table. The first that has a key decides.
+// Such columns do not describe the types inside nested values, or whether binary values are UUIDs. If that information
+// is needed, Declare calls each function in inFiles, which must return [DeclaredInFiles] for one path of the table.
+// The first result that contains a key determines its type.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
@@ -69,11 +70,11 @@ func dropOtherNotes(t, other *coltype.Type) {
 	}
 }
 
-// DeclaredInFiles returns the types of the keys in the first file of a data set. It is plumbing, like [Declare].
+// DeclaredInFiles returns the types of the keys in the first file of a dataset, for use with [Declare].
 //
-// Arrow and Parquet have a schema. For other formats, the columns that batches have for the first rows say
-// which values are JSON there, and which numbers are floats. Values tell their own types, so if the file
-// can't be read twice, as a pipe can't, the result is just nil.
+// For Arrow and Parquet, the types come from the schema. For other formats, the batch columns of the first rows
+// determine which values are JSON and which numbers are floats. If the file cannot be read twice, such as a pipe,
+// the result is nil. That is not an error, because each value also carries its own type.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func DeclaredInFiles(path string, opts Options) []coltype.Type {

@@ -11,11 +11,11 @@ import (
 
 // This file lets the processes of Python's write divide uncounted files among them.
 
-// Listing describes the files of a data set. It is plumbing for the Python package.
+// Listing describes the files of a dataset. It is used by the Python package.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Listing struct {
-	// Uncounted says that [Open] would read all files to count their rows.
+	// Uncounted reports whether [Open] would have to read all files to count their rows.
 	Uncounted bool
 	Files     int
 	Bytes     int64
@@ -24,7 +24,7 @@ type Listing struct {
 	Stamp     string // see Origin.Stamp
 }
 
-// List finds the files of a data set as [Open] does, and decodes none. It is plumbing for the Python package.
+// List finds the files of a dataset as [Open] does, without decoding them. It is used by the Python package.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func List(path string, opts Options) (Listing, error) {
@@ -46,12 +46,11 @@ func List(path string, opts Options) (Listing, error) {
 	return l, err
 }
 
-// OpenExact is [OpenStream] with Options.Whole, for rows that must equal those of [Open]. A later row that
-// would give a table another column or a wider type is an error, and so is a lost or damaged file. It is
-// plumbing for the Python package.
+// OpenExact is like [OpenStream] with Options.Whole, but guarantees the same rows as [Open]. It is used by the Python
+// package. A later row that would add a column or widen a type is an error, and so is a missing or corrupt file.
 //
-// known is nil, or the result of [Stream.Known] for the same uncounted files and options. Then no rows
-// are read before a scan, and Head returns nil.
+// known is either nil or the result of [Stream.Known] for the same uncounted files and options. If it is not nil,
+// no rows are read before a scan, and Head returns nil.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
@@ -66,7 +65,7 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 	return newStream(path, opts, forTable, cfg)
 }
 
-// Known returns what the stream has learned from its first rows, for [OpenExact]. Its format may change
+// Known returns the column information inferred from the first rows, for [OpenExact]. Its format may change
 // between releases.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.

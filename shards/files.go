@@ -9,9 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 )
 
-// Files yields the name and the size of each data file, in the order of the rows. They are the same
-// on every machine, with or without an index. Names are relative to the directory or prefix of the
-// data set, or to the folder of a pattern's first match.
+// Files yields the name and size of each data file, in row order. The results are the same on every machine,
+// with or without an index. Names are relative to the dataset's directory or prefix or, for a glob pattern,
+// to the directory of the first match.
 func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
 
 func filesOf(found *discover.Found) iter.Seq2[string, int64] {

@@ -25,40 +25,42 @@ import (
 
 // IndexOptions configure WriteIndex.
 type IndexOptions struct {
-	// Options say how to read the data. The index stores those that decide the rows, such as
-	// Split, Tokens and Types. It has all columns.
+	// Options specify how to read the data. The index stores the options that determine the rows, such as
+	// Split, Tokens and Types. It always covers all columns.
 	Options
-	// Part and Parts divide the work among processes, which share the directory of a local index.
-	// Part is from 0 to Parts-1. If Parts is 0, one process does all.
+	// Part and Parts divide the work among processes. For a local index, they must all share its directory.
+	// Part ranges from 0 to Parts-1. If Parts is 0, one process does all the work.
 	Part, Parts int
-	// Lengths names columns of lists, which are read to store what Table.StoredLengths returns.
-	// What a Writer has stored is kept in any case.
+	// Lengths lists the list columns whose sequence lengths are measured and stored for [Table.StoredLengths].
+	// Lengths that a Writer has already stored are always kept.
 	Lengths []string
 }
 
-// WriteIndex writes an index of the data set at path to a local file, or to a URL such as
-// s3://bucket/train.index. Open takes that file, or a copy of it, in place of path, and touches no data
-// file until its rows are read, except for token files that it maps in place.
-// An index in an object store reads only files of its own bucket.
+// WriteIndex writes an index of the dataset at path, so that the dataset can be opened without listing files or
+// counting rows. file is a local path or a URL such as s3://bucket/train.index. Pass the index, or a copy of it,
+// to [Open] instead of path. Open then does not access a data file until its rows are read, except for token files,
+// which it memory-maps in place.
 //
-// WriteIndex stores no rows. If it is interrupted, the next call resumes. It replaces
-// an older index, and no other file. With several parts, the last one that ends writes the file,
-// and complete is false for the others.
+// An index contains no rows. If WriteIndex is interrupted, the next call resumes the work. It overwrites an older
+// index, but never any other file. With several parts, the last part to finish writes the file, and complete is
+// false for the others.
 //
-// It reads the headers and footers of Parquet, Arrow, numpy, IDX and token files, the listing, captions and
-// metadata of a folder, and the list and first shard of data that has an index.json or a shard list. It
-// reads all of other files, and of local ones for their checksums.
+// For Parquet, Arrow, NumPy, IDX and token files, WriteIndex reads the headers and footers. For a media directory, it
+// reads the listing, captions and metadata. For data with an index.json or a shard list, it reads that list and the
+// first shard. Other files are read in full, and so are all local files, to compute their checksums.
 //
-// An index of remote files reads the same URLs. An index of local files looks for them at the same relative
-// path, then beside itself, and then, unless it is remote, at their original path. It stores that path, but
-// no password or signature. Those in the URL of a remote index are also sent for its files.
+// An index of remote files refers to their original URLs. An index of local files looks for them at the same relative
+// path, then next to the index, and finally, unless the index is remote, at their original path. An index in object
+// storage can only refer to files in the same bucket. The index stores the original path, but no password or
+// signature. If the URL of a remote index contains these, they are also sent in requests for its data files.
 //
-// A file that differs from the index is an error, before any of its rows are delivered. Files are compared
-// by size and row count, and by these:
+// If a file does not match the index, reading fails before any of its rows are returned. Files are compared
+// by size and row count, and also as follows:
 //
-//   - A file that was remote: its ETag or generation, or else Last-Modified. So a copy needs its own index.
-//   - A local file: its modification time, and if that differs, its checksum.
-//   - A file that was uploaded later: its checksum, or the checksum of its last 4 KiB until all of it is fetched.
+//   - Remote files are compared by ETag or generation, or else by Last-Modified, so a copy requires its own index.
+//   - Local files are compared by modification time and, if that differs, by checksum.
+//   - Files uploaded after indexing are compared by checksum. Until a whole file has been fetched, only its
+//     last 4 KiB are checked.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
 	if err := disk.CheckTarget(file); err != nil {
 		return false, fmt.Errorf("shards: %w", err)

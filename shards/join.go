@@ -15,13 +15,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Join makes one table of several that Writers have written, perhaps in several
-// processes. It moves their shards to the directory dir, which must be on the same file
-// system, and writes index.json there. If other files have these names, it moves nothing, and
-// the error wraps fs.ErrExist.
+// Join combines several tables into one. The tables must have been written by a [Writer], possibly in different
+// processes. Join moves their shards to the directory dir, which must be on the same file system, and writes
+// index.json there. The caller is responsible for removing the original directories afterwards.
 //
-// If Join is interrupted, call it again. Several processes may do so at the same time. The
-// caller removes the directories of the tables, which then have no shards.
+// If Join is interrupted, call it again. Several processes may do so at the same time. If Join would overwrite
+// unrelated files, it moves nothing and returns an error that wraps fs.ErrExist.
 func Join(dir string, tables ...string) error {
 	if err := join(dir, tables); err != nil {
 		return fmt.Errorf("shards: %w", err)

@@ -11,9 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 )
 
-// LengthsIn returns the lengths of the rows first to end-1 in a column of lists, after
-// Options.MaxLength and before padding. It needs only the shards that have these rows, and
-// may run while others call Read.
+// LengthsIn returns the lengths of rows first to end-1 in a list column, after truncation to Options.MaxLength
+// and before padding. It accesses only the shards that contain these rows, and may be called concurrently with Read.
 func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
 	i, err := t.listColumn(column)
 	if err != nil {
@@ -37,9 +36,9 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 	return lengths, nil
 }
 
-// StoredLengths returns a function that says how many rows of a shard have each length in a
-// column of lists. Shards are those of Rows, and lengths those of LengthsIn. Neither function
-// reads a data file: counts is nil if the lengths weren't stored. Several goroutines may call it.
+// StoredLengths returns a function that gives the histogram of sequence lengths in one shard of a list column, as a map
+// from length to row count. Shards are numbered as in [Table.Rows], and lengths are defined as in [Table.LengthsIn].
+// The function is safe for concurrent use. No data file is read, so counts is nil if the lengths were not stored.
 func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(shard int) (map[int]int, error), err error) {
 	i, err := t.listColumn(column)
 	if err != nil {

@@ -11,11 +11,10 @@ import (
 // locator implements Table.Locate for a row that exists.
 type locator func(row int) (file string, rowThere int, err error)
 
-// Locate returns the file that has a row, and the number of the row in that file. It counts from 0,
-// and bad rows that were left out count too. In a folder of images or other media, each row has
-// its own file, so the number is 0.
+// Locate returns the file that contains a row, and the zero-based position of the row in that file. Skipped bad rows
+// count toward the position. In a directory of images or other media, each row has its own file, so the position is 0.
 //
-// The first call for a file that may have had bad rows reads the file again, to find them.
+// If a file may contain bad rows, the first call for that file reads it again to find them.
 func (t *Table) Locate(row int) (file string, rowThere int, err error) {
 	if t.locate == nil {
 		return "", 0, fmt.Errorf("shards: Table.Locate is not supported for the rows of a stream; use Stream.Locate")
@@ -29,8 +28,8 @@ func (t *Table) Locate(row int) (file string, rowThere int, err error) {
 	return file, rowThere, nil
 }
 
-// Locate is Table.Locate for a row of one of the Files, which is counted as in a Span. A Scanner of
-// the stream must have passed the row.
+// Locate is like [Table.Locate] for a row in one of [Stream.Files], numbered as in a [Span]. A Scanner of
+// the stream must already have read past the row.
 func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	return s.inner.Locate(name, row)
 }

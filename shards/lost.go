@@ -12,22 +12,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// LostError is the error for rows whose file is gone, while its store still has other files of the
-// table. An outage, a refusal of access, a missing bucket and an unmounted folder give other errors.
+// LostError is returned for rows whose file no longer exists, while other files of the table still do.
+// An outage, denied access, a missing bucket and an unmounted directory cause different errors.
 //
-// The other rows keep their numbers, and can be read. Package pipeline replaces the lost ones, as
-// far as Options.SkipBad allows.
+// The remaining rows keep their indices and can still be read. Package pipeline replaces lost rows with other rows,
+// up to the limit set by Options.SkipBad. With the sampling orders "shuffled" and "torch", replacements come from all
+// other shards. With other orders, they come from a single shard, chosen again in each epoch, so that a machine
+// downloads only one shard in place of the lost one. A replacement comes from the same source of a mixture, and
+// respects selections and weights.
 //
-// Small files that are fetched together are lost together: in a remote folder of media, up to 128 MiB. With
-// the orders "shuffled" and "torch", rows of all other shards replace them. Other orders take the rows of
-// one other shard, chosen anew in each epoch, so that a machine downloads one shard in place of the lost
-// one. A replacement comes from the same source of a mixture, and obeys selections and weights. Packed rows
-// can be replaced only if the machine has packed the data before, or if the lengths are stored. Rows of
-// buckets can't be replaced.
+// Small files that are fetched together are lost together, up to 128 MiB in a remote media directory. Packed rows
+// can be replaced only if the machine has packed the data before, or if the sequence lengths are stored. Rows that
+// are grouped into buckets cannot be replaced.
 type LostError struct {
 	Table *Table
 	File  string
-	// First and End say that the rows from First to End-1 are lost. They include those of small
+	// The rows from First to End-1 are lost. This range includes the rows of small
 	// files that are decoded together with File.
 	First, End int
 	Err        error

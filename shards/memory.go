@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// OpenPart returns a table in memory, with a copy of some rows. It is plumbing for package shards/records.
+// OpenPart returns an in-memory table with a copy of the rows of part. It is used by package shards/records.
 func OpenPart(part format.Part, opts Options) (*Table, error) {
 	opts = opts.withDefaults()
 	if opts.Whole || opts.retyping().Any() {

@@ -19,34 +19,39 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Open opens a data set: a file, a directory, a pattern such as train/*.parquet, or a URL
-// such as s3://bucket/train/ or hf://datasets/user/name. The caller closes the Table.
+// Open opens a dataset for random access. path is a file, a directory, a glob pattern such as train/*.parquet,
+// a URL such as s3://bucket/train/ or hf://datasets/user/name, or an index written by [WriteIndex].
+// The caller must close the Table.
 //
-// Arrow files of this machine are memory-mapped in place. In a directory, these are the files
-// that end in .arrow, ordered by name. They must have the same columns. If there is an
-// index.json beside a shard, the shard must match it. A directory with such an index, local
-// or remote, has only the listed shards; Options.Warn names what is left out. Open also maps
-// what Dataset.save_to_disk of Python's datasets has written: the files that state.json lists,
-// in that order.
+// Local Arrow files are memory-mapped in place. Most other data is decoded once, on all cores, into shards in
+// Options.Cache, which later calls and other processes reuse. If the row counts are known in advance, as in
+// Parquet files, Open returns immediately and Read decodes data on demand.
 //
-// If shards of convert or of Python's write have columns that batches can't take in place, such as decimals
-// and lists of text, only those are decoded, and only if they are read.
+// # Arrow files
 //
-// Local, uncompressed token files are mapped in place too, unless Options.Documents or CopyFiles is set. On an rclone
-// or gcsfuse mount, token, Arrow and tar files are copied to the cache as they are needed, if all fit.
+// In a directory, Open reads the files that end in .arrow, sorted by name. They must have the same columns.
+// If a local or remote directory has an index.json, only the shards listed there are read, and they must match it.
+// Skipped files are reported to Options.Warn. For a directory written by Dataset.save_to_disk of Hugging Face
+// datasets, Open maps the files listed in state.json, in that order.
 //
-// Other data is decoded into shards once, in Options.Cache, on all cores. Later calls and
-// other processes use these. If the numbers of rows are known before, as in Parquet files,
-// Open returns at once, and Read decodes what it needs first.
+// Open does not read the rows of Arrow files unless Options.Checksums is set. It does read the lengths of nested
+// lists, which must all be equal. Shards written by convert or shardfeed.write may have columns that cannot be read
+// in place, such as decimals and lists of text. Only those columns are decoded, and only if they are selected.
 //
-// path may also name a file that WriteIndex has made.
+// # Token files and mounted buckets
 //
-// Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
-// lengths of lists in lists, which must be the same.
+// Local, uncompressed token files are also memory-mapped in place, unless Options.Documents or CopyFiles is set.
+// On an rclone or gcsfuse mount, token, Arrow and tar files are copied to the cache on demand, provided that the
+// cache is large enough for all of them.
 //
-// Remote data is fetched in these pieces: a row group of Parquet, with only the chosen columns; a slice of
-// 32 to 64 MiB of an uncompressed .npy file in C order, or of tokens without Options.Documents; 128 MiB of
-// the files in a folder; and otherwise a file.
+// # Remote data
+//
+// Remote data is fetched one file at a time, with these exceptions:
+//
+//   - Parquet is fetched by row group, with only the selected columns.
+//   - Uncompressed .npy files in C order, and token files without Options.Documents, are fetched in slices
+//     of 32 to 64 MiB.
+//   - The files of a media directory are fetched in groups of 128 MiB.
 func Open(path string, opts Options) (*Table, error) {
 	given := opts
 	defer opts.monitor(path)()

@@ -20,46 +20,42 @@ import (
 
 // Options configure a Table. The zero value reads all columns.
 type Options struct {
-	// Columns are the names of the columns to read, in the order that batches
-	// have. If it is empty, batches have all columns, in the order of the files.
-	// A folder of images, audio or video also has "file_name", if it is named here.
+	// Columns lists the columns to read, in the order in which they appear in batches. If it is empty, all
+	// columns are read, in file order. A directory of images, audio or video also provides the column
+	// "file_name", but only if it is listed here.
 	Columns []string
-	// Matrices are columns made of others, by name: {"x": {"age", "income"}} gives batches
-	// a column x whose rows have two numbers. Without names, a matrix has all columns that
-	// aren't read otherwise, except the index of a pandas DataFrame.
-	// Matrices come last, unless Columns names them.
+	// Matrices combines several columns into one. For example, {"x": {"age", "income"}} adds a column x with
+	// two numbers per row. An empty list selects all columns that are not otherwise read, except the index of
+	// a pandas DataFrame. Matrices come last in a batch, unless they are listed in Columns.
 	//
-	// Integers of one type keep it. Otherwise, a matrix has numbers of type float32.
+	// If all its columns have the same integer type, a matrix has that type. Otherwise its type is float32.
 	Matrices map[string][]string
-	// Fill has a value for the nulls of a column, by its name. Without it, nulls are
-	// an error. Null rows of text, bytes and lists ignore the value and become empty.
+	// Fill maps column names to the values that replace their nulls. By default, nulls are an error.
+	// In text, binary and list columns, a null row becomes empty regardless of the value.
 	//
-	// The name "*" stands for all other columns. If one of them has nulls, and its type doesn't
-	// hold the value, it becomes float64.
-	//
-	// In data over 256 MiB, that change of type can be an error instead. "*" doesn't fill images.
+	// The name "*" applies to all other columns except images. If such a column has nulls and its type cannot
+	// represent the value, it is converted to float64. In datasets over 256 MiB, this may be an error instead.
 	Fill map[string]float64
 	// FillText is like Fill for columns of text, bytes or categories.
 	FillText map[string]string
-	// LooseFill suits values such as the medians of a whole table. Fill and FillText may then
-	// name columns that aren't read, and named columns become float64 like those of "*".
+	// LooseFill allows Fill and FillText to include columns that are not read, and converts named columns to
+	// float64 when necessary, as "*" does. It is useful for values computed from a whole table, such as medians.
 	LooseFill bool
-	// Pad has a value for columns whose rows are lists, by name. Their rows get the length of
-	// the longest in the batch, and the value fills the others. A column of a fixed shape that it
-	// names is read as lists.
+	// Pad maps the names of list columns to padding values. Rows are padded to the length of the longest row
+	// in the batch. A fixed-shape column that is named here is read as a list column.
 	Pad map[string]float64
 	// PadMultiple rounds the length of padded rows up to a multiple, for frameworks that compile a model
 	// for each shape. With 64, a batch whose longest row has 70 items gets 128. MaxLength applies first,
 	// so if both are equal, all batches have that length. 0 means no rounding.
 	PadMultiple int
-	// MaxLength truncates longer lists of numbers, also those of Table.OneLength. It leaves other
-	// columns of a fixed shape alone, unless Pad or Lists names them. 0 means no limit.
+	// MaxLength truncates longer lists of numbers, including the columns in [Table.OneLength]. Other fixed-shape
+	// columns are not truncated unless they are named in Pad or Lists. 0 means no limit.
 	MaxLength int
-	// Lists names columns of a fixed shape that are read as ragged ones, without padding. The name
-	// "*" stands for those of Table.OneLength. Other names have no effect.
+	// Lists specifies fixed-shape columns to read as ragged (variable-length) columns, without padding. The name
+	// "*" selects the columns in [Table.OneLength]. Any other name is ignored.
 	Lists []string
-	// Optional names columns of lists that a row, or a file of a Stream, may lack. Such rows are empty.
-	// A null within a list still needs Fill. Names of columns that aren't read have no effect.
+	// Optional specifies list columns that may be missing from a row, or from a file of a Stream. Missing lists
+	// are read as empty. A null within a list still requires Fill. Columns that are not read are ignored.
 	Optional []string
 	// Checksums makes Open read all files and compare them with the checksums in
 	// index.json. Open fails if there are none.
@@ -67,33 +63,33 @@ type Options struct {
 	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
 	Alloc batch.Allocator
 
-	// Nulls makes Open accept nulls that have no value in Fill. They become zero, or an
-	// empty row. Table.Nulls counts them. Each batch then says which of its values were null,
-	// also of filled ones: see batch.Batch.Null.
+	// Nulls allows nulls in columns that have no value in Fill. They are read as zero or as an empty row, and
+	// [Table.Nulls] counts them. Each batch then records which values were null, including filled ones.
+	// See batch.Batch.Null.
 	Nulls bool
-	// Whole is for the Python package, which needs the exact values of single rows. Structs, lists
-	// in lists, times and decimals stay one column of the kind "value" or "json", unless Columns or
-	// Matrices name their fields. Every column of a batch is ragged and on the Go heap, and has its
-	// values in an internal encoding that may change.
+	// Whole preserves the exact values of individual rows, for the Python package. Structs, nested lists, times
+	// and decimals each remain one column of kind "value" or "json", unless their fields are named in Columns or
+	// Matrices. Every column of a batch is then ragged, is allocated on the Go heap, and uses an internal
+	// encoding that may change.
 	Whole bool
-	// ImageNames is for copies of a table with Whole. An image of an Arrow or Parquet file then keeps the name
-	// of its file, and its column has the kind "value". It has no effect on an index.
+	// ImageNames preserves the file names of images in Arrow and Parquet files when a table is copied with Whole.
+	// Image columns then have the kind "value". It has no effect when opening an index.
 	ImageNames bool
 
-	// Split chooses a split, such as "train". "train+test" joins two, and "all" joins all.
-	// Without it, a directory with several splits is a *SplitError. "*" reads every file,
-	// ignoring splits, data set cards and table logs. See docs/formats/files.md.
+	// Split selects a split, such as "train". "train+test" concatenates two splits, and "all" concatenates all.
+	// If Split is empty and a directory has several splits, Open returns a *[SplitError]. "*" reads every file,
+	// ignoring splits, dataset cards and table logs. See docs/formats/files.md.
 	Split string
-	// Config chooses a subset among the configs of the data set card, README.md.
+	// Config selects one of the configs (subsets) in the dataset card, README.md.
 	Config string
-	// Unread is called for each file that looks like data and isn't read, if it isn't nil.
-	// Files of other splits and configs don't count.
+	// Unread, if not nil, is called for each file that looks like data but is not read.
+	// It is not called for files of other splits and configs.
 	Unread func(file string)
-	// Snapshot is nil, or a result of Table.Snapshot for the same path. Open then reads the same
-	// files again. It leaves out newer files with a warning, and fails if one was changed or removed.
+	// Snapshot, if not nil, makes Open read the same files as before. It must come from [Table.Snapshot] for the
+	// same path. Open skips newer files with a warning, and fails if a file was changed or removed.
 	Snapshot []byte
 
-	// The other fields are for data that has to be decoded first: see Open.
+	// The remaining fields apply to data that must be decoded first. See Open.
 
 	// Cache is the directory for decoded data. The default is $SHARDFEED_CACHE, or
 	// shardfeed/data in the user's cache directory. If that is on a network file system or a
@@ -103,81 +99,80 @@ type Options struct {
 	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free, or less
 	// if the disk is nearly full.
 	//
-	// The cache also leaves a reserve of the disk free: a tenth of CacheSize, and at most 1 % of the disk.
-	// The budget covers all processes that share the directory, so give them all the same one. The cache
-	// exceeds it if the shards of one batch don't fit, if a stopped process holds the room, or if processes
-	// can't share the budget's file. Packing plans and a decoded tar, CSV or JSON file are always stored
-	// whole.
+	// The cache also keeps some disk space free: a tenth of CacheSize, but at most 1% of the disk.
+	// The limit applies to all processes that share the directory together, so use the same value in each.
+	//
+	// The cache exceeds the limit if the shards of one batch do not fit, if a stopped process has reserved the
+	// space, or if processes cannot share the file that tracks usage. Packing plans and decoded tar, CSV and JSON
+	// files are always stored in full.
 	CacheSize int64
-	// CopyFiles copies the images, audio and video of a local folder, and local token files, into the cache.
-	// Later epochs then spare a file server. By default they are read in place, and must not change until Close.
+	// CopyFiles copies local image, audio, video and token files into the cache, which reduces the load on a
+	// file server in later epochs. By default, these files are read in place and must not change until Close.
 	CopyFiles bool
-	// KeepDownloads is for a table with Whole, if one without it may follow. Remote files whose JSON
-	// has objects or nulls then stay in the cache until that table has also decoded them.
+	// KeepDownloads avoids a second download when a dataset is opened first with Whole and then without it.
+	// Remote JSON files that contain objects or nulls stay in the cache until the second table has decoded them.
 	KeepDownloads bool
-	// Tokens is the number of tokens in a row, for files that only have tokens. 0 means
-	// 1024.
+	// Tokens is the number of tokens per row in token files. 0 means 1024.
 	Tokens int
-	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
-	// nanoGPT's train.bin and val.bin, and an error for others.
+	// TokenType is the element type of token files that do not declare one. It defaults to uint16 for
+	// nanoGPT's train.bin and val.bin, and is required for other such files.
 	TokenType batch.Type
 	// Documents ends rows of tokens at document boundaries. Then rows have up to Tokens tokens.
 	// Megatron's index lists those boundaries. In other files, documents end with the token
 	// EndOfText, which is 50256 for GPT-2.
 	Documents bool
 	EndOfText int
-	// Marker says whether EndOfText is the "first" or the "last" token of a document. By default,
-	// the first and the last token of the data tell.
+	// Marker specifies whether EndOfText is the "first" or the "last" token of a document. By default,
+	// this is inferred from the first and last tokens of the data.
 	Marker string
-	// Types has the types of columns of CSV files, by name: bool, int64, float64 or string.
-	// Other columns have the type that fits all their values.
+	// Types sets the types of CSV columns by name: bool, int64, float64 or string.
+	// The types of other columns are inferred from all their values.
 	//
-	// In every format, the type category gives int64 codes: see Table.Categories. Names are sorted,
-	// and a test or validation split has the codes of the training split beside it.
+	// In any format, the type category converts values to int64 codes (see [Table.Categories]). Codes follow the
+	// sorted order of the names. A test or validation split uses the codes of the training split next to it.
 	Types map[string]string
-	// Categories gives columns the type category, and has the names of their first codes.
-	// Other values get the next codes, with a warning. Nulls stay null, unless Fill gives them a
-	// code or FillText a name.
+	// Categories makes columns categorical, and lists their category names in code order. Values that are not
+	// listed get the next codes, with a warning. Nulls stay null, unless Fill specifies a code or FillText a name.
 	Categories map[string][]string
-	// CSV has settings for CSV files, with the names of pandas.read_csv: sep, header,
+	// CSV contains settings for CSV files, named as in pandas.read_csv: sep, header,
 	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
 	// quoting, escapechar and encoding. Most files need none. See docs/formats/csv.md.
 	CSV map[string]string
-	// Field is the key that has the rows of JSON files, such as "data" or "result.rows". Orient
+	// Field is the key that contains the rows in JSON files, such as "data" or "result.rows". Orient
 	// is their layout: records, columns, index, split, table or values, as in pandas, or row if
 	// each object is one row. Most files need neither. See docs/formats/json.md.
 	Field, Orient string
-	// SkipBad is how many rows may be left out because they can't be decoded, such as
-	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
+	// SkipBad is the maximum number of rows to skip because they cannot be decoded, such as lines that are not
+	// valid JSON. Skipped, if not nil, is called for each skipped row.
 	//
-	// Open also accepts a directory whose index.json lists lost shards with up to that many rows.
-	// These keep their numbers, and reading one gives a *[LostError].
+	// Open also accepts a directory whose index.json lists missing shards with up to SkipBad rows in total.
+	// These rows keep their indices, and reading one returns a *[LostError].
 	SkipBad int
 	Skipped func(error)
-	// Timeout is how long Open or a read waits for a store that is down, or for another process
+	// Timeout is how long Open or a read waits for unavailable storage, or for another process
 	// that makes no progress. 0 means 5 minutes.
 	Timeout time.Duration
-	// Context ends the decoding early. If it is nil, only Close does.
+	// Context cancels decoding. If it is nil, only Close stops decoding early.
 	Context context.Context
-	// Progress is called while Open decodes data. Several goroutines may call it.
+	// Progress is called while Open decodes data. It may be called concurrently.
 	Progress func(Progress)
-	// Stalled is called from time to time while reads have waited for a download or for decoding
+	// Stalled is called periodically while reads have been waiting for a download or for decoding
 	// for more than a second, and once when that wait is over.
 	Stalled func(p Progress, over bool)
-	// Warn is called with messages for the user, such as files that aren't read. Several
-	// goroutines may call it, until the table is closed. The default is slog.Warn.
+	// Warn receives warnings for the user, for example about files that are not read. It may be called
+	// concurrently until the table is closed. The default is slog.Warn.
 	Warn func(string)
 }
 
-// Progress says how far the work on a data set has come that isn't in Arrow files.
+// Progress reports how much of a dataset has been decoded.
 type Progress struct {
 	Source      string
-	Done, Parts int // parts, such as files, that are decoded, and all
-	Rows        int // that were decoded
+	Done, Parts int // the number of decoded parts (such as files), and the total number
+	Rows        int // the number of decoded rows
 	// Waiting names the process or store that this process is waiting for, if any.
 	Waiting string
-	// Bytes were read from the files in the time Elapsed, of about TotalBytes, which is 0 if it is
-	// unknown. They start again each time that the data is read, and with each wait.
+	// Bytes is the number of bytes read during Elapsed, and TotalBytes is the estimated total, or 0 if unknown.
+	// These fields are reset for each pass over the data and for each wait.
 	Bytes, TotalBytes int64
 	Elapsed           time.Duration
 }

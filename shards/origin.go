@@ -17,28 +17,28 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Origin describes the files and options that give the rows of a table. Only the paths in it
-// depend on the machine, so processes can compare it before they share work.
+// Origin describes the files and options that determine the rows of a table. Apart from the paths, it is the same
+// on every machine, so processes can compare their origins before they share work.
 type Origin struct {
-	// Options lists the options that are set and decide the rows.
+	// Options lists the options that are set and affect the rows.
 	Options string
-	// Files has the data files, or only the index if the table was opened by one.
+	// Files lists the data files, or only the index if the table was opened from one.
 	Files []OriginFile
 }
 
 // OriginFile is a file of an Origin.
 type OriginFile struct {
-	Name    string // below the directory or prefix of the data set
+	Name    string // the name relative to the dataset's directory or prefix
 	Size    int64
-	Path    string // of a local data file; otherwise ""
-	Version string // of other files, such as an ETag
+	Path    string // the path of a local data file, or ""
+	Version string // the version of any other file, such as its ETag
 }
 
 // Origin returns the files and options that the table was opened with.
 func (t *Table) Origin() Origin { return t.origin() }
 
 // Stamp returns a hash that changes if one of the local files is written or replaced. On Linux it
-// does so even if the file's size and modification time are kept. Copies have another stamp.
+// does so even if the size and modification time are preserved. Copies of the files have a different stamp.
 func (o Origin) Stamp() (string, error) {
 	var paths []string
 	for _, f := range o.Files {

@@ -4,11 +4,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 )
 
-// SplitError is the error of Open for data that is split into sets for training and
-// testing, which must not be mixed.
+// SplitError is returned by [Open] when a dataset has several splits, such as training and test data, and none was
+// selected.
 type SplitError struct {
 	Path string
-	// Splits has the path to open for each split: "train", "test", "validation" and others.
+	// Splits maps each split name, such as "train", "test" or "validation", to the path that opens it.
 	// Options.Split accepts the same names.
 	Splits map[string]string
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Stream is a data set that is read from first row to last, without counting or storing its rows.
-// It is no io.Reader, and it doesn't shuffle: pipeline.Stream builds on it for training. It may be
-// used by several goroutines.
+// Stream is a dataset that is read sequentially, without counting or caching its rows. It is not an io.Reader,
+// and it does not shuffle; for training, use pipeline.Stream, which builds on it. It is safe for concurrent use.
 type Stream struct {
 	inner   *scan.Stream
 	files   []StreamFile
@@ -32,29 +31,32 @@ type Stream struct {
 	next func(*Scanner) (*Window, error)
 }
 
-// StreamFile is what a stream can read alone. That is one file, files that have the columns of the
-// same rows, or about 128 MiB of a folder of images, audio or video.
+// StreamFile is a piece of a stream that can be read independently: a single file, a group of files with different
+// columns of the same rows, or about 128 MiB of a directory of images, audio or video.
 type StreamFile struct {
-	// Name is unique, and relative to the root of the data set. It has no secrets.
+	// Name is unique, and relative to the root of the dataset. It contains no credentials.
 	Name  string
 	Bytes int64
 }
 
-// OpenStream finds the files of a data set as [Open] does, and reads the start of the first one that
-// has rows. The caller closes the Stream.
+// OpenStream opens a dataset for sequential reading. It finds the files as [Open] does, and reads the start of the
+// first file that has rows. The caller must close the Stream.
 //
-// These rows, the head, decide the columns and their types. Later numbers are converted if that
-// changes no value. A column that the head lacks is left out, with a warning. One that a later file lacks
-// is null there with Options.Nulls, also with a warning. With Options.Whole a value keeps its own type. Other differences
-// are errors, unless [Stream.OmitOddColumns] covers them. So are all in the columns that Options.Columns names.
-// In any format, Options.Types declares a column that the head lacks, or that needs another type of
-// number. The type json takes any value of a key of JSON. If path names an index, that has the
-// columns and their types.
+// These first rows, called the head, determine the columns and their types, unless path is an index, which already
+// records them. In any format, Options.Types can declare a column that is missing from the head or requires a different
+// numeric type. The type json accepts any JSON value. Categorical columns require their names in Options.Categories.
 //
-// Columns of the type category need their names in Options.Categories. Options.SkipBad also counts a
-// lost file, or the rest of a damaged one, as one bad row, with a warning.
-// A missing file that braces name counts at once, and isn't in Files. One that Options.Snapshot
-// has from an earlier Stream stays in Files, and counts when a scan reaches it.
+// Later rows that differ from the head are handled as follows:
+//
+//   - Numbers are converted to the column's type if no value changes. With Options.Whole, values keep their own types.
+//   - A column that is not in the head is skipped, with a warning.
+//   - With Options.Nulls, a column that is missing from a later file is null in that file, with a warning.
+//   - Other differences are errors, unless [Stream.OmitOddColumns] applies. Differences in columns listed in
+//     Options.Columns are always errors.
+//
+// For Options.SkipBad, a missing file or the remainder of a corrupt file counts as one bad row, with a warning.
+// A missing file named by a brace pattern is counted immediately and is not in Files. A missing file recorded in
+// Options.Snapshot by an earlier Stream stays in Files, and is counted when a scan reaches it.
 func OpenStream(path string, opts Options) (*Stream, error) {
 	return newStream(path, opts, forStream, scan.Config{})
 }
@@ -158,27 +160,27 @@ func (s *Stream) table(w *scan.Window) *Table {
 	return &t
 }
 
-// Files returns what can be read alone, in the order of the rows that Open gives. The caller must not
-// change it.
+// Files returns the independently readable pieces of the stream, in the row order of [Open]. The caller must not
+// modify the result.
 func (s *Stream) Files() []StreamFile { return s.files }
 
-// Head returns the first rows, about 1 MiB. It has the columns of all windows, and the Paths,
-// Categories, Remote and Snapshot of the stream. The Stream closes it.
+// Head returns the first rows of the stream, about 1 MiB. The table has the same columns as every window, and reports
+// the stream's Paths, Categories, Remote and Snapshot. It is closed with the Stream.
 func (s *Stream) Head() *Table { return s.head }
 
-// ByClass reports whether the data is a folder for each class, whose rows are sorted by class.
+// ByClass reports whether the dataset has one directory per class, so that its rows are sorted by class.
 func (s *Stream) ByClass() bool { return s.byClass }
 
-// OmitOddColumns is for a program that may not need all columns. A window then omits a column that one
-// of its files lacks, or has with another type, and Window.Omitted says so. Call it before Scan. It has no
-// effect with Options.Columns or Options.Whole.
+// OmitOddColumns makes a window omit any column that is missing from one of its files or has a different type there.
+// Window.Omitted reports the omission. This suits programs that may not use all columns. Call it before Scan.
+// It has no effect with Options.Columns or Options.Whole.
 func (s *Stream) OmitOddColumns() { s.inner.OmitOddColumns() }
 
-// Need makes it an error if a column begins after the first rows. By default, such a column is left out
+// Need makes it an error for the column to first appear after the head. By default, such a column is skipped
 // with a warning. Call it before Scan.
 func (s *Stream) Need(column string) { s.inner.Need(column) }
 
-// Path returns the full name of a file for messages, without secrets.
+// Path returns the full name of a file, without credentials, for use in messages.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }
 
 // WindowLimit limits the size of a window, which ends at the first row that reaches a limit. 0 is no limit.
@@ -188,18 +190,18 @@ type WindowLimit struct {
 	Bytes int64
 }
 
-// Scan returns the rows of some files in turn, without the first skip rows of files[0]. The caller
-// closes the Scanner. It stops when ctx ends.
+// Scan returns a Scanner that reads the given files in order, skipping the first skip rows of files[0].
+// The Scanner stops when ctx is canceled. The caller must close it.
 //
-// The windows depend only on the arguments. A scan that begins at the first Span of a window gives that
-// window and the following ones again. It decodes the skipped rows, unless the file says how many rows
-// its parts have, as Parquet does.
+// The windows depend only on the arguments, so a scan that starts at the first Span of a window reproduces that
+// window and all later ones. Skipped rows are still decoded, unless the file records the row counts of its parts,
+// as Parquet does.
 func (s *Stream) Scan(ctx context.Context, files []string, skip int, limit WindowLimit) *Scanner {
 	return &Scanner{s, s.inner.Scan(ctx, files, skip, scan.Limit(limit))}
 }
 
-// Skip counts a row that the caller can't use for Options.SkipBad, and calls Options.Skipped. A row
-// counts once, however often it comes. Skip returns an error if the row may not be left out.
+// Skip reports a row that the caller cannot use. It counts the row toward Options.SkipBad and calls Options.Skipped.
+// Each row counts once, no matter how often it is reported. Skip returns an error if the row may not be skipped.
 func (s *Stream) Skip(name string, row int, why error) error {
 	if err := s.inner.Skip(name, row, why); err != nil {
 		return fmt.Errorf("shards: %w", err)
@@ -207,20 +209,20 @@ func (s *Stream) Skip(name string, row int, why error) error {
 	return nil
 }
 
-// Close ends all scanners, and closes the head. Windows stay open. It may be called twice.
+// Close stops all scanners and closes the head. Windows stay open. It is safe to call Close more than once.
 func (s *Stream) Close() error {
 	defer s.release()
 	return s.inner.Close()
 }
 
-// Scanner divides the rows of some files into windows. Between calls of Next it holds a few MiB and no
-// connection, so a process can have hundreds.
+// Scanner reads files as a series of windows, which are in-memory tables of consecutive rows. Between calls to Next,
+// it uses a few MiB and keeps no connection open, so a process can have hundreds of scanners.
 type Scanner struct {
 	stream *Stream
 	inner  *scan.Scanner
 }
 
-// EndAtMultiples lets a window that has reached the limit of bytes go on, until its rows are a multiple of n.
+// EndAtMultiples extends each window that has reached the byte limit until its row count is a multiple of n.
 // Call it before Next.
 func (s *Scanner) EndAtMultiples(n int) { s.inner.Multiple = max(1, n) }
 
@@ -240,30 +242,30 @@ func (s *Scanner) next() (*Window, error) {
 	return window, nil
 }
 
-// Gaps is Window.Gaps for the files after the last window. Call it after Next has returned io.EOF.
+// Gaps is like Window.Gaps for the files after the last window. Call it after Next has returned io.EOF.
 func (s *Scanner) Gaps() bool { return s.inner.Gaps() }
 
-// Close closes the current file. It ends a call of Next, and may be called twice.
+// Close closes the current file and interrupts a running call to Next. It is safe to call Close more than once.
 func (s *Scanner) Close() { s.inner.Close() }
 
-// Window is a table of some rows of a stream, in memory. It has the columns of the head, and also their
-// types unless Options.Whole is set. The caller closes it. It outlives its Scanner.
+// Window is an in-memory table of consecutive rows of a stream. It has the same columns as the head and, unless
+// Options.Whole is set, the same types. It remains valid after its Scanner is closed. The caller must close it.
 type Window struct {
 	*Table
 	// Size is the number of bytes that WindowLimit counts.
 	Size int64
 	// Spans lists the ranges that the rows were read from, in order.
 	Spans []Span
-	// Gaps says that a lost file or the rest of a damaged one was skipped since the window before.
+	// Gaps reports whether a missing file, or the remainder of a corrupt one, was skipped since the previous window.
 	Gaps bool
-	// Omitted is nil, or the error for a program that needs a column which [Stream.OmitOddColumns] has
-	// left out of this window.
+	// Omitted is non-nil if [Stream.OmitOddColumns] dropped a column from this window. A program that requires
+	// the column should report this error.
 	Omitted error
 }
 
-// Span is a run of rows of one file.
+// Span is a range of consecutive rows in one file.
 type Span struct {
-	File int // the index in the files of Scan
-	// Row is the first row, counted as skip is: bad rows that were left out don't count.
+	File int // the index into the files passed to Scan
+	// Row is the first row, and Rows is the row count. As in Scan's skip argument, skipped bad rows are not counted.
 	Row, Rows int
 }

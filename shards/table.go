@@ -1,10 +1,10 @@
-// Package shards opens data sets, and gives random rows of them at the speed of memory. To read,
-// most programs need only [Open] with its [Options], and [Table.Read]. To write shards, they need
-// [Create]. Package pipeline does the reading for a training loop.
+// Package shards opens datasets and provides random access to their rows at memory speed. To read a dataset,
+// most programs need only [Open], [Options] and [Table.Read]. To write one, use [Create]. To feed a training loop,
+// use package pipeline, which builds on this package.
 //
-// Open takes Arrow files, Parquet, images, JSON lines, CSV, tar archives, tokens and others, on a
-// disk or in an object store. Arrow files of this machine are mapped into memory in place;
-// everything else is decoded into such files once. Read copies rows from there into a batch.
+// Open supports Arrow, Parquet, images, JSON Lines, CSV, tar archives, token files and other formats, on disk or
+// in object storage. Local Arrow files are memory-mapped in place, and other data is decoded into Arrow files once.
+// Read copies rows from these files into a batch.
 //
 // A row of a column is a number, an array of numbers of a fixed shape, such as an
 // image, or a list of any length, such as tokens, binary or text. Binary, text and
@@ -35,18 +35,18 @@ import (
 // can't read: nulls, and columns of other types.
 var ErrUnsupported = ipcfile.ErrUnsupported
 
-// Column describes a column of a table. It says more than the column of a batch,
-// where text, images and booleans are all of type uint8.
+// Column describes a column of a table. It adds the logical type to batch.Field, in which
+// text, images and booleans all have the type uint8.
 type Column struct {
 	batch.Field
 	// Kind is "number", "bool", "string", "binary", "image" for image files, or "json"
-	// for values that no column can have, such as lists of text.
+	// for values that no other kind can represent, such as lists of text.
 	Kind string
-	// Classes has the names of the classes, if the column has their numbers.
+	// Classes lists the class names, if the column contains class indices.
 	Classes []string
 }
 
-// Table is a table in one or more shards. It may be used by several goroutines.
+// Table provides random access to the rows of a dataset in one or more shards. It is safe for concurrent use.
 type Table struct {
 	rows    mapped.Reader
 	columns []Column
@@ -103,26 +103,26 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 // Len returns the number of rows.
 func (t *Table) Len() int { return t.rows.Len() }
 
-// Bytes returns about how many bytes all rows take, also in columns that are not read.
+// Bytes returns the approximate size of all rows, including columns that are not read.
 func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 
 // Rows returns the number of rows of each shard.
 func (t *Table) Rows() []int { return t.rows.Rows() }
 
-// Units is like Rows, but follows what can be fetched alone: it joins the shards of a large tar, CSV
-// or JSON file, and splits a large array into slices. Pass it to sampler.Streaming.
+// Units returns the number of rows in each piece of the table that can be fetched independently, for use with
+// sampler.Streaming. Unlike Rows, it merges the shards of a large tar, CSV or JSON file, and splits a large array
+// into slices.
 func (t *Table) Units() []int { return cache.Units(t.rows) }
 
 // Remote reports whether the files have to be downloaded.
 func (t *Table) Remote() bool { return t.remote }
 
-// File returns the name of the file that has a row, for errors. It is "" if there is no such
-// row.
+// File returns the name of the file that contains a row, for error messages. It returns "" if the row does not exist.
 func (t *Table) File(row int) string { return t.rows.File(row) }
 
-// OldRows returns advice, not rows. It is for the error about a saved position that doesn't fit the
-// table, and names the path or options that give the rows that an earlier release read from these
-// files. It is "" if all releases read the same.
+// OldRows returns a hint to include in the error when a saved position does not match the table. The hint names the
+// path or options that select the rows that an earlier release read from these files. It is "" if all releases
+// read the same rows.
 func (t *Table) OldRows() string {
 	if t.oldRows == "" {
 		return ""
@@ -130,13 +130,12 @@ func (t *Table) OldRows() string {
 	return "an earlier version of shardfeed may have read different rows from these files; to read the same rows, " + t.oldRows
 }
 
-// Follow tells the table in which order its rows will be read, so that it decodes and
-// keeps the rows that are needed next. epoch returns the steps of an epoch without the first skip,
-// like the method Epoch of a batch.Plan. If there are no steps after the first epoch, the
-// table removes what it has decoded as soon as no step needs it.
+// Follow tells the table the order in which its rows will be read, so that it can prefetch and cache the rows that
+// are needed next. epoch must return the steps of an epoch, omitting the first skip steps, like batch.Plan.Epoch.
+// If there are no steps after the first epoch, the table evicts decoded data as soon as no step needs it.
 //
-// Follow does nothing for Arrow files and data that was decoded before. It fails if the
-// cache has no room for the shards that this order needs at the same time.
+// Follow does nothing for Arrow files and for data that is already decoded. It fails if the
+// cache is too small for the shards that the order requires at the same time.
 func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 	if t.exact != nil {
 		if err := t.exact.follow(epoch); err != nil {
@@ -155,29 +154,28 @@ func (t *Table) Fields() []batch.Field { return t.rows.Fields() }
 // Columns describes the columns of batches. The caller must not change them.
 func (t *Table) Columns() []Column { return t.columns }
 
-// Categories returns the names of the codes in each column of the type category, also if it is in
-// a matrix. The caller must not change them.
+// Categories returns the category names of each categorical column, indexed by code. Columns within a matrix are
+// included. The caller must not modify the result.
 func (t *Table) Categories() map[string][]string { return t.categories }
 
-// Paths returns the path of each column that was a field of a struct in Arrow or Parquet. A path has the
-// names down to the field, and "" for each list between them: {"messages", "", "role"}.
+// Paths returns the path of each column that comes from a struct field in Arrow or Parquet. A path lists the field
+// names from the outermost inward, with "" for each list level, as in {"messages", "", "role"}.
 func (t *Table) Paths() map[string][]string { return t.rows.Paths() }
 
 // PandasIndex returns the columns that were the index of a pandas DataFrame. A matrix of all other columns leaves
 // them out. The caller must not change the result.
 func (t *Table) PandasIndex() []string { return t.rows.Index() }
 
-// HasTensors reports whether a column of JSON has arrays that differ beyond their first axis, as Python's write
-// stores them. It knows that only of shards that are read in place.
+// HasTensors reports whether a JSON column contains tensors, stored by Python's shardfeed.write, whose shapes differ
+// beyond the first axis. This is detected only for shards that are read in place.
 func (t *Table) HasTensors(column string) bool {
 	joined, ok := t.rows.(*mapped.Joined)
 	return ok && joined.HasTensors(column)
 }
 
-// OneLength returns the columns that were written as lists, which all happened to have one length. A
-// table with other lists of numbers, which differ in length, has none.
-// They have a fixed shape, unless Options.Pad, MaxLength or Lists applies to them. The caller must not
-// change the result.
+// OneLength returns the columns that were written as variable-length lists, but whose rows all have the same length.
+// These columns have a fixed shape, unless Options.Pad, MaxLength or Lists applies to them. The result is empty if
+// the table has another column of numeric lists whose lengths vary. The caller must not modify the result.
 func (t *Table) OneLength() []string { return t.rows.OneLength() }
 
 // Nulls returns the number of nulls in each column, if Options.Nulls is set. It returns
@@ -196,9 +194,9 @@ func (t *Table) Null(column, row int) bool {
 func (t *Table) Lengths(column string) ([]int, error) { return t.rows.Lengths(column) }
 
 // Verify compares all shards with the checksums in index.json. It returns an error
-// for the first damaged shard. It skips shards that no index.json lists.
+// for the first corrupt shard. It skips shards that are not listed in an index.json.
 //
-// Verify can run while a loop reads the table, and end the loop:
+// Verify can run concurrently with the training loop, and cancel it on failure:
 //
 //	go func() {
 //		if err := table.Verify(ctx); err != nil {
@@ -207,8 +205,7 @@ func (t *Table) Lengths(column string) ([]int, error) { return t.rows.Lengths(co
 //	}()
 func (t *Table) Verify(ctx context.Context) error { return t.rows.Verify(ctx) }
 
-// Close waits for calls of Read to return and closes the shards. It may be called
-// twice.
+// Close waits for running calls to Read and closes the shards. It is safe to call Close more than once.
 func (t *Table) Close() error {
 	defer t.unpin()
 	if t.exact != nil {

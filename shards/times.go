@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// TimeUnits returns the unit in which each column of dates, times or durations counts, by the name
-// that it has in the files. A date counts days.
+// TimeUnits returns the unit of each date, time or duration column, keyed by the column's name in the files.
+// The unit of a date is one day.
 func (t *Table) TimeUnits() (map[string]time.Duration, error) {
 	return maps.Clone(t.traits.Units), nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// TypedReader reads the rows of a table for package typed. It is plumbing for convert.
+// TypedReader reads the rows of a table for package typed. It is used by convert.
 //
 // Plain keys come from the table's own batches. For all others, it opens the files again with Options.Whole.
 //
@@ -28,8 +28,9 @@ type typedKey struct {
 	isPhoto  bool
 }
 
-// TypedReader returns a reader, which the caller closes. It returns nil if the table's options change nested
-// values or times in its batches, or name single fields. Only [Writer.Copy] keeps both those batches and the rows.
+// TypedReader returns a reader for the table, which the caller must close. It returns nil if the table's options modify
+// nested values or times in batches, or select individual struct fields. In that case, use [Writer.Copy], which
+// preserves both the batches and the original rows.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (t *Table) TypedReader() (_ *TypedReader, err error) {
@@ -85,8 +86,8 @@ func (r *TypedReader) add(key typedKey) {
 	r.keys = append(r.keys, key)
 }
 
-// AddHiddenKeys adds the keys that rows have and batches lack, such as a key of JSON that is always null. A reader
-// of nested values has them anyway. Call it once, before Tables and Read.
+// AddHiddenKeys adds the keys that appear in rows but not in batches, such as a JSON key that is always null. A reader
+// of nested values already includes them. Call it once, before Tables and Read.
 func (r *TypedReader) AddHiddenKeys() (err error) {
 	if r.flat == nil || r.flat.openWhole == nil {
 		return nil
@@ -194,7 +195,7 @@ func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
 	return c
 }
 
-// Close closes what the reader has opened.
+// Close closes any table that the reader itself has opened.
 func (r *TypedReader) Close() error {
 	if r.whole == nil {
 		return nil

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Problem says what is wrong with a file.
+// Problem describes an error that [Verify] found in a file.
 type Problem struct {
 	File  string
 	Batch int // the record batch, counted from 0, or -1 if it is unknown
@@ -37,19 +37,18 @@ func (p Problem) String() string {
 // Verified counts the files and rows that Verify has read.
 type Verified struct{ Files, Bad, Rows int }
 
-// Verify reads all bytes of a data set, which Open may open. It calls report once for
-// each bad file: one that is malformed, doesn't match its header or index, or has a column that
-// Table can't read. Verify stores nothing. It fails if it finds no data.
+// Verify checks the integrity of a dataset by reading all of it. It accepts the same paths as [Open]. It calls report
+// once for each bad file: one that is malformed, does not match its header or index, or has a column that
+// Table cannot read. Verify caches nothing. It returns an error if it finds no data.
 //
-// If decode isn't nil, it is called for each image file in the data. A file is bad if decode
-// fails for an image in it. Several goroutines call decode, such as one that calls the method
-// Decode of an images.Decoder.
+// If decode is not nil, it is called concurrently for each encoded image, and a file is bad if decode fails for
+// any of its images. A typical decode function calls images.Decoder.Decode.
 func Verify(path string, decode func(image []byte) error, report func(Problem)) (Verified, error) {
 	return VerifyWith(path, Options{}, decode, report)
 }
 
-// VerifyWith is Verify with the options that say which files to read and how to decode them, and
-// with Options.Warn. It reads all splits and configs, unless the options choose.
+// VerifyWith is like [Verify], but uses Options.Warn and the options that select files and control decoding.
+// It reads all splits and configs, unless the options select specific ones.
 func VerifyWith(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
 	opts = opts.withDefaults()
 	if opts.Context, err = inflight.With(opts.Context); err != nil {

@@ -13,12 +13,12 @@ import (
 )
 
 // Version returns a hash of the files' absolute names, sizes and versions, and of the options
-// that decide the rows. It is the same in all processes of a machine, so it is a key for caching
-// results computed from the rows. It may change when the rows don't.
+// that determine the rows. It is the same in all processes on a machine, so it can serve as a cache key for
+// results computed from the rows. It may change even if the rows do not.
 func (t *Table) Version() string { return t.version }
 
-// Snapshot records which files the path had, in 8 bytes a file, or more for a stream: see Options.Snapshot. Its format
-// may change between releases. The caller must not change it.
+// Snapshot returns a record of the files found at the table's path, for use as Options.Snapshot. It uses 8 bytes per
+// file, or more for a stream. Its format may change between releases. The caller must not modify it.
 func (t *Table) Snapshot() []byte { return t.snapshot }
 
 func versionOf(rows mapped.Reader, files []source.File, opts Options) string {

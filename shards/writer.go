@@ -16,13 +16,13 @@ import (
 // WriterConfig configures a Writer. The zero value is fine for most tables.
 type WriterConfig struct {
 	RowsPerShard int // if 0, shards have about 128 MiB
-	RowsPerBatch int // rows of a record batch; if 0, they have about 1 MiB
+	RowsPerBatch int // the rows per record batch; if 0, record batches have about 1 MiB
 
-	// Kinds and Classes say what columns hold, by their names, if it isn't numbers or
-	// bytes: see Column. Python's datasets finds classes in columns of type int64 only.
+	// Kinds and Classes set the Kind and Classes of columns by name (see [Column]). Plain numbers and bytes
+	// require neither. Hugging Face datasets recognizes classes only in int64 columns.
 	Kinds   map[string]string
 	Classes map[string][]string
-	// Meanings is plumbing for the Python package; Go programs leave it nil. It has a JSON object for
+	// Meanings is used by the Python package; Go programs leave it nil. It contains a JSON object for
 	// some columns, by name, which is stored as their Arrow metadata shardfeed:kind. That tells Python
 	// how to turn the stored numbers or text back into the values that were written, such as booleans,
 	// times or dicts. It is not a description for people, and doesn't set a column's Kind: Kinds does.
@@ -33,23 +33,23 @@ type WriterConfig struct {
 // Writer writes a table to a directory: shards part-00000.arrow, part-00001.arrow
 // and so on, and an index.json with their checksums. For lists of integers it also
 // stores what [Table.StoredLengths] returns. The directory appears when
-// Close succeeds. A Writer must not be used by several goroutines at once.
+// Close succeeds. A Writer is not safe for concurrent use.
 type Writer struct {
 	shards *mapped.Writer
 	upload *upload.Attempt // nil for a local table, and after Close or Abort
 	err    error           // of Close
 }
 
-// Create returns a Writer of a new table. The directory dir must not exist, or be
-// empty. The caller calls Write for the rows and then Close, or Abort.
+// Create returns a Writer for a new table. The directory dir must be empty or not yet exist.
+// Call Write to add rows, and then either Close or Abort.
 //
-// Until Close, the shards are in a hidden directory beside dir. If the process is
-// killed, the next Create of the same table removes it.
+// Until Close, the shards are kept in a hidden directory next to dir. If the process is
+// killed, the next Create for the same table removes that directory.
 //
-// dir may also be a prefix in an object store, such as s3://bucket/train. Each shard is then
-// uploaded while the next is written, so the temporary directory needs room for two. Their names
-// have a random part, and Open refuses them until Close. After a kill, the next Writer of the
-// prefix removes them in its Close. Package upload lets several processes share the work.
+// dir may also be an object storage prefix, such as s3://bucket/train. Each shard is then uploaded while the next
+// is written, so the temporary directory must have space for two shards. Uploaded shards have a random token in their
+// names, and Open rejects them until Close. If the process is killed, the next Writer for the prefix removes them
+// when it is closed. To write from several processes, use package upload.
 func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	if err := disk.CheckTarget(dir); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
@@ -74,16 +74,16 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	return &Writer{shards: w, upload: attempt}, nil
 }
 
-// Write appends rows to the table. [batch.Values] and [batch.Ragged] make columns
-// of Go slices. All columns must have the same number of rows, and every Write the
-// same columns. Write doesn't keep their memory.
+// Write appends rows to the table. Use [batch.Values] and [batch.Ragged] to create columns from Go slices.
+// All columns must have the same number of rows, and every call must pass the same columns.
+// Write does not retain their memory.
 //
-// If the columns are wrong, Write writes nothing, and may be called again. After
+// If the columns are invalid, Write writes nothing and may be called again. After
 // any other error the Writer is unusable.
 func (w *Writer) Write(columns ...batch.Column) error { return w.shards.Write(columns, nil) }
 
-// WriteNulls is like Write. null has an entry for each column, which is nil, or says for each row
-// whether it is null. Such a row must be zero, or empty if the column is ragged.
+// WriteNulls is like Write, but also marks rows as null. null has one entry per column, which is either nil or a
+// mask with one element per row. A null row must be zero, or empty if the column is ragged.
 func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 	if len(null) != len(columns) {
 		return fmt.Errorf("shards: WriteNulls got %d null masks for %d columns", len(null), len(columns))
@@ -99,18 +99,17 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 	return w.shards.Write(columns, masks)
 }
 
-// WriteBatch appends the rows of a batch, such as one from [batch.FromStructs], with their nulls and
-// without the padding samples. Columns get the batch's Kinds, unless
-// WriterConfig.Kinds names them. Decoded images are stored as numbers.
-// For the rows of another table, [Writer.Copy] keeps more.
+// WriteBatch appends the rows of a batch, such as one from [batch.FromStructs]. Nulls are preserved, and padding
+// samples are omitted. Columns use the batch's Kinds, unless WriterConfig.Kinds overrides them. Decoded images are
+// stored as numbers. To copy rows from another table, use [Writer.Copy], which preserves more type information.
 func (w *Writer) WriteBatch(b *batch.Batch) error { return w.shards.WriteBatch(b) }
 
-// Copy appends rows of another table: step.Samples, in that order. They keep what their
-// columns hold, such as classes, and their nulls if the table was opened with
-// Options.Nulls. Nulls that have a value in Options.Fill get that value.
+// Copy appends the rows step.Samples of another table, in that order. It preserves column metadata, such as class
+// names, and also nulls if the table was opened with Options.Nulls. Nulls that have a value in Options.Fill are
+// replaced with that value.
 //
-// They also keep what only Python's rows have, such as times, exact decimals and objects, unless the
-// table pads or truncates lists in them. For that, the first Copy opens the table's files once more.
+// Copy also preserves types that only Python rows expose, such as times, exact decimals and objects, unless the
+// table pads or truncates lists within them. To do so, the first call opens the table's files a second time.
 func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 	if err := w.shards.RecordFormats(from.rows.Fields(), from.traits); err != nil {
 		return err
@@ -124,9 +123,9 @@ func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 // Close writes the remaining rows and index.json, syncs all files to disk, and
 // renames the directory to its final name. If another process has created that
 // directory meanwhile, the error wraps fs.ErrExist. After an error no files are left.
-// In an object store, objects stay if index.json may have been written, or the store is out of reach.
+// In object storage, objects are kept if index.json may have been written, or if the storage is unreachable.
 //
-// Call Write first, even for a table without rows: it says which columns there are.
+// Write must be called at least once, even for an empty table, because it defines the columns.
 func (w *Writer) Close() error {
 	if w.err != nil {
 		return w.err

@@ -11,15 +11,15 @@ import (
 
 // Keys is the part of a segment's note that Fit reads.
 type Keys struct {
-	// Keys has the types that the segment's fields were derived from.
+	// Keys contains the types from which the segment's fields were derived.
 	Keys []coltype.Type `json:"keys,omitempty"`
 }
 
-// Clash is the error if no column holds the values of a key in two parts.
+// Clash is returned when a key has incompatible types in two parts.
 type Clash struct{ error }
 
-// Fit gives the segments of all parts the same fields, before they are joined. It rewrites those that have
-// narrower ones. tensors is passed to coltype.Fields, and rowsPerShard to typed.Config.
+// Fit unifies the fields of the segments of all parts before they are joined, by rewriting the segments with
+// narrower fields. tensors is passed to coltype.Fields, and rowsPerShard to typed.Config.
 func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShard int) error {
 	var all []coltype.Type
 	each := func(use func(part, segment int, keys []coltype.Type) error) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// The hidden directory of a folder has these files until all parts are done:
+// Until all parts are done, a hidden directory next to the output contains these files:
 //
 //	job.json        the plan, if the job is announced or repeatable
 //	3/part.json     the record of part 3, which also has the keys of the plan

@@ -1,31 +1,27 @@
-// Package output writes tables in parts, to a folder or to an object store. It is the mechanism behind
-// convert and Python's write, which only supply the rows. To write shards, call shards.Create or
-// convert.Write.
+// Package output writes tables in parts, to a directory or to object storage. It implements convert and
+// Python's shardfeed.write, which only supply the rows. To write shards, call shards.Create or convert.Write.
 //
-// A [Job] has one or more parts, and each process makes an [Attempt] at one of them. First it compares
-// its plan, which says what is written, with the stored one. Then it writes its rows as a series of
-// small tables, the segments. A segment counts once it is recorded, together with a note of the caller,
-// such as how many rows of the source are used up. A last record says that the part is done. The
-// attempt that finds all parts done joins their segments in order, and removes the records. Only then
-// do readers see the output. It has a receipt: a hidden file that lets a late attempt tell its own
-// finished job from another's.
+// A [Job] has one or more parts, and each process makes an [Attempt] at one of them. An attempt first compares
+// its plan, which describes what is being written, with the stored plan. It then writes its rows as a series of
+// small tables called segments. Each segment is committed by a record that includes a note from the caller,
+// such as the number of source rows consumed. A final record marks the part as done. The attempt that finds all
+// parts done joins their segments in order and removes the records. Only then can readers see the output.
+// The output includes a receipt: a hidden file from which a late attempt can tell that its own job wrote the output.
 //
-// For example, part 0 of 2 records three segments and is done, and part 1 is killed during its second
-// segment. The next attempt at part 1 gets the note of its first segment, and goes on from there. When
-// it is done, it joins both parts. If a scheduler then runs part 0 again, that finds the receipt, and
-// has nothing to do.
+// For example, part 0 of 2 records three segments and finishes, and part 1 is killed during its second
+// segment. The next attempt at part 1 receives the note of the first segment and resumes from there. When
+// it is done, it joins both parts. If a scheduler then runs part 0 again, that attempt finds the receipt and
+// does nothing.
 //
-// A [Target] keeps the segments and the records. A folder (folder.go, folderattempt.go) keeps them in a
-// hidden directory beside it, and appears by one rename. A lock gives each part to one attempt at a
-// time, so a second attempt waits. A Repeatable job needs no lock, since all its attempts write the
-// same.
+// A [Target] stores the segments and records. A directory target (folder.go, folderattempt.go) keeps them in a
+// hidden directory next to the output, which it publishes with a single rename. Each part has a lock, so a second
+// attempt at the same part waits. A Repeatable job requires no lock, because all its attempts write the same data.
 //
-// An object store has neither locks nor renames, so two attempts at a part both run. store.go passes
-// their work to package [upload], whose comment explains which attempt wins and which objects are
-// removed. Each segment is one shard of upload.Attempt.Add, and its note goes into that shard's record.
-// The receipt is a hidden file of upload.Attempt.Join. An attempt that loses a segment to one with other
-// rows gets upload.ErrOvertaken. [Job.Run] returns that error, unless the job is finished by then and
-// Writer.Accept accepts its receipt.
+// Object storage has neither locks nor renames, so two attempts at a part both run. store.go delegates to package
+// [upload], whose documentation explains which attempt wins and which objects are removed. Each segment is one shard
+// passed to upload.Attempt.Add, and its note is stored in that shard's record. The receipt is a hidden file written by
+// upload.Attempt.Join. An attempt fails with upload.ErrOvertaken if another has recorded different rows for the same
+// segment. [Job.Run] returns that error, unless the job is finished by then and Writer.Accept accepts its receipt.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package output
@@ -43,29 +39,29 @@ import (
 
 // Job describes one part of a job. Its plan and its notes are JSON objects.
 type Job struct {
-	Out     string // a folder, or the URL of a prefix
-	Suffix  string // of the hidden directory beside a folder, such as ".parts"
-	Receipt string // the name of that file in the output. A temporary job has none.
+	Out     string // the output directory, or the URL of a prefix
+	Suffix  string // the suffix of the hidden directory next to the output, such as ".parts"
+	Receipt string // the file name of the receipt; a temporary job has none
 	upload.Config
 
-	// Repeatable says that all attempts at a part write the same segments, and resume. They then need
+	// Repeatable indicates that all attempts at a part write the same segments and resume. They then require
 	// no lock, and the first attempt at any part stores the plan.
 	Repeatable bool
-	// Waiting is called again and again while another process has the part's lock, until it fails.
+	// Waiting is called repeatedly while another process holds the part's lock. Returning an error ends the wait.
 	Waiting func(why error) error
-	// Compare, unless it is nil, gets notes of other parts before this one changes, until it has enough.
+	// Compare, if not nil, receives the notes of other parts before this part is modified, until it returns true.
 	Compare func(note json.RawMessage) (enough bool, err error)
 }
 
-// Target is the folder or the prefix of a Job.
+// Target is the directory or object storage prefix that a Job writes to.
 type Target interface {
-	// Name returns the directory or the URL that has the unfinished work.
+	// Name returns the directory or URL that contains the unfinished work.
 	Name() string
-	// Check fails if the output can't be written, or has files of others. It leaves nothing.
+	// Check fails if the output is not writable or contains unrelated files. It leaves no files behind.
 	Check(ctx context.Context) (finished bool, err error)
 	// Status describes the job. Later calls read only the records that have changed.
 	Status(ctx context.Context) (Status, error)
-	// Announce stores the plan before any part begins, or fails if another is stored.
+	// Announce stores the plan before any part begins. It fails if a different plan is already stored.
 	Announce(ctx context.Context) error
 	// Discard removes an unfinished job.
 	Discard(ctx context.Context) error
@@ -85,15 +81,15 @@ func (j Job) Target() Target {
 type Status struct {
 	Receipt []byte          // nil unless the output is finished
 	Plan    json.RawMessage // nil if no part has begun
-	Parts   map[int]Part    // those that have a note, without their Segments
+	Parts   map[int]Part    // the parts that have a note, without their Segments
 }
 
 // Part is what a part has recorded.
 type Part struct {
-	Name     string // what to remove to write the part again
+	Name     string // the path to remove in order to write the part again
 	Done     bool
-	Note     json.RawMessage   // the last one
-	Segments []json.RawMessage // their notes. Writer.Write may not get them if the part is done.
+	Note     json.RawMessage   // the most recent note
+	Segments []json.RawMessage // the note of each segment; Writer.Write may not receive these if the part is done
 }
 
 // TableName is the name of a segment's table in the segment's directory.
@@ -101,17 +97,17 @@ const TableName = "table"
 
 // Attempt writes the segments of one part.
 type Attempt interface {
-	// Dir returns the local directory of a segment. For a folder, its files survive a kill.
+	// Dir returns the local directory of a segment. For a directory target, it persists if the process is killed.
 	Dir(segment int) string
-	// Add records the next segment as rows of one of Job.Tables. In a store, a segment has one shard.
+	// Add records the next segment as rows of one of Job.Tables. In object storage, a segment has one shard.
 	Add(segment int, table string, note json.RawMessage) error
-	// Save notes progress between segments, if the target can. It may run beside Add.
+	// Save records progress between segments, if the target supports it. It may run concurrently with Add.
 	Save(note json.RawMessage) error
 	// Done records that the part has all its segments, unless it was done before.
 	Done(note json.RawMessage) error
-	// Truncate removes a folder's segments from this one on.
+	// Truncate removes the given segment and all later ones. Only directory targets support it.
 	Truncate(segment int) error
-	// Rewrite replaces a segment of any part for the join, by the table that write makes of it.
+	// Rewrite replaces a segment of any part, for the join, with the table that write creates from it.
 	Rewrite(part, segment int, write func(from, to string) error) error
 	// Clean removes the job, once the output is complete or has turned out to have no rows.
 	Clean() error
@@ -132,19 +128,19 @@ type attempt interface {
 	close(err error, abort bool)
 }
 
-// Writer is what a command adds to a Job.
+// Writer contains the callbacks with which a command supplies the content of a Job.
 type Writer struct {
-	// Write adds the segments that the part lacks, and calls Done. If it is nil, Run only joins.
+	// Write adds the part's remaining segments and calls Done. If it is nil, Run only joins.
 	Write func(a Attempt, recorded Part) error
 	// Join prepares the segments of all parts, and returns the receipt. If it is nil, Run doesn't join.
 	Join func(a Attempt, parts []Part) (receipt []byte, err error)
-	// Accept fails unless the receipt of a finished output is of this job.
+	// Accept returns an error unless the receipt of a finished output belongs to this job.
 	Accept func(receipt []byte) error
-	// GivesUp, unless it is nil, reports whether nobody will resume after Run has ended with err.
+	// GivesUp, if not nil, reports whether the job will be abandoned rather than resumed after Run returns err.
 	GivesUp func(err error) bool
 }
 
-// Run does what is left of the part and of the join, and reports whether the output is complete.
+// Run finishes writing the part, joins the parts if all are done, and reports whether the output is complete.
 func (j Job) Run(ctx context.Context, w Writer) (complete bool, err error) {
 	a, err := j.Target().begin(ctx)
 	if err != nil {
@@ -184,10 +180,10 @@ func (j Job) Run(ctx context.Context, w Writer) (complete bool, err error) {
 	return job.Run(job.Steps{Finished: finished, Work: work, Join: join, Clean: a.Clean})
 }
 
-// Occupied is the error if an output has files. It wraps fs.ErrExist.
+// Occupied is returned when the output already contains files. It wraps fs.ErrExist.
 type Occupied string
 
-// Error names the output and the cure. It must not advise removing the files, because they are the
+// Error names the output and suggests a fix. It must not advise removing the files, because they are the
 // source if the user has swapped the arguments.
 func (o Occupied) Error() string {
 	if upload.IsURL(string(o)) {

@@ -1,10 +1,10 @@
-// Package records converts between Arrow's records and batches.
+// Package records converts between Arrow records and batches.
 //
-// Records are read as an Arrow file with the same rows is: the fields of structs become columns, lists of text become
-// JSON, and nulls need Options.Nulls or Fill. Only categories are refused. All functions copy the data, and keep no
+// Records are read in the same way as Arrow files: struct fields become columns, lists of text become JSON, and nulls
+// require Options.Nulls or Fill. The only unsupported feature is categories. All functions copy the data and keep no
 // reference to their argument.
 //
-// The records are those of arrow/go/v15. [OpenIPC] takes data from any other version of Arrow.
+// The package uses the record type of arrow/go/v15. For any other version of Arrow, use [OpenIPC].
 package records
 
 import (
@@ -26,8 +26,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// Open returns a table with the rows of some records, which have one schema. To shuffle it, pass it to pipeline.Own, or
-// its method Read to loader.New. The caller closes it.
+// Open returns a table with the rows of the given records, which must all have the same schema. To shuffle the rows,
+// pass the table to pipeline.Own, or pass its Read method to loader.New. The caller must close the table.
 func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 	if len(records) == 0 || slices.Contains(records, nil) {
 		return nil, errors.New("records: Open requires at least one record, and records must not be nil")
@@ -58,16 +58,16 @@ func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 	return shards.OpenPart(part, opts)
 }
 
-// ToBatch returns the rows of a record as the samples from 0 on. The caller releases the batch. For a stream, call
-// it in the prepare function of loader.Map, which then releases the batch after the loop's body.
+// ToBatch converts a record to a batch whose samples are numbered from 0. The caller must release the batch. To convert
+// a stream of records, call it in the prepare function of loader.Map, which releases each batch after the loop body.
 //
-// Each record counts as a file of its own. So lists in lists are a tensor in one batch, if they have one length
-// there, and JSON in another. batch.Scan reads both.
+// Each record is treated as a separate file. Nested lists therefore become a tensor in a batch where they all have
+// the same length, and JSON otherwise. batch.Scan reads both.
 //
-// ToBatch keeps its plans for the last few schemas and options, so small records are cheap. A record is planned on its
-// own if its values decide a column's type, as with lists in lists, if its lists contain nulls or are padded or
-// truncated, or if Options.FillText applies. That costs tens of microseconds for each column, so give such records
-// thousands of rows.
+// ToBatch caches its conversion plans for the last few schemas and options, so small records are cheap. A plan cannot
+// be reused if the record's values determine a column's type, as with nested lists, if its lists contain nulls or are
+// padded or truncated, or if Options.FillText applies. Planning costs tens of microseconds per column, so such
+// records should have thousands of rows.
 func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	if record == nil {
 		return nil, errors.New("records: ToBatch called with a nil record")
@@ -110,9 +110,9 @@ func firstRows(n int) batch.Step {
 	return step
 }
 
-// FromBatch returns the record that shards.Writer.WriteBatch would store: the rows of a batch with their nulls, and
-// without the padding samples. Its columns are those of the batch, so times are integers, and decoded images
-// are numbers. Arrow has no bfloat16, so that type is an error.
+// FromBatch converts a batch to the record that shards.Writer.WriteBatch would store. Nulls are preserved, and padding
+// samples are omitted. The record has the column types of the batch, so times are integers and decoded images
+// are numbers. A bfloat16 column is an error, because Arrow has no such type.
 //
 // The record's memory comes from alloc, or from Arrow's default if that is nil. The caller releases it.
 func FromBatch(b *batch.Batch, alloc memory.Allocator) (arrow.Record, error) {

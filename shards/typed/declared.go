@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 )
 
-// Declare returns the type of a column of batches. kind and classes are those of a shards.Column.
+// Declare returns the type of a batch column. kind and classes are the corresponding fields of shards.Column.
 func Declare(f batch.Field, kind string, classes []string) coltype.Type {
 	var t coltype.Type
 	switch kind {
@@ -36,7 +36,7 @@ func Declare(f batch.Field, kind string, classes []string) coltype.Type {
 	return t
 }
 
-// ClassFeature returns the feature of datasets for the numbers of some classes, or "" if there are none.
+// ClassFeature returns the Hugging Face ClassLabel feature for the class names, as JSON, or "" if there are none.
 func ClassFeature(classes []string) string {
 	if len(classes) == 0 {
 		return ""

@@ -1,27 +1,26 @@
-// Package typed stores rows with Arrow's own types. It is the mechanism behind convert and Python's write.
+// Package typed stores rows with native Arrow types. It implements convert and Python's shardfeed.write.
 // To write shards, call shards.Create or convert.Write.
 //
 // # Rows
 //
-// Some [Rows] have a [Column] for each key. The values of a column come from one or more pieces: a column
-// of the source, or the values of one type that Python has made. A [Cell] says which value of which piece a
-// row has. So a filter, or a transform that repeats a value, copies nothing until the rows are written.
+// A [Rows] value has a [Column] for each key. The values of a column come from one or more pieces. A piece is either
+// a source column or a set of values of one type produced by Python. A [Cell] maps a row to a value in a piece, so
+// a filter, or a transform that repeats a value, copies nothing until the rows are written.
 //
-// A [Piece] is a column of a batch, or has values in the encoding of package value. These keep their types
-// of numbers, their units and their digits. Package coltype sums them up as a type, and says how that is
-// stored.
+// A [Piece] is either a batch column or a series of values encoded by package value, which preserves numeric types,
+// units and precision. Package coltype infers a common type for the values and determines how it is stored.
 //
 // # Shards
 //
-// A [Writer] has one set of stored fields. It gives plain keys to package mapped as the columns of batches.
-// It passes typed keys on as encoded values, and makes their Arrow arrays when a record batch is full
-// (arrays.go). If a key has an exact column, the Writer reads each value back from its array. A value that
-// comes back changed goes into the exact column too, as tagged JSON (exact.go).
+// A [Writer] has a fixed set of stored fields. It passes plain keys to package mapped as batch columns. It passes
+// typed keys as encoded values, and builds their Arrow arrays when a record batch is full (arrays.go). A key may
+// have an additional "exact" column for values that its Arrow type cannot represent. The Writer then reads each value
+// back from the array, and if it has changed, also stores it in the exact column as tagged JSON (exact.go).
 //
-// If later rows need other fields, [Writer.Widen] starts a new Writer, and copies the earlier rows to it. The
-// same mechanism resumes a killed run: [Save] notes how much of the open file is complete, and keeps
-// the few rows that wait for their record batch. [Saved.CopyTo] reads them all back (saved.go). So the
-// shard is its own log, and its bytes are written once.
+// If later rows require different fields, [Writer.Widen] starts a new Writer and copies the earlier rows to it. The
+// same mechanism resumes a killed run: [Save] records how much of the open file is complete, and stores the few
+// buffered rows that are not yet in a record batch. [Saved.CopyTo] reads them all back (saved.go). The shard thus
+// serves as its own recovery log, and its bytes are written only once.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package typed

@@ -13,48 +13,48 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Rows are some rows of a table.
+// Rows is a group of table rows, stored by column.
 type Rows struct {
 	Len     int
 	Columns []Column
 }
 
-// Column has the values of one key.
+// Column contains the values of one key.
 type Column struct {
 	Name   string
 	Pieces []Piece
 	// Cells has an element for each row. If it is nil, row i has value i of the only piece.
 	Cells []Cell
-	// Mixed says that the source has values of any type in this key.
+	// Mixed indicates that the source allows values of any type for this key.
 	Mixed bool
 }
 
-// Cell names a value of a piece. A Piece of -1 means null.
+// Cell refers to a value in a piece. A Piece of -1 means null.
 type Cell struct{ Piece, Row int32 }
 
-// Piece has some values with one origin.
+// Piece contains values that have the same origin.
 type Piece struct {
 	batch.Column
-	// Kind is a value of shards.Column.Kind, or "photo" for the images of a class folder.
+	// Kind is a value of shards.Column.Kind, or "photo" for images stored in one directory per class.
 	Kind string
-	// Null says which rows are null, and NullValues which numbers in lists are. Both may be nil.
+	// Null marks the null rows, and NullValues marks the null numbers within lists. Both may be nil.
 	Null, NullValues []bool
-	// IsList says that rows with a fixed shape are lists, and no tensors. IsTensor says that ragged rows are tensors.
+	// IsList marks fixed-shape rows as lists rather than tensors. IsTensor marks ragged rows as tensors.
 	IsList, IsTensor bool
 	// Origin.Declared may be nil.
 	Origin coltype.Origin
-	// Feature, unless it is "", describes single numbers that Python has made, such as their class names.
+	// Feature, if not empty, describes scalars produced by Python, for example by listing their class names.
 	Feature string
 }
 
-// Values returns a piece of the kind "value", with the values that add adds.
+// Values returns a piece of kind "value". It calls add to append the value of each row.
 func Values(rows int, add func(to *value.Buffer, row int)) Piece {
 	c := format.BytesColumn("", "")
 	c.Rows = rows
 	return Piece{Column: format.Encode(c, add).Column, Kind: "value"}
 }
 
-// Whole returns a copy for a column of a batch with shards.Options.Whole. It parses JSON, unless the source
+// Whole returns a piece for a batch column that was read with shards.Options.Whole. It parses JSON, unless the source
 // declares it as a type. declared may be nil.
 func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece {
 	p := Piece{Column: c, Kind: "value", Origin: coltype.Origin{Declared: declared}}
@@ -152,7 +152,7 @@ var null = func() (v value.Buffer) {
 	return v
 }()
 
-// Value returns the value of a row. It may be in scratch.
+// Value returns the encoded value of a row. The result may point into scratch.
 func (c *Column) Value(row int, scratch *value.Buffer) []byte {
 	cell := c.Cell(row)
 	if cell.Piece < 0 {
@@ -204,7 +204,7 @@ func (p *Piece) valuesOf(row int) (first, n int) {
 	return int(p.Offsets[row]) * each, int(p.Offsets[row+1]-p.Offsets[row]) * each
 }
 
-// RowBytes returns about how many bytes the values of a row have. It doesn't depend on the other rows.
+// RowBytes returns the approximate size of a row's values. The result does not depend on the other rows.
 func (r Rows) RowBytes(row int) (n int) {
 	for i := range r.Columns {
 		c := &r.Columns[i]
@@ -235,7 +235,7 @@ func (r Rows) Types(first, end int) ([]coltype.Type, error) {
 	return types, nil
 }
 
-// FirstClash returns the first row that can't join some types and the rows before it, and why.
+// FirstClash returns the first row whose types conflict with the given types or with earlier rows, and the conflict.
 func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 	for row := range r.Len {
 		own, err := r.Types(row, row+1)

@@ -28,17 +28,17 @@ const (
 	keptName = "kept.arrow"
 )
 
-// Saved says which rows an unfinished table of one shard had. Nothing of it is synced to disk, so it has
-// checksums. What a crash damages is computed again.
+// Saved is a checkpoint of the rows in an unfinished single-shard table. It is not synced to disk, so it is protected
+// by checksums, and rows that a crash corrupts are computed again.
 type Saved struct {
-	Note json.RawMessage // of the caller
+	Note json.RawMessage // the note that was passed to Save
 	mapped.Unfinished
 
-	dir string // that has the files
+	dir string // the directory that contains the files
 }
 
-// Save notes the rows that a table of one shard has so far, so that [Restore] finds them after a kill. w is its
-// Writer, or nil if it has no rows yet.
+// Save checkpoints the rows written so far to a single-shard table, so that [Restore] can recover them if the process
+// is killed. w is the table's Writer, or nil if there are no rows yet.
 func Save(table string, w *Writer, note json.RawMessage) (err error) {
 	var rows mapped.Unfinished
 	dir := filepath.Dir(table)
@@ -71,7 +71,7 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 	return os.RemoveAll(filepath.Join(dir, keptName))
 }
 
-// Suspend is Abort, but keeps the rows of the last Save.
+// Suspend is like Abort, but keeps the rows recorded by the last Save.
 func (w *Writer) Suspend() error {
 	_, err := take(filepath.Dir(w.dir))
 	return errors.Join(err, w.Abort())

@@ -89,8 +89,8 @@ func Create(dir string, cfg Config) (*Writer, error) {
 	return w, nil
 }
 
-// Widen returns a Writer of the same table with these keys. If they are other ones, that is a new Writer, which
-// has a copy of the rows so far, and w is aborted. After an error, w is as it was.
+// Widen returns a Writer for the same table with the given keys. If the keys have changed, it copies the rows written
+// so far to a new Writer and aborts w. If it returns an error, w is unchanged.
 func (w *Writer) Widen(ctx context.Context, keys []coltype.Field) (*Writer, error) {
 	if coltype.Equal(keys, w.config.Keys) {
 		return w, nil
@@ -115,8 +115,8 @@ func (w *Writer) Widen(ctx context.Context, keys []coltype.Field) (*Writer, erro
 	return wider, w.Suspend()
 }
 
-// Write appends the rows from first up to end. The Writer's keys must have been chosen for their types. A key
-// that the rows lack is null.
+// Write appends the rows from first to end-1. The Writer's keys must be compatible with the types of these rows.
+// A key that is missing from the rows is written as null.
 func (w *Writer) Write(rows Rows, first, end int) (err error) {
 	columns, null := make([]batch.Column, len(w.columns)), make([]ipcfile.Null, len(w.columns))
 	var from *Column

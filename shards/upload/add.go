@@ -19,12 +19,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Add uploads the next shard of a table of Config.Tables, and records it with a note, which may be nil.
-// dir has what shards.Create wrote, with exactly one shard. Add removes dir.
+// Add uploads the next shard of one of Config.Tables, and records it with an optional note. dir must contain a table
+// with exactly one shard, written with shards.Create. Add removes dir.
 //
-// Add works in the background, while the caller writes the next shard. It first waits for the
-// Add before, and returns that one's error. If another attempt has recorded the same bytes first,
-// both go on, with its note. If the bytes differ, one gets [ErrOvertaken].
+// The upload runs in the background while the caller writes the next shard. Add first waits for the previous upload
+// and returns its error, if any. If another attempt has already recorded the same bytes, both attempts continue, and
+// the earlier note is kept. If the bytes differ, one of the attempts fails with [ErrOvertaken].
 func (a *Attempt) Add(table, dir string, note json.RawMessage) error {
 	if err := a.wait(); err != nil {
 		return err
@@ -236,8 +236,8 @@ func (a *Attempt) discard(name string) {
 	}
 }
 
-// Rewrite replaces a shard of Parts for this attempt's Join, such as by one with wider columns.
-// It downloads the shard as a table in the directory from. write creates a table of one shard in to.
+// Rewrite replaces a shard returned by Parts, for example to widen its columns. This affects only this attempt's Join.
+// It downloads the shard as a table into the directory from. write must create a single-shard table in the directory to.
 func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 	if err := a.wait(); err != nil {
 		return err

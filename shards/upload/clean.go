@@ -82,8 +82,8 @@ func (o output) removeFiles(ctx context.Context, commits []*commit, keep map[str
 	return nil
 }
 
-// Discard removes all that attempts have made of an unfinished output, so that it can be written
-// with another plan. It does nothing if there is an index.json. No attempt should be running.
+// Discard removes all objects that attempts have written for an unfinished output, so that it can be written
+// with a different plan. It does nothing if there is an index.json. No attempt should be running.
 func Discard(ctx context.Context, url string) error {
 	out, err := parseOutput(url)
 	if err != nil {

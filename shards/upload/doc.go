@@ -1,29 +1,29 @@
-// Package upload makes tables in an object store. Several processes can share the work, and they need
-// no shared disk: each calls [Begin], and the methods of its [Attempt]. To write a table from one
-// process, give a URL to shards.Create instead.
+// Package upload writes tables to object storage. Several processes can share the work without a shared
+// disk: each calls [Begin], and then the methods of the returned [Attempt]. To write a table from a single
+// process, pass a URL to shards.Create instead.
 //
-// The rows are divided into parts. An [Attempt] at a part writes each shard to a local directory, and
-// gives it to Add. After Done it calls Parts. If all parts are done, it calls Join and Clean. An
-// attempt may be killed at any moment, run again on another machine, or run twice at once. These rules
-// hold in any case:
+// The rows are divided into parts. An [Attempt] at a part writes each shard to a local directory and
+// passes it to Add. After Done, it calls Parts. If all parts are done, it calls Join and Clean. An
+// attempt may be killed at any moment, run again on another machine, or run twice at once. The package
+// always guarantees the following:
 //
-//   - Readers see the whole table or an error: they refuse the shards until there is an index.json.
+//   - Readers see the whole table or an error, because they reject the shards until there is an index.json.
 //   - A part never mixes the rows of attempts that disagree.
 //   - A finished table never changes.
-//   - Objects that no attempt has made are never changed or removed.
+//   - Objects that were not created by an attempt are never changed or removed.
 //
 // # Objects
 //
-// A store has no locks and no renames. The protocol builds on a conditional write instead,
+// Object storage has no locks and no renames. The protocol builds on a conditional write instead,
 // create-if-absent: of several requests that create one name, exactly one succeeds. Each attempt also
-// draws a random token and puts it into the names of its shards, so two attempts never write the same
+// generates a random token and includes it in its shard names, so two attempts never write the same
 // shard object. An unfinished output has these objects below its prefix:
 //
 //	part-00003-000001-TOKEN.arrow     an attempt's shard 1 of part 3
 //	.upload/attempt-TOKEN             proof that the shards with this token are ours
 //	.upload/plan.json                 the number of parts, and Config.Plan
 //	.upload/record-00003-000001.json  record 1 of part 3
-//	.upload/commit-TOKEN.json         the files with which an attempt means to finish
+//	.upload/commit-TOKEN.json         the files that an attempt will write to finish the output
 //
 // Begin (upload.go) fails if the prefix has any other object. It registers the token, creates the plan
 // or compares it with the stored one, and reads the part's records. These objects are a stored
@@ -31,14 +31,14 @@
 //
 // # Records
 //
-// An uploaded shard counts only once a record names it. The records of a part are an append-only log
-// (record.go). Each has one step of the part: a shard with its size and checksum, or the part's end.
+// An uploaded shard is committed only once a record refers to it. The records of a part form an append-only log
+// (record.go). Each describes one step: a shard with its size and checksum, or the end of the part.
 // Their names are consecutive numbers without a token, so attempts compete for each number, and all see
 // the same log. A record may also have a note, in which the caller stores its progress.
 //
 // Add (add.go) uploads the shard, and then tries to create the next record. The attempt that creates it
 // wins that step. One that finds the name taken reads the winner's record, and removes its own shard.
-// If both shards have the same rows, size and checksum, it adopts the winner's, and goes on. Otherwise
+// If both shards have the same rows, size and checksum, it adopts the winner's shard and continues. Otherwise
 // it stops with [ErrOvertaken]. Attempt.compareWithLog makes that decision.
 //
 // For example, a scheduler runs part 3 twice, as attempts A and B. Both write the same two shards:
@@ -53,7 +53,7 @@
 // The part consists of 0-A and 1-B. No record names 1-A, so readers never get its rows, and Clean
 // removes it.
 //
-// With Config.Resume, a later attempt goes on after the recorded shards. Without it, the attempt starts
+// With Config.Resume, a later attempt continues after the recorded shards. Without it, the attempt starts
 // the part again. It reuses recorded shards for as long as they and their notes equal its own. At the
 // first difference it appends a record with an earlier step number, which replaces the steps from there
 // on. An older attempt that still runs then finds that its last step is no longer in effect, and gets
@@ -65,14 +65,14 @@
 //
 // Several attempts may find all parts done, and call Join (join.go). Each stores a commit with the
 // content of all files that it will write. It then creates the hidden files and the stored lengths, and
-// at last index.json, which lists the recorded shards. The attempt that creates index.json has finished
-// the output. With several tables, the index.json of the first by name decides. If the winner is killed
+// finally index.json, which lists the recorded shards. The attempt that creates index.json has finished the output.
+// With several tables, the winner is decided by the table whose name sorts first. If the winner is killed
 // before it has written the others, the next attempt writes them from the winner's commit.
 //
 // Clean (clean.go) removes the shards that have a registered token and that no index.json lists, with
-// the plan and the records. The tokens and the commits go last, since they prove what is ours: after a
-// kill, another attempt can still clean the rest. An attempt checks its token before it creates a
-// record. So one that is still running after Clean removes its new shard, and gets ErrOvertaken.
+// the plan and the records. The tokens and commits are removed last, because they identify the upload's objects: if
+// the process is killed, another attempt can still clean up. An attempt checks its token before it creates a
+// record, so an attempt that is still running after Clean removes its new shard and fails with ErrOvertaken.
 //
 // An attempt with Config.Temporary stores no plan and no records. It keeps its steps in memory, and
 // finishes in the same way. shards.Create makes such attempts, and so do a conversion with one part,

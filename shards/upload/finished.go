@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// ReadFile returns a file that Join has written, by its name below url. If there is none, the error wraps
-// fs.ErrNotExist. The file counts only if the output is finished.
+// ReadFile returns the content of a file written by Join. name is relative to url. The content is valid only if the
+// output is finished. If the file does not exist, the error wraps fs.ErrNotExist.
 func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
 	out, err := parseOutput(url)
 	if err != nil {
@@ -20,7 +20,7 @@ func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
 // Size is the size of a table.
 type Size struct {
 	Rows, Shards int
-	Bytes        int64 // of all objects in its directory
+	Bytes        int64 // the total size of the objects in the table's directory
 }
 
 // SizeOf returns the size of the finished table at url. It downloads no shard.

@@ -58,7 +58,7 @@ func (o output) commits(ctx context.Context) ([]*commit, error) {
 
 // Join finishes the output with the result of Parts. It writes the hidden files, whose names begin
 // with a dot, and then the stored lengths and index.json of each table. It also succeeds if another
-// attempt is faster with the same rows: see Finished.
+// attempt finishes first with the same rows; see [Attempt.Finished].
 // If no part has a shard, Join removes the records and fails.
 func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	if err := a.wait(); err != nil {
@@ -257,10 +257,12 @@ func wrote(commits []*commit, name string, content []byte) bool {
 	return len(content) > 0 && slices.ContainsFunc(commits, func(c *commit) bool { return bytes.Equal(c.Files[name], content) })
 }
 
-// Finished reports whether any attempt has finished the output. If that one was killed after its first
-// index.json, Finished writes the rest. A hidden file of Join can tell whether it had the same plan:
-// see [ReadFile]. If there is an index.json that no attempt wrote, the error wraps fs.ErrExist.
-// If this attempt is done with the only part, and the output has other rows, it wraps [ErrOvertaken].
+// Finished reports whether any attempt has finished the output. If that attempt was killed after writing its first
+// index.json, Finished writes the remaining files. To check whether it used the same plan, store a hidden file with
+// Join and read it with [ReadFile].
+//
+// If there is an index.json that no attempt wrote, the error wraps fs.ErrExist. If this attempt has completed the
+// only part, but the output contains different rows, the error wraps [ErrOvertaken].
 func (a *Attempt) Finished() (bool, error) {
 	_ = a.wait() // its error may be due to the end
 	if err := a.checkFinished(); err != nil || !a.finished {

@@ -17,15 +17,15 @@ import (
 type Part struct {
 	Rows   int
 	Done   bool
-	Note   json.RawMessage // of the last Add, or of Done
+	Note   json.RawMessage // the note passed to the last Add, or to Done
 	Shards []Shard
 }
 
-// Shard is a shard in the store.
+// Shard describes an uploaded shard.
 type Shard struct {
 	Table string
 	Rows  int
-	Note  json.RawMessage // of Add
+	Note  json.RawMessage // the note passed to Add
 
 	stored *storedShard
 }

@@ -11,12 +11,13 @@ import (
 // the tables that the caller reads with the same context.
 type sessionKey struct{}
 
-// WithSession returns a context for several calls of this package. Once a bucket has answered one of
-// them, all wait out its outages for 5 minutes. Before that, they give up within a second or so, since
-// the address may be wrong. Without a session, that holds for each call, Attempt or Watcher alone.
+// WithSession returns a context in which calls to this package share what they know about reachable buckets. Once a
+// bucket has responded to one call, all calls retry for up to 5 minutes during an outage. Until then, they fail after
+// about a second, because the address may be wrong. Without a session, each call, Attempt or Watcher tracks
+// this separately.
 //
-// warn gets messages about waits, from any goroutine. If it is nil, they go to slog.Warn. If ctx has
-// a session already, that one stays.
+// warn receives messages about waits, and may be called from any goroutine. If it is nil, slog.Warn is used.
+// If ctx already has a session, it is returned unchanged.
 func WithSession(ctx context.Context, warn func(message string)) context.Context {
 	if hasSession(ctx) {
 		return ctx
@@ -27,7 +28,7 @@ func WithSession(ctx context.Context, warn func(message string)) context.Context
 	return context.WithValue(ctx, sessionKey{}, source.With(context.Background(), "", warn))
 }
 
-// AssumeReachable tells the session of ctx that the bucket of url has answered another process.
+// AssumeReachable tells the session in ctx that the bucket of url has already responded to another process.
 func AssumeReachable(ctx context.Context, url string) { source.AssumeReachable(connect(ctx), url) }
 
 func hasSession(ctx context.Context) bool { return ctx.Value(sessionKey{}) != nil }

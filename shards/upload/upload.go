@@ -19,37 +19,37 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// ErrOvertaken is wrapped by the error of an attempt that can't go on, because another one has
-// recorded other rows for its part, or has finished the output.
+// ErrOvertaken is wrapped by the error of an attempt that cannot continue because another attempt has
+// recorded different rows for the same part, or has finished the output.
 var ErrOvertaken = errors.New("another process has written to the same output")
 
-// IsURL reports whether a name is in an object store: it begins with s3://, gs:// or az://.
+// IsURL reports whether a name is in an object store: it begins with s3://, gs:// IsURL reports whether name is an object storage URL, which begins with s3://, gs:// or az://.
 func IsURL(name string) bool { return scheme.IsStore(name) }
 
 // Config describes an attempt. The zero value writes one table in one part.
 type Config struct {
-	// Part is from 0 to Parts-1. A Parts of 0 means 1. All attempts need the same Parts.
+	// Part ranges from 0 to Parts-1. Parts defaults to 1, and must be the same for all attempts.
 	Part, Parts int
-	// Plan is what all parts must agree on. A single part that doesn't resume replaces an older plan.
+	// Plan contains the settings that all parts must agree on. A single part without Resume replaces an older plan.
 	Plan json.RawMessage
-	// Agree returns an error if a stored plan doesn't fit. If it is nil, plans must be equal.
+	// Agree returns an error if a stored plan is incompatible. If it is nil, plans must be equal.
 	Agree func(stored json.RawMessage) error
-	// Resume goes on after the part's recorded shards. Otherwise the part starts again.
-	// One of several parts that is done stays done in either case.
+	// Resume continues after the part's recorded shards instead of starting the part again.
+	// If there are several parts, a completed part stays complete in either case.
 	Resume bool
-	// Temporary is for a single part that nobody resumes: Close removes its shards, unless Join
+	// Temporary marks a single-part upload that will not be resumed. Close removes its shards, unless Join
 	// has succeeded. A finished output is then an error that wraps fs.ErrExist, unless an attempt
 	// with the same Plan was killed before the end of Clean.
 	Temporary bool
-	// Announced makes Begin fail unless [Announce] has stored a plan that fits. The bucket has
-	// answered then, so even the first request waits out an outage.
+	// Announced makes Begin fail unless [Announce] has stored a compatible plan. The bucket is then known
+	// to exist, so even the first request is retried during an outage.
 	Announced bool
 	// Tables names the subdirectories that get shards, such as splits. If it is empty, the only
 	// table is the prefix itself, whose name is "".
 	Tables []string
 }
 
-// Attempt writes one part. It must not be used by several goroutines at once.
+// Attempt writes one part of an output. It is not safe for concurrent use.
 type Attempt struct {
 	ctx   context.Context
 	cfg   Config
@@ -122,11 +122,11 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	return &Attempt{ctx: ctx, cfg: cfg, out: out, token: manifest.NewToken(), ownShards: map[string]bool{}}, nil
 }
 
-// Check returns the errors of [Begin] that don't depend on the plan, such as a missing bucket, a
-// prefix that has other objects, or credentials that may not write. It leaves nothing in the store.
-// If cfg.Parts is 0 and cfg.Temporary isn't set, an unfinished output may have any number of parts.
+// Check verifies that url can be written, and reports whether the output is already finished. It returns the errors
+// of [Begin] that do not depend on the plan, such as a missing bucket, unrelated objects under the prefix, or missing
+// write permission. It leaves no objects behind.
 //
-// It also reports whether the output is finished.
+// If cfg.Parts is 0 and cfg.Temporary is not set, an unfinished output may have any number of parts.
 func Check(ctx context.Context, url string, cfg Config) (finished bool, err error) {
 	a, err := newAttempt(ctx, url, cfg)
 	if err != nil {
@@ -153,9 +153,9 @@ func Check(ctx context.Context, url string, cfg Config) (finished bool, err erro
 	return false, a.out.remove(a.ctx, attemptName(a.token))
 }
 
-// Announce stores the plan before any part begins, or fails if another is stored. It stays until
-// Clean or Discard. With Config.Announced, a driver's tasks then notice if it has given up, or if they
-// see another store. Announce does nothing if the output is finished.
+// Announce stores the plan before any part begins, or fails if a different plan is stored. The plan remains until
+// Clean or Discard. Tasks that set Config.Announced can then detect that their driver has aborted, or that they are
+// connected to different storage. Announce does nothing if the output is finished.
 func Announce(ctx context.Context, url string, cfg Config) error {
 	a, err := newAttempt(ctx, url, cfg)
 	if err != nil {
@@ -175,10 +175,11 @@ func Announce(ctx context.Context, url string, cfg Config) error {
 	return nil
 }
 
-// Begin starts an attempt at the prefix url. The caller must call Close. ctx is for all methods.
+// Begin starts an attempt to write to the prefix url. ctx applies to all methods of the Attempt.
+// The caller must call Close.
 //
-// If the prefix has objects that no attempt has made, the error wraps fs.ErrExist. A finished
-// output is no error: see [Attempt.Finished].
+// If the prefix contains unrelated objects, the error wraps fs.ErrExist. A finished
+// output is not an error; see [Attempt.Finished].
 func Begin(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	a, err := newAttempt(ctx, url, cfg)
 	if err != nil {
@@ -261,21 +262,21 @@ func (a *Attempt) register(found *contents) (err error) {
 // sealed reports whether the part can't start again, since others may be joining it.
 func (a *Attempt) sealed() bool { return a.cfg.Parts > 1 && isDone(a.log.steps) }
 
-// Dir returns an empty local directory for the tables of Add. Close removes it. After a kill, the
-// next Begin on that machine does.
+// Dir returns an empty local directory in which to write tables for Add. Close removes it. If the process is killed,
+// the next Begin on the same machine removes it.
 func (a *Attempt) Dir() string { return filepath.Join(a.temp.Name, "tables") }
 
-// Part returns what the part had at Begin. The rows of Add follow those.
+// Part returns the progress of the part at the time of Begin. Add appends rows after that point.
 func (a *Attempt) Part() Part { return a.start }
 
 // closeTimeout limits how long Close tries to remove objects.
 const closeTimeout = 20 * time.Second
 
-// Close waits for a running Add, and frees the local directory. Recorded shards stay for the next
-// attempt. If there are none, and no other attempt has begun, nothing stays.
+// Close waits for a running Add and removes the local directory. Recorded shards are kept for the next
+// attempt. If there are none, and no other attempt has begun, Close leaves no objects behind.
 func (a *Attempt) Close() error { return a.close(false) }
 
-// Abort is Close for a caller that won't resume. If the output isn't finished, and has nothing of
+// Abort is like Close, for a caller that will not resume. If the output is unfinished and contains no objects from
 // other attempts, Abort also removes the recorded shards.
 func (a *Attempt) Abort() error { return a.close(true) }
 

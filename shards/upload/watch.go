@@ -101,7 +101,7 @@ func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts
 }
 
 // OtherNote returns the last note of one other part that had records at Begin, or nil. With it, a
-// caller can check early what a plan can't tell, such as whether both run the same code.
+// caller can detect mismatches early that the plan does not cover, such as parts that run different code.
 func (a *Attempt) OtherNote() (json.RawMessage, error) {
 	if a.otherRecord == "" {
 		return nil, nil
