@@ -137,7 +137,7 @@ func TestCopiesOfFiles(t *testing.T) {
 		"the cure":         {files: unpacked, path: "*.jsonl.zst", rows: 4},
 		"a pattern":        {files: unpacked, path: "*", rows: 6, said: "twice"},
 		"named":            {files: unpacked, path: "{0.jsonl,0.jsonl.zst}", rows: 4},
-		"two compressions": {files: filesWith(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, said: "0.csv.gz and /0.csv.zst .*: move the copies away"},
+		"two compressions": {files: filesWith(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, said: "0.csv.gz and /0.csv.zst .*; move the copies elsewhere"},
 		"tgz":              {files: filesWith(t, string(archive), "0.tar 0.tgz"), rows: 2, said: "0.tar and /0.tgz"},
 		"two extensions":   {files: filesWith(t, twoLines, "0.json 0.jsonl"), rows: 4, said: "0.json and /0.jsonl"},
 		"mnist":            {files: mnist, rows: 2, said: `twice.*open '/\*.gz'`},
@@ -192,7 +192,7 @@ func TestFilesOfOtherLibraries(t *testing.T) {
 	zarr := folder("zarr.json x/zarr.json", "x/c/0/0 x/c/1/0")
 	litdata := folder("index.json", "chunk-0-0.bin")
 	checkFolders(t, map[string]folderCase{
-		"zarr 3":         {files: zarr, said: "has a Zarr store, whose files such as /x/zarr.json"},
+		"zarr 3":         {files: zarr, said: "contains a Zarr store, whose files .such as /x/zarr.json"},
 		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, said: "belongs to a Zarr store"},
 		"zarr, named":    {files: zarr, path: "zarr.json", rows: 1},
 		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), said: "has a Zarr store"},
@@ -203,7 +203,7 @@ func TestFilesOfOtherLibraries(t *testing.T) {
 		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), said: "has a model"},
 		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), said: "has a model"},
 		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, said: `/tokens/tokenizer.json: read as rows.*open '/data/\*.json'`},
-		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, said: "come from /attributes.json, which may only describe"},
+		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, said: "come from /attributes.json, which may contain only metadata"},
 		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},
 	})
 }

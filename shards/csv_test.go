@@ -45,7 +45,7 @@ func TestCSVEncodingOfOtherColumns(t *testing.T) {
 func TestCSVFillNeedsFloat(t *testing.T) {
 	dir := jsonFolder(t, ".csv", "a,b,c\n1,true,1\n,,2\n", "a,b,c\n3,false,0.5\n")
 	checkJSON(t, dir, shards.Options{Fill: map[string]float64{"*": 0.5}},
-		"a=float[1 0.5 3] b=float[1 0.5 0] c=float[1 2 0.5]", `["a" "b"] become float64`)
+		"a=float[1 0.5 3] b=float[1 0.5 0] c=float[1 2 0.5]", `["a" "b"] are converted to float64`)
 }
 
 func TestCSVUnknownType(t *testing.T) {

@@ -107,7 +107,7 @@ func TestDamagedShardIsDecodedAgain(t *testing.T) {
 				for _, want := range []int{1, 0} {
 					checkRows(t, open(t, data, opts), stepOf(6000))
 					got := warnings.take()
-					if len(got) != want || want > 0 && !strings.Contains(got[0], "has damaged files") {
+					if len(got) != want || want > 0 && !strings.Contains(got[0], "contains corrupt files") {
 						t.Errorf("the warnings are %q, want %d", got, want)
 					}
 				}

@@ -258,7 +258,7 @@ func TestSmallCache(t *testing.T) {
 	}
 	order.Order = sampler.Shuffled(60_000)
 	err := open(t, dir, opts).Follow(order.Batches().Epoch)
-	if err == nil || !strings.Contains(err.Error(), "or the order streaming") {
+	if err == nil || !strings.Contains(err.Error(), "order streaming") {
 		t.Errorf("a shuffled order needs more than the cache has room for: %v", err)
 	}
 }

@@ -264,7 +264,7 @@ func TestIndexOfAServerWithoutVersions(t *testing.T) {
 
 func TestIndexDoesNotSpoilItsFolder(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.json": `[{"x":1},{"x":2}]`})
-	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietly(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "end its name in .index") {
+	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietly(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "use the extension .index") {
 		t.Errorf("a name like those of the data: %v", err)
 	}
 	for _, file := range []string{filepath.Join(dir, "index.json"), dir + "-idx.json"} {
@@ -280,7 +280,7 @@ func TestRemoteIndexStaysOnItsHost(t *testing.T) {
 		opts := shards.Options{Cache: t.TempDir()}
 		sameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // the cache has the rows now
 		other.touched()
-		if _, err := contentOf(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only from its own host") || other.touched() != nil {
+		if _, err := contentOf(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only refer to its own host") || other.touched() != nil {
 			t.Errorf("an index of %s: %v", data, err)
 		}
 	}

@@ -67,7 +67,7 @@ func TestIndexInAStore(t *testing.T) {
 		}
 		wantRows(root+c.out, c.rows)
 	}
-	if len(warnings) != 2 || !strings.Contains(warnings[0], "its own bucket") {
+	if len(warnings) != 2 || !strings.Contains(warnings[0], "the same bucket") {
 		t.Errorf("the warnings are %q", warnings)
 	}
 

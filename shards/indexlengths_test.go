@@ -64,7 +64,7 @@ func TestVersionAndLengthsOfAnIndex(t *testing.T) {
 		t.Error("other rows have the same version")
 	}
 	damage(t, file, []byte("lengths 1\n\x14"), []byte("lengths 1\n\x15"))
-	if _, err := shards.Open(file, quietly(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is damaged") {
+	if _, err := shards.Open(file, quietly(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is corrupt") {
 		t.Errorf("damaged lengths: got %v", err)
 	}
 }

@@ -177,7 +177,7 @@ func TestLostShardOfADirectory(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(root, "a")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(root, quietly(t, shards.Options{SkipBad: 100, Snapshot: before[root].Snapshot()})); err == nil || !strings.Contains(err.Error(), "lacks files") {
+	if _, err := shards.Open(root, quietly(t, shards.Options{SkipBad: 100, Snapshot: before[root].Snapshot()})); err == nil || !strings.Contains(err.Error(), "is missing files") {
 		t.Errorf("without a folder: %v", err)
 	}
 }

@@ -38,7 +38,7 @@ func TestIndexDecides(t *testing.T) {
 	}
 	var problem string
 	v, err := shards.Verify("a", nil, func(p shards.Problem) { problem = p.String() })
-	if err != nil || v.Rows != 10 || v.Bad != 1 || !strings.Contains(problem, "part-00003.arrow: a/index.json does not list it") {
+	if err != nil || v.Rows != 10 || v.Bad != 1 || !strings.Contains(problem, "part-00003.arrow: file is not listed in a/index.json") {
 		t.Errorf("Verify: %+v, %v, %s", v, err, problem)
 	}
 }

@@ -120,7 +120,7 @@ func TestReadRefuses(t *testing.T) {
 	for _, sample := range []int{-1, 10, math.MaxInt, math.MinInt} {
 		_, err := s.Read(t.Context(), batch.Step{Samples: []int{3, sample, 4}})
 		var at *batch.SampleError
-		if !errors.As(err, &at) || at.Sample != sample || !strings.Contains(err.Error(), "it is out of range: there are 10 rows") {
+		if !errors.As(err, &at) || at.Sample != sample || !strings.Contains(err.Error(), "sample index is out of range: the dataset has 10 rows") {
 			t.Errorf("sample %d: %v", sample, err)
 		}
 	}
@@ -223,11 +223,11 @@ func TestOpenRefuses(t *testing.T) {
 		{filepath.Join(empty, "*.arrow"), shards.Options{}, filepath.Join(empty, "*.arrow") + ": no files"},
 		{filepath.Join(empty, "[*.arrow"), shards.Options{}, filepath.Join(empty, "[*.arrow") + ": syntax error"},
 		{filepath.Join(empty, "s*"), shards.Options{}, filepath.Join(empty, "s*") + ": no files"},
-		{prose, shards.Options{}, "JSON needs objects"},
+		{prose, shards.Options{}, "JSON must contain objects"},
 		{good, shards.Options{Columns: []string{"imago"}}, `part-00000.arrow: it has no column "imago", but ["image" "label"]`},
 		{good, shards.Options{Columns: []string{"label", "label"}}, `column "label" is chosen twice`},
 
-		{bare, shards.Options{Checksums: true}, "x.arrow: it has no checksum: no index.json beside it lists it"},
+		{bare, shards.Options{Checksums: true}, "x.arrow: file has no checksum because it is not listed in an index.json"},
 	} {
 		_, err := shards.Open(tt.path, tt.opts)
 		if err == nil || !strings.HasPrefix(err.Error(), "shards: ") || !strings.Contains(err.Error(), tt.want) {
@@ -287,9 +287,9 @@ func TestManifestDisagrees(t *testing.T) {
 		}, "part-00001.arrow", " in DIR/index.json: it was truncated or replaced"},
 		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "it has 2 rows, but 3 in DIR/index.json"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
-		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: this program reads versions 1 and 2"},
+		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
 		{"no JSON", replace(`{`, `<`), "index.json", "malformed: invalid character"},
-		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "is not the name of a file in its directory"},
+		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := small(10).write(t, 4, 0)

@@ -125,7 +125,7 @@ func TestNoRows(t *testing.T) {
 		t.Errorf("%d rows %v of %v", s.Len(), s.Rows(), s.Fields())
 	}
 	compare(t, s, want)
-	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{0}}); err == nil || err.Error() != "sample 0: it is out of range: there are 0 rows" {
+	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{0}}); err == nil || err.Error() != "sample 0: sample index is out of range: the dataset has 0 rows" {
 		t.Error(err)
 	}
 }
@@ -162,10 +162,10 @@ func TestWriteErrors(t *testing.T) {
 	refuse("column x has no type", of("x", 0))
 	refuse("a column has no name", of("", batch.Uint8))
 	refuse("two columns are named x", of("x", batch.Uint8), of("x", batch.Uint8))
-	refuse("column x uint8[0]: dimensions must be from 1 to 2³¹-1", of("x", batch.Uint8, 0))
+	refuse("column x uint8[0]: dimensions must be between 1 and 2147483647", of("x", batch.Uint8, 0))
 	refuse("column x uint8[2147483648]: dimensions must be", of("x", batch.Uint8, 1<<31))
 	refuse("no memory holds a row", of("x", batch.Uint8, 1<<30, 1<<30, 1<<30))
-	refuse("is not UTF-8", of("\xff", batch.Uint8))
+	refuse("is not valid UTF-8", of("\xff", batch.Uint8))
 	refuse("more than 32 dimensions", of("x", batch.Uint8, slices.Repeat([]int{1}, 33)...))
 
 	want := ragged(2)
@@ -180,7 +180,7 @@ func TestWriteErrors(t *testing.T) {
 		refuse("column id has 7 bytes, expected 2 rows of 8 bytes", changed(1, func(c *batch.Column) { c.Data = c.Data[:7] })...)
 		refuse("column id has 3 rows, and column tokens has 2", changed(1, func(c *batch.Column) { c.Rows = 3 })...)
 		refuse("column tokens has -1 rows", changed(0, func(c *batch.Column) { c.Rows = -1 })...)
-		const offsets = "has wrong offsets: they must be 3 numbers that increase from 0 to the number of items"
+		const offsets = "has invalid offsets: expected 3 non-decreasing values from 0 to the number of items"
 		refuse("column tokens "+offsets, changed(0, func(c *batch.Column) { c.Offsets = c.Offsets[:2] })...)
 		refuse("column tokens "+offsets, changed(0, func(c *batch.Column) { c.Offsets[1] = -1 })...)
 		refuse("column boxes "+offsets, changed(2, func(c *batch.Column) { c.Offsets[2]++ })...)
@@ -216,7 +216,7 @@ func TestCloseWithoutWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "Close without Write") {
+		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "Close called before Write") {
 			t.Error(err)
 		}
 	}

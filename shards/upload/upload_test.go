@@ -62,7 +62,7 @@ func TestPlaces(t *testing.T) {
 		{"", bucket + "/o?t/train", "pattern"},
 		{"", "gcs://b/out", "write gs://bucket/prefix/"},
 		{"", "s3a://b/out", "write s3://bucket/prefix/"},
-		{"", s.url + "?X-Amz-Signature=secret", "can have a password or a query"},
+		{"", s.url + "?X-Amz-Signature=secret", "can contain a password or a query"},
 		{"", "s3://", "bucket"},
 		{"", "s3:/" + s.Name, "lost a slash"},
 		{"", "hf://datasets/a/b", "s3://, gs:// or az://"},
@@ -165,7 +165,7 @@ func TestResumeAndPlans(t *testing.T) {
 	}
 	same := func(*upload.Config) {}
 	_, err := begin(func(c *upload.Config) { c.Announced = true })
-	wantError(t, err, "has no plan")
+	wantError(t, err, "no upload in progress")
 	for _, end := range []func(*upload.Attempt) error{
 		(*upload.Attempt).Close,
 		func(a *upload.Attempt) error { return errors.Join(w.add(a, 0), a.Abort()) },
@@ -185,7 +185,7 @@ func TestResumeAndPlans(t *testing.T) {
 	check(t, errors.Join(w.add(a, 0), w.add(a, 1), a.Close()))
 	before := s.objects()
 	_, err = begin(func(c *upload.Config) { c.Plan = nil })
-	wantError(t, err, "another plan")
+	wantError(t, err, "with different settings")
 	_, err = begin(func(c *upload.Config) { c.Parts = 3 })
 	wantError(t, err, "the number of parts was 2")
 	wantError(t, create(s.url, 1), "the number of parts was 2")

@@ -57,7 +57,7 @@ func TestSimilarWarnings(t *testing.T) {
 		warn([]string{fmt.Sprintf("%c.csv: line %d is a title", 'a'+i, i)})
 	}
 	warn([]string{"z.csv: another cause"})
-	if len(got) != maxSimilar+1 || !strings.Contains(got[maxSimilar-1], "verify lists all") {
+	if len(got) != maxSimilar+1 || !strings.Contains(got[maxSimilar-1], "verify to list them all") {
 		t.Errorf("%q", got)
 	}
 }

@@ -32,7 +32,7 @@ func TestOtherPackedOffsetsAreRefused(t *testing.T) {
 	if err == nil {
 		table.Close()
 	}
-	if want := "store their rows in different ways"; err == nil || !strings.Contains(err.Error(), want) {
+	if want := "have different row layouts"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got the error %v, want %q", err, want)
 	}
 }

@@ -88,7 +88,7 @@ func TestRandomRuns(t *testing.T) {
 					running.Go(func() { runRank(t, f, order, own) })
 				}
 				running.Wait()
-				if slices.ContainsFunc(c.warned(), func(w string) bool { return strings.Contains(w, "exceeds its budget") }) {
+				if slices.ContainsFunc(c.warned(), func(w string) bool { return strings.Contains(w, "exceeding its size limit") }) {
 					t.Errorf("with room for %d chunks and %d lanes: %q", room, lanes, c.warned())
 				}
 			})
@@ -266,7 +266,7 @@ func TestFollowRefusesLargeWorkingSet(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *fakeCache) {
 		shuffled := orderOf(2, 1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		err := c.open("data", 10).m.follow(shuffled)
-		if err == nil || !strings.Contains(err.Error(), "8 steps need") || !strings.Contains(err.Error(), "of the 10 shards") {
+		if err == nil || !strings.Contains(err.Error(), "8 steps require") || !strings.Contains(err.Error(), "of the 10 shards") {
 			t.Errorf("the error is %v", err)
 		}
 		f := c.open("data", 10, func(cfg *Config) { cfg.AnyOrder = true })
@@ -295,7 +295,7 @@ func TestStepLargerThanBudget(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		release := f.hold(0, 4, 8)
-		wantWarning(t, c, "exceeds its budget")
+		wantWarning(t, c, "exceeding its size limit")
 		release()
 		if n := len(f.onDisk()); n != 2 {
 			t.Errorf("after the step, %d chunks are on disk", n)
@@ -489,7 +489,7 @@ func TestStoppedProcess(t *testing.T) {
 			if waited := time.Since(began); waited < want || waited > want+time.Second {
 				t.Errorf("the reader has waited for %v, want %v", waited, want)
 			}
-			wantWarning(t, c, "exceeds its budget")
+			wantWarning(t, c, "exceeding its size limit")
 		})
 	}
 }

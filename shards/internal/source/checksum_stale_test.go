@@ -56,7 +56,7 @@ func TestStaleChecksums(t *testing.T) {
 					t.Errorf("after %d downloads: %v", downloads.Load(), err)
 				}
 				if c.property != "" {
-					sourcetest.WantError(t, err, c.url, "the stored property "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
+					sourcetest.WantError(t, err, c.url, "the stored checksum "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
 				}
 				t.Setenv("SHARDFEED_IGNORE_CHECKSUMS", "other, "+strings.ToLower(c.property))
 				sourcetest.Read(t, f, []byte(want))

@@ -209,7 +209,7 @@ func TestOutageIsReportedAsAWait(t *testing.T) {
 		s.SetFault(testserver.First(1, testserver.Status(503, "")))
 		var reports []string
 		_, err := sourcetest.Streamed(source.OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
-		want := []string{"http://store.test/bkt/x (the server answers 503 Service Unavailable)", ""}
+		want := []string{"http://store.test/bkt/x (the server returned 503 Service Unavailable)", ""}
 		if err != nil || !slices.Equal(reports, want) {
 			t.Errorf("%v, with the reports %q", err, reports)
 		}

@@ -51,7 +51,7 @@ func TestUncleanKeys(t *testing.T) {
 		if !errors.Is(err, fs.ErrNotExist) || !strings.HasSuffix(err.Error(), "as in s3://bkt/only//") {
 			t.Errorf("no other keys: %v", err)
 		}
-		for p, says := range map[string]string{"only//": "<nil>", "{quiet/,only//}": "make an index for each folder"} {
+		for p, says := range map[string]string{"only//": "<nil>", "{quiet/,only//}": "create an index for each directory"} {
 			files, _ := source.List(ctx, "s3://bkt/"+p)
 			if _, err := source.NewInventory(files, "."); len(files) == 0 || !strings.Contains(fmt.Sprint(err), says) {
 				t.Errorf("an index of %s: %v", p, err)
@@ -61,7 +61,7 @@ func TestUncleanKeys(t *testing.T) {
 			s.SetFault(fault)
 			said.Reset()
 			files, err := source.List(ctx, "s3://bkt/")
-			if err != nil || len(files) != 1 || !strings.Contains(said.String(), "3 objects are left out, such as s3://bkt//lead") {
+			if err != nil || len(files) != 1 || !strings.Contains(said.String(), "3 objects are skipped, such as s3://bkt//lead") {
 				t.Errorf("the whole bucket: %v, %v, and the warnings %q", files, err, said)
 			}
 		}

@@ -70,13 +70,13 @@ func TestRefuses(t *testing.T) {
 		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
 		"cut":     {testserver.Cut(0), remote.ErrBroken, "broke off after", remote.DefaultTimeout + remote.MaxWait},
-		"damaged": {testserver.Damage(50), nil, "damaged on its way", 2 * time.Minute},
+		"damaged": {testserver.Damage(50), nil, "corrupted in transit", 2 * time.Minute},
 		"hanging": {testserver.Hang(), nil, "no answer in time", remote.DefaultTimeout + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)
 			return nil
-		}, nil, "instead of the bytes from", 2 * time.Minute},
+		}, nil, "the server sent Content-Range", 2 * time.Minute},
 	} {
 		for _, size := range []int{1000, sourcetest.LargeSize} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
@@ -212,25 +212,25 @@ func TestConfiguration(t *testing.T) {
 		is    error
 		says  string
 	}{
-		"no such bucket":       {"s3://typo/x", nil, nil, fs.ErrNotExist, "no such bucket: typo: check its name"},
-		"no such bucket below": {"s3://typo/x/*.csv", nil, nil, fs.ErrNotExist, "no such bucket: typo: check its name"},
+		"no such bucket":       {"s3://typo/x", nil, nil, fs.ErrNotExist, "no such bucket: typo; check the bucket name"},
+		"no such bucket below": {"s3://typo/x/*.csv", nil, nil, fs.ErrNotExist, "no such bucket: typo; check the bucket name"},
 		"no such host":         {"https://typo.test/x", nil, nil, nil, "no such host"},
 		"no such endpoint":     {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "http://typo.test"}, nil, nil, "no such host: check the URL, and AWS_ENDPOINT_URL"},
 		"AWS":                  {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "", "AWS_REGION": "eu-north-1"}, nil, nil, "lookup bkt.s3.eu-north-1.amazonaws.com:443"},
-		"may not":              {"s3://bkt/x", nil, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "s3://bkt/x: access denied: these credentials"},
-		"nobody":               {"s3://bkt/", map[string]string{"AWS_ACCESS_KEY_ID": ""}, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "there are no credentials: set AWS_PROFILE"},
+		"may not":              {"s3://bkt/x", nil, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "s3://bkt/x: access denied: the credentials"},
+		"nobody":               {"s3://bkt/", map[string]string{"AWS_ACCESS_KEY_ID": ""}, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "; set AWS_PROFILE, or AWS_ACCESS_KEY_ID"},
 		"no such profile":      {"s3://bkt/x", map[string]string{"AWS_PROFILE": "typo"}, nil, nil, "typo"},
-		"a directory":          {"http://store.test/bkt/", nil, nil, nil, "a web server doesn't list its files"},
-		"a pattern":            {"http://store.test/bkt/*.tar", nil, nil, nil, "a web server doesn't list its files"},
+		"a directory":          {"http://store.test/bkt/", nil, nil, nil, "cannot list files on a web server"},
+		"a pattern":            {"http://store.test/bkt/*.tar", nil, nil, nil, "cannot list files on a web server"},
 		"an archive":           {"s3://bkt/", nil, testserver.Status(403, "InvalidObjectState"), nil, "InvalidObjectState: a message"},
-		"no host":              {"http:///x", nil, nil, nil, "is not a URL"},
-		"no bucket":            {"s3://*/x", nil, nil, nil, "the name of a bucket"},
-		"another store":        {"ftp://b/x", nil, nil, nil, "known are s3, gs, az, hf, http and https"},
+		"no host":              {"http:///x", nil, nil, nil, "is not a valid URL"},
+		"no bucket":            {"s3://*/x", nil, nil, nil, "invalid bucket name"},
+		"another store":        {"ftp://b/x", nil, nil, nil, "supported schemes are s3, gs, az, hf, http and https"},
 		"an account":           {"az://box@account/x", nil, nil, nil, "without @account, and set AZURE_STORAGE_ACCOUNT"},
-		"a signature":          {"gs://b/x?X-Goog-Signature=1", nil, nil, nil, "gs://b/x: only http:// and https:// URLs can have a password or a query: set GOOGLE_"},
+		"a signature":          {"gs://b/x?X-Goog-Signature=1", nil, nil, nil, "gs://b/x: only http:// and https:// URLs can contain a password or a query string; set GOOGLE_"},
 		"fsspec's Google":      {"gcs://b/x", nil, nil, nil, "write gs://bucket/prefix/"},
 		"another spelling":     {"s3a://b/x", nil, nil, nil, "write s3://bucket/prefix/"},
-		"Azure's container":    {"abfss://box@acct.dfs.test/x/", nil, nil, nil, "abfss://box@acct.dfs.test/x/: unknown kind of URL"},
+		"Azure's container":    {"abfss://box@acct.dfs.test/x/", nil, nil, nil, "abfss://box@acct.dfs.test/x/: unsupported URL scheme"},
 		"Azure's account":      {"wasbs://box@acct.blob.test/x/?sv=1&sig=hush", nil, nil, nil, "here az://box/x/ and AZURE_STORAGE_ACCOUNT=acct"},
 		"Hadoop's Azure":       {"abfss://c@a.test/x", nil, nil, nil, "write az://container/prefix/"},
 	} {

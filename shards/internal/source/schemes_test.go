@@ -32,7 +32,7 @@ func TestNoCloudRefusesStores(t *testing.T) {
 	for _, url := range []string{"s3://bkt/x", "gs://bkt/x", "az://bkt/x"} {
 		_, listed := source.List(t.Context(), url)
 		for _, err := range []error{listed, source.CheckURL(url), source.Create(t.Context(), url, sourcetest.SectionOf(nil))} {
-			if err == nil || !strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), "without the tag nocloud") {
+			if err == nil || !strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), "without the nocloud build tag") {
 				t.Errorf("%s: %v", url, err)
 			}
 		}

@@ -26,15 +26,15 @@ var azureConnections = map[string]string{
 	"c2VjcmV0==":                                             "field 1 is none",
 	"AccountName=abc;AcountKey=c2VjcmV0":                     "field 2 is none",
 	"AccountName=abc;AccountKey=":                            "field 2 isn't",
-	"DefaultEndpointsProtocol=https":                         "the account's name is missing",
-	"BlobEndpoint=https://host;AccountKey=c2VjcmV0":          "the account's name is missing",
-	"AccountName=abc,AccountKey=c2VjcmV0":                    "the account's name must",
-	"AccountName=abc;AccountKey=c2VjcmV0!":                   "the account key isn't",
-	"AccountName=abc;SharedAccessSignature=c2VjcmV0":         "the SAS token isn't",
-	"AccountName=abc;SharedAccessSignature=sig=c2VjcmV0%":    "the SAS token isn't",
-	"BlobEndpoint=https://host/AccountKey=c2VjcmV0":          "the endpoint isn't",
-	"BlobEndpoint=https://me:c2VjcmV0@host":                  "the endpoint isn't",
-	"AccountName=abc;EndpointSuffix=net AccountKey=c2VjcmV0": "the endpoint isn't",
+	"DefaultEndpointsProtocol=https":                         "the storage account name is missing",
+	"BlobEndpoint=https://host;AccountKey=c2VjcmV0":          "the storage account name is missing",
+	"AccountName=abc,AccountKey=c2VjcmV0":                    "the storage account name must",
+	"AccountName=abc;AccountKey=c2VjcmV0!":                   "the account key is not",
+	"AccountName=abc;SharedAccessSignature=c2VjcmV0":         "the SAS token must",
+	"AccountName=abc;SharedAccessSignature=sig=c2VjcmV0%":    "the SAS token must",
+	"BlobEndpoint=https://host/AccountKey=c2VjcmV0":          "the endpoint must",
+	"BlobEndpoint=https://me:c2VjcmV0@host":                  "the endpoint must",
+	"AccountName=abc;EndpointSuffix=net AccountKey=c2VjcmV0": "the endpoint must",
 }
 
 func TestAzureConnectionStrings(t *testing.T) {
@@ -59,7 +59,7 @@ func TestAzureVariables(t *testing.T) {
 	}
 	t.Setenv("AZURE_STORAGE_ACCESS_KEY", "no key")
 	_, err := azureAccountFromEnv()
-	const want = "the account key isn't base64: check AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCESS_KEY"
+	const want = "invalid Azure settings: the account key is not valid base64; check AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCESS_KEY"
 	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("the error lacks %q: %v", want, err)
 	}

@@ -144,11 +144,11 @@ func TestAzuriteCredentials(t *testing.T) {
 		read, write     string // in the errors; "" if there is none
 	}{
 		{"AZURE_STORAGE_KEY", testserver.AzureKey, "", ""},
-		{"AZURE_STORAGE_ACCOUNT_KEY", wrongKey, "AZURE_STORAGE_ACCOUNT_KEY has a current key", "has a current key"},
+		{"AZURE_STORAGE_ACCOUNT_KEY", wrongKey, "AZURE_STORAGE_ACCOUNT_KEY contains a current key", "contains a current key"},
 		{"AZURE_STORAGE_SAS_KEY", testserver.AzureSAS("rl", later), "", "may not write it: check that the SAS token in AZURE_STORAGE_SAS_KEY"},
-		{"AZURE_STORAGE_SAS_TOKEN", testserver.AzureSAS("rwdl", time.Unix(1e9, 0)), "expired at 2001-09-09T01:46:40Z", "put a new one in"},
+		{"AZURE_STORAGE_SAS_TOKEN", testserver.AzureSAS("rwdl", time.Unix(1e9, 0)), "expired at 2001-09-09T01:46:40Z", "set a new one in"},
 		{"AZURE_STORAGE_SAS_TOKEN", forged, "SAS token in AZURE_STORAGE_SAS_TOKEN", "SAS token in"},
-		{"AZURE_STORAGE_KEY", "", "there are no credentials", "there are no credentials"},
+		{"AZURE_STORAGE_KEY", "", "no credentials found", "no credentials found"},
 	} {
 		t.Run(c.variable, func(t *testing.T) {
 			useAccount(t, proxy.URL, c.variable, c.value)

@@ -69,8 +69,8 @@ func TestAzureRefusals(t *testing.T) {
 		retried     bool
 	}{
 		{"", 401, "NoAuthenticationInformation", "add AccountKey or SharedAccessSignature", false},
-		{"", 404, "ResourceNotFound", "there are no credentials", false},
-		{"", 409, "PublicAccessNotPermitted", "there are no credentials", false},
+		{"", 404, "ResourceNotFound", "no credentials found", false},
+		{"", 409, "PublicAccessNotPermitted", "no credentials found", false},
 		{key, 403, "AuthorizationFailure", "firewall", false},
 		{key, 403, "KeyBasedAuthenticationNotPermitted", "az login", false},
 		{key, 403, "AccountIsDisabled", "subscription", false},
@@ -79,7 +79,7 @@ func TestAzureRefusals(t *testing.T) {
 		{key, 400, "Md5Mismatch", "damaged", true},
 		{key, 503, "ServerBusy", "ServerBusy", true},
 		{key, 500, "OperationTimedOut", "OperationTimedOut", true},
-		{sas, 403, "AuthenticationFailed", "make a new one", false},
+		{sas, 403, "AuthenticationFailed", "generate a new one", false},
 		{sas, 403, "AuthorizationPermissionMismatch", "has the permissions r, l, c, w and d", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -135,6 +135,6 @@ func TestAzureWrongNames(t *testing.T) {
 		_, err = source.List(t.Context(), "az://bkt/x")
 		sourcetest.WantError(t, err, "az://bkt/x", "no such storage account", "typo.blob.test")
 		_, err = source.List(t.Context(), "az://account.blob.test/bkt/x")
-		sourcetest.WantError(t, err, "write az://container/path")
+		sourcetest.WantError(t, err, "use az://container/path")
 	})
 }

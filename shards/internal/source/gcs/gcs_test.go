@@ -91,7 +91,7 @@ func TestGCSChecksums(t *testing.T) {
 		f := sourcetest.List(t, root+"x")
 		proxy.SetFault(testserver.If(func(r *http.Request) bool { return r.URL.Query().Has("alt") }, testserver.First(2, testserver.Damage(50))))
 		got, err := sourcetest.Streamed(t.Context(), f)
-		if whole := size < source.RangeSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "damaged on its way")) {
+		if whole := size < source.RangeSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "corrupted in transit")) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 		proxy.SetFault(nil)
@@ -195,12 +195,12 @@ func TestGCSRefusesWrites(t *testing.T) {
 		status                int
 		reason, message, says string
 	}{
-		{403, "forbidden", "no storage.objects.create access", "these credentials may not write it"},
-		{403, "quotaExceeded", "", "the store is full"},
+		{403, "forbidden", "no storage.objects.create access", "the credentials do not have write permission"},
+		{403, "quotaExceeded", "", "the object storage is full"},
 		{400, "required", "Bucket is a requester pays bucket but no user project provided.", "GOOGLE_CLOUD_QUOTA_PROJECT"},
 		{410, "gone", "the upload hush has ended", "410 Gone"},
 		{308, "", "", "308"},
-		{200, "", "", "has stored 0 bytes"},
+		{200, "", "", "server stored 0 bytes"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := serveGoogle(t, func(w http.ResponseWriter, r *http.Request) {
@@ -244,7 +244,7 @@ func TestGCSWithoutCredentials(t *testing.T) {
 			if took := time.Since(start); token == "" && (err != nil || took > time.Second) {
 				t.Errorf("a public bucket after %v: %v", took, err)
 			}
-			if token != "" && (!errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "there are no credentials: run gcloud")) {
+			if token != "" && (!errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "no credentials found; run gcloud")) {
 				t.Errorf("a private bucket: %v", err)
 			}
 			time.Sleep(time.Minute) // of the fake clock, for the search to end

@@ -31,9 +31,9 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 		"at once":            {0, 200, `{"access_token":"hush","expires_in":3600}`, ""},
 		"soon":               {3 * time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
 		"after a whole miss": {gcs.MetadataTimeout + 3*time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
-		"never":              {time.Hour, 0, "", "no token from Google's metadata server: no answer"},
+		"never":              {time.Hour, 0, "", "failed to get a token from Google's metadata server: no response"},
 		"no account":         {0, 404, "hush", "404 Not Found"},
-		"another server":     {0, 200, "hush", "isn't a token"},
+		"another server":     {0, 200, "hush", "does not contain a valid access token"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

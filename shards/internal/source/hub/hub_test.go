@@ -51,10 +51,10 @@ func TestHubErrors(t *testing.T) {
 		s := newHub(t)
 		s.Put("a.csv", []byte("a\n1\n"))
 		for name, want := range map[string]string{
-			"hf://datasets/user/other/":       "hf://datasets/user/other/: the server answers 404 Not Found: Repository not found",
+			"hf://datasets/user/other/":       "hf://datasets/user/other/: the server returned 404 Not Found: Repository not found",
 			"hf://datasets/user/set@v2/a.csv": "Invalid rev id: v2",
-			"hf://datasets/user":              "write hf://datasets/USER/NAME",
-			"hf://user/model/a.csv":           "write hf://datasets/USER/NAME",
+			"hf://datasets/user":              "expected hf://datasets/USER/NAME",
+			"hf://user/model/a.csv":           "expected hf://datasets/USER/NAME",
 		} {
 			if _, err := source.List(t.Context(), name); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v, want %s", name, err, want)

@@ -132,14 +132,14 @@ func TestS3WritesUnderAPolicy(t *testing.T) {
 
 func TestS3RefusesWrites(t *testing.T) {
 	for says, prepare := range map[string]func(*testing.T, sourcetest.Store){
-		"these credentials may not write it": func(_ *testing.T, s sourcetest.Store) { s.SetReadOnly(true) },
-		"the store is full":                  func(_ *testing.T, s sourcetest.Store) { s.SetCapacity(99) },
-		"its quota is used up": func(_ *testing.T, s sourcetest.Store) {
+		"the credentials do not have write permission": func(_ *testing.T, s sourcetest.Store) { s.SetReadOnly(true) },
+		"the object storage is full":                   func(_ *testing.T, s sourcetest.Store) { s.SetCapacity(99) },
+		"over quota": func(_ *testing.T, s sourcetest.Store) {
 			s.SetFault(testserver.If(isPut, testserver.Status(403, "QuotaExceeded")))
 		},
-		"the store is read-only":           func(_ *testing.T, s sourcetest.Store) { s.SetFault(testserver.Status(405, "MethodNotAllowed")) },
+		"the object storage is read-only":  func(_ *testing.T, s sourcetest.Store) { s.SetFault(testserver.Status(405, "MethodNotAllowed")) },
 		"the credentials may have expired": func(_ *testing.T, s sourcetest.Store) { s.SetFault(testserver.Status(400, "ExpiredToken")) },
-		"there are no credentials": func(t *testing.T, s sourcetest.Store) {
+		"no credentials found": func(t *testing.T, s sourcetest.Store) {
 			t.Setenv("AWS_ACCESS_KEY_ID", "")
 			s.SetFault(testserver.Status(403, "AccessDenied"))
 		},
