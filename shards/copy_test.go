@@ -189,7 +189,7 @@ func TestOpenSeveral(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "a2", "part-00001.arrow")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(filepath.Join(dir, "a*"), shards.Options{}); err == nil || !strings.Contains(err.Error(), "part-00001.arrow: it is missing") {
+	if _, err := shards.Open(filepath.Join(dir, "a*"), shards.Options{}); err == nil || !strings.Contains(err.Error(), "part-00001.arrow: file is missing") {
 		t.Errorf("a shard is missing: %v", err)
 	}
 	if err := os.Remove(filepath.Join(dir, "b", "index.json")); err != nil {

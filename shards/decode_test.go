@@ -472,7 +472,7 @@ func TestSkipBad(t *testing.T) {
 		t.Errorf("skipped %q", skipped)
 	}
 	opts.SkipBad, opts.Cache = 1, t.TempDir()
-	if _, err := shards.Open(name, opts); err == nil || !strings.Contains(err.Error(), "more than 1 rows can't be read") {
+	if _, err := shards.Open(name, opts); err == nil || !strings.Contains(err.Error(), "more than 1 rows cannot be read") {
 		t.Errorf("two bad rows: %v", err)
 	}
 }

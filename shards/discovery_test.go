@@ -212,7 +212,7 @@ func TestMergedMDS(t *testing.T) {
 	checkTrees(t, []tree{
 		{files: "a/0.mds z/0.mds", texts: texts, rows: "1 0"},
 		{files: "a/0.mds z/0.mds", texts: texts, split: "*", rows: "0 1 0 1"},
-		{files: "a/0.mds z/0.mds z/1.mds", texts: texts, rows: "1 0", said: "z/1.mds: not read"},
+		{files: "a/0.mds z/0.mds z/1.mds", texts: texts, rows: "1 0", said: "z/1.mds: skipping files"},
 	})
 }
 

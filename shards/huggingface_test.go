@@ -166,7 +166,7 @@ func TestDatasetFolders(t *testing.T) {
 	write("cache-1.arrow", "of map")
 
 	write("dataset_info.json", "{}") // the cache of load_dataset
-	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `several tables: ["a-train" "b-test"]`) {
+	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `several tables ["a-train" "b-test"]`) {
 		t.Error(err)
 	}
 	if s := open(t, filepath.Join(dir, "a-train*.arrow"), shards.Options{}); s.Len() != 5 {
@@ -190,7 +190,7 @@ func TestDatasetFolders(t *testing.T) {
 		}
 	}
 	_, err := shards.Open("testdata/huggingface/splits", shards.Options{})
-	if err == nil || !strings.Contains(err.Error(), `has the splits ["train" "test"]: open one of them, such as `+filepath.Join("testdata/huggingface/splits", "train")) {
+	if err == nil || !strings.Contains(err.Error(), `has the splits ["train" "test"]; open one of them, such as `+filepath.Join("testdata/huggingface/splits", "train")) {
 		t.Error(err)
 	}
 }

@@ -45,7 +45,7 @@ func TestIndexDecides(t *testing.T) {
 
 func TestUnlistedFilesWarn(t *testing.T) {
 	t.Chdir(cluttered(t))
-	for path, want := range map[string]string{"a": "a/backup/index.json and 9 more: not read", "b": ""} {
+	for path, want := range map[string]string{"a": "a/backup/index.json and 9 more: skipping files", "b": ""} {
 		got := ""
 		open(t, path, shards.Options{Warn: func(text string) { got += text }})
 		if before, _, _ := strings.Cut(got, ","); before != want {
@@ -68,7 +68,7 @@ func TestRemoteIndexDecides(t *testing.T) {
 		t.Fatal(err)
 	}
 	opts := shards.Options{Cache: t.TempDir()}
-	if _, err := shards.Open("hf://datasets/user/set/b", opts); err == nil || !strings.Contains(err.Error(), "hf://datasets/user/set/b/part-00001.arrow: it is missing") {
+	if _, err := shards.Open("hf://datasets/user/set/b", opts); err == nil || !strings.Contains(err.Error(), "hf://datasets/user/set/b/part-00001.arrow: file is missing") {
 		t.Errorf("a missing shard: %v", err)
 	}
 	for _, offline := range []string{"0", "1"} {

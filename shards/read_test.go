@@ -217,7 +217,7 @@ func TestOpenRefuses(t *testing.T) {
 		opts shards.Options
 		want string
 	}{
-		{"", shards.Options{}, "no path"},
+		{"", shards.Options{}, "path is empty"},
 		{filepath.Join(empty, "none"), shards.Options{}, filepath.Join(empty, "none") + ": no such file"},
 		{empty, shards.Options{}, empty + ": no files"},
 		{filepath.Join(empty, "*.arrow"), shards.Options{}, filepath.Join(empty, "*.arrow") + ": no files"},
@@ -279,13 +279,13 @@ func TestManifestDisagrees(t *testing.T) {
 		want   string
 	}{
 		{"a shard is missing", func(dir string) error { return os.Remove(filepath.Join(dir, "part-00001.arrow")) },
-			"part-00001.arrow", "it is missing: DIR/index.json lists it"},
+			"part-00001.arrow", "file is missing, but is listed in DIR/index.json"},
 		{"a truncated shard", func(dir string) error { return os.Truncate(filepath.Join(dir, "part-00001.arrow"), 100) },
 			"part-00001.arrow", "truncated: it has "},
 		{"another shard with its name", func(dir string) error {
 			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
 		}, "part-00001.arrow", " in DIR/index.json: it was truncated or replaced"},
-		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "it has 2 rows, but 3 in DIR/index.json"},
+		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but expected 3 according to DIR/index.json"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
 		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
 		{"no JSON", replace(`{`, `<`), "index.json", "malformed: invalid character"},
@@ -363,7 +363,7 @@ func TestChecksums(t *testing.T) {
 		if s, err := shards.Open(dir, shards.Options{Checksums: true}); err == nil {
 			s.Close()
 			t.Errorf("byte %d is damaged: no error from Open", i)
-		} else if strings.Contains(err.Error(), "it is damaged: its checksum is") {
+		} else if strings.Contains(err.Error(), "file is corrupt: its checksum is") {
 			quiet++
 		}
 		if v, err := shards.Verify(dir, nil, func(shards.Problem) {}); err != nil || v.Bad != 1 {

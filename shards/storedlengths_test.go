@@ -69,7 +69,7 @@ func TestWrongStoredLengths(t *testing.T) {
 		want   string
 		bad    int
 	}{
-		{func() error { return copyFile(filepath.Join(ragged(51).write(t, 20, 0), ".lengths"), name) }, name + ": not used", 0},
+		{func() error { return copyFile(filepath.Join(ragged(51).write(t, 20, 0), ".lengths"), name) }, name + ": ignoring this file", 0},
 		{func() error { return os.Truncate(name, 40) }, name + ": the stored sequence lengths are corrupt", 1},
 		{func() error { return os.Remove(name) }, "", 0},
 	} {

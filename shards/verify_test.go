@@ -79,8 +79,8 @@ func TestVerifyBad(t *testing.T) {
 	var got []string
 	v, err := shards.Verify(dir, nil, func(p shards.Problem) { got = append(got, p.String()) })
 	want := []string{
-		shard("0") + ": it is missing: ",
-		shard("1") + ": it is damaged: its checksum is ",
+		shard("0") + ": file is missing, ",
+		shard("1") + ": file is corrupt: its checksum is ",
 		shard("2") + ": record batch 1: malformed: a message with ",
 		shard("4") + ": not an Arrow IPC file: ",
 	}
@@ -117,7 +117,7 @@ func TestTableVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	again := open(t, dir, shards.Options{}) // Open finds nothing wrong
-	want := "shards: " + name + ": it is damaged: its checksum is "
+	want := "shards: " + name + ": file is corrupt: its checksum is "
 	for _, s := range []*shards.Table{s, again} {
 		if err := s.Verify(t.Context()); err == nil || !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "shardfeed verify") {
 			t.Errorf("%v, want %s", err, want)

@@ -178,7 +178,7 @@ func TestWriteErrors(t *testing.T) {
 	}
 	for range 2 { // before the first Write and after it
 		refuse("column id has 7 bytes, expected 2 rows of 8 bytes", changed(1, func(c *batch.Column) { c.Data = c.Data[:7] })...)
-		refuse("column id has 3 rows, and column tokens has 2", changed(1, func(c *batch.Column) { c.Rows = 3 })...)
+		refuse("column id has 3 rows, but column tokens has 2", changed(1, func(c *batch.Column) { c.Rows = 3 })...)
 		refuse("column tokens has -1 rows", changed(0, func(c *batch.Column) { c.Rows = -1 })...)
 		const offsets = "has invalid offsets: expected 3 non-decreasing values from 0 to the number of items"
 		refuse("column tokens "+offsets, changed(0, func(c *batch.Column) { c.Offsets = c.Offsets[:2] })...)
@@ -187,7 +187,7 @@ func TestWriteErrors(t *testing.T) {
 		if err := w.Write(good...); err != nil {
 			t.Fatal(err)
 		}
-		refuse("Write got 1 columns, expected 4 as before: [tokens int32[-1] id int64", good[0])
+		refuse("Write got 1 columns, expected 4 as in the first call: [tokens int32[-1] id int64", good[0])
 		refuse("column 1 is id int32, expected id int64 as before", changed(1, func(c *batch.Column) { c.Type = batch.Int32 })...)
 	}
 	for range 2 {

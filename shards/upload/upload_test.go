@@ -48,15 +48,15 @@ func TestPlaces(t *testing.T) {
 		{"out/", s.url, ""},
 		{"out/empty/", s.url, ""},
 		{"a", bucket, "/a exists already"},
-		{"out", s.url + "/", "exists already, as an object"},
+		{"out", s.url + "/", "already exists as an object"},
 		{"out/.hidden", s.url, "out/.hidden exists already"},
 		{"out/.lengths", s.url, "out/.lengths exists already"},
 		{"out/.upload/mine", s.url, "out/.upload/mine exists already"},
 		{"out/index.json", s.url, "out/index.json exists already"},
 		{"out/part-00000-000000-aaaaaaaaaaaaaaaa.arrow", s.url, "arrow exists already"},
 		{"", bucket + "x/out", "no such bucket"},
-		{"", bucket + "//out", "without //"},
-		{"", bucket + "/a/../out", "without //"},
+		{"", bucket + "//out", "must not contain //"},
+		{"", bucket + "/a/../out", "must not contain //"},
 		{"", bucket + "/out[1]", "pattern"},
 		{"", bucket + "/out?", "pattern"},
 		{"", bucket + "/o?t/train", "pattern"},
@@ -100,7 +100,7 @@ func TestReadOnlyAndFull(t *testing.T) {
 	}
 	s.SetReadOnly(false)
 	s.SetCapacity(2000)
-	wantError(t, create(s.url, 1, 2, 3, 4, 5, 6), "can't write "+s.url)
+	wantError(t, create(s.url, 1, 2, 3, 4, 5, 6), "cannot write "+s.url)
 	if keys := s.Keys(); len(keys) > 0 {
 		t.Errorf("%q are left", keys)
 	}
@@ -142,7 +142,7 @@ func TestObjectsThatAppearMeanwhile(t *testing.T) {
 			case abort:
 				check(t, w.Abort())
 			case fails:
-				wantError(t, w.Close(), name+" exists already")
+				wantError(t, w.Close(), name+": destination already exists")
 			default:
 				check(t, w.Close())
 				wantRows(t, s.url, 1, 2)
@@ -251,7 +251,7 @@ func TestMistypedPrefix(t *testing.T) {
 	check(t, create(s.url, 1))
 	start := s.url[:len(s.url)-1]
 	_, err := shards.Open(start, shards.Options{})
-	wantError(t, err, start+": no files: file does not exist: check the spelling, and add *")
+	wantError(t, err, start+": no files found: file does not exist; check the spelling, or append *")
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("%v isn't fs.ErrNotExist", err)
 	}
@@ -345,7 +345,7 @@ func TestPlanThatIsTakenAndMissing(t *testing.T) {
 	}
 	s.server.SetFault(testserver.If(storesPlan, testserver.Status(http.StatusPreconditionFailed, "PreconditionFailed")))
 	_, err := upload.Begin(t.Context(), s.url, upload.Config{})
-	wantError(t, err, "plan.json can't be created")
+	wantError(t, err, "plan.json exists when creating it")
 }
 
 // outage fails more requests than a client tries before the bucket has answered.

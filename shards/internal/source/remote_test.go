@@ -215,7 +215,7 @@ func TestConfiguration(t *testing.T) {
 		"no such bucket":       {"s3://typo/x", nil, nil, fs.ErrNotExist, "no such bucket: typo; check the bucket name"},
 		"no such bucket below": {"s3://typo/x/*.csv", nil, nil, fs.ErrNotExist, "no such bucket: typo; check the bucket name"},
 		"no such host":         {"https://typo.test/x", nil, nil, nil, "no such host"},
-		"no such endpoint":     {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "http://typo.test"}, nil, nil, "no such host: check the URL, and AWS_ENDPOINT_URL"},
+		"no such endpoint":     {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "http://typo.test"}, nil, nil, "no such host; check the URL and AWS_ENDPOINT_URL"},
 		"AWS":                  {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "", "AWS_REGION": "eu-north-1"}, nil, nil, "lookup bkt.s3.eu-north-1.amazonaws.com:443"},
 		"may not":              {"s3://bkt/x", nil, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "s3://bkt/x: access denied: the credentials"},
 		"nobody":               {"s3://bkt/", map[string]string{"AWS_ACCESS_KEY_ID": ""}, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "; set AWS_PROFILE, or AWS_ACCESS_KEY_ID"},

@@ -129,7 +129,7 @@ func TestAzuriteSpecialBlobs(t *testing.T) {
 	sourcetest.WantError(t, err, archived.Name, "archive tier", "set-tier")
 
 	for _, name := range []string{`a\b`, "a/../b", "./b"} {
-		sourcetest.WantError(t, source.Create(t.Context(), root+name, sourcetest.SectionOf(want)), root+name, "choose another")
+		sourcetest.WantError(t, source.Create(t.Context(), root+name, sourcetest.SectionOf(want)), root+name, "invalid blob name")
 	}
 }
 
@@ -145,7 +145,7 @@ func TestAzuriteCredentials(t *testing.T) {
 	}{
 		{"AZURE_STORAGE_KEY", testserver.AzureKey, "", ""},
 		{"AZURE_STORAGE_ACCOUNT_KEY", wrongKey, "AZURE_STORAGE_ACCOUNT_KEY contains a current key", "contains a current key"},
-		{"AZURE_STORAGE_SAS_KEY", testserver.AzureSAS("rl", later), "", "may not write it: check that the SAS token in AZURE_STORAGE_SAS_KEY"},
+		{"AZURE_STORAGE_SAS_KEY", testserver.AzureSAS("rl", later), "", "do not have write permission: check that the SAS token in AZURE_STORAGE_SAS_KEY"},
 		{"AZURE_STORAGE_SAS_TOKEN", testserver.AzureSAS("rwdl", time.Unix(1e9, 0)), "expired at 2001-09-09T01:46:40Z", "set a new one in"},
 		{"AZURE_STORAGE_SAS_TOKEN", forged, "SAS token in AZURE_STORAGE_SAS_TOKEN", "SAS token in"},
 		{"AZURE_STORAGE_KEY", "", "no credentials found", "no credentials found"},

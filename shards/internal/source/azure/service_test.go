@@ -76,7 +76,7 @@ func TestAzureRefusals(t *testing.T) {
 		{key, 403, "AccountIsDisabled", "subscription", false},
 		{key, 404, "ResourceNotFound", "no such account or container", false},
 		{key, 409, "BlobImmutableDueToPolicy", "read-only", false},
-		{key, 400, "Md5Mismatch", "damaged", true},
+		{key, 400, "Md5Mismatch", "corrupted", true},
 		{key, 503, "ServerBusy", "ServerBusy", true},
 		{key, 500, "OperationTimedOut", "OperationTimedOut", true},
 		{sas, 403, "AuthenticationFailed", "generate a new one", false},
@@ -105,7 +105,7 @@ func TestAzureWrongClock(t *testing.T) {
 		}))
 		testserver.UseAzure(t, "http://store.test")
 		_, err := source.List(t.Context(), "az://bkt/")
-		sourcetest.WantError(t, err, "clock is wrong by 1h")
+		sourcetest.WantError(t, err, "clock is off by 1h")
 	})
 }
 

@@ -286,10 +286,10 @@ func TestGCSCredentialsFile(t *testing.T) {
 		"a refused token":  {user, 200, "hush, too", "may have expired"},
 		"a revoked login":  {user, 400, "", "invalid_grant"},
 		"an outage":        {user, 500, "", "500 Internal Server Error"},
-		"no JSON":          {"hush", 0, "", "isn't JSON"},
+		"no JSON":          {"hush", 0, "", "must be JSON"},
 		"another type":     {`{"type":"hush"}`, 0, "", "unknown type"},
 		"a damaged key":    {`{"type":"service_account","private_key":"hush","token_uri":"http://store.test/token"}`, 0, "", "private key"},
-		"a key for a path": {"", 0, "", "can't be read"},
+		"a key for a path": {"", 0, "", "cannot read the credentials file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
