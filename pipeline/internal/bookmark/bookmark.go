@@ -112,7 +112,8 @@ func Parse(word string, length int) (b Bookmark, err error) {
 	numbers, fields := strings.Split(parts[0], "."), b.fields()
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
 	if !b.IsRecent && (len(parts) > 1 || len(numbers) != shortFields && len(numbers) != longFields) {
-		return b, fmt.Errorf("the bookmark %.80q has %d numbers in %d parts, instead of %d in 3", word, len(numbers), len(parts), len(fields))
+		return b, fmt.Errorf("invalid stream bookmark %.80q: got %d numbers in %d parts, expected %d numbers in 3 parts",
+			word, len(numbers), len(parts), len(fields))
 	}
 	for i, text := range numbers {
 		n, numberErr := strconv.ParseUint(text, 36, 48)
@@ -128,7 +129,7 @@ func Parse(word string, length int) (b Bookmark, err error) {
 		err = cmp.Or(err, decode(parts[2], b.Backlog.code))
 	}
 	if err != nil {
-		return b, fmt.Errorf("the bookmark %.80q is damaged: %w", word, err)
+		return b, fmt.Errorf("invalid stream bookmark %.80q: %w", word, err)
 	}
 	return b, nil
 }

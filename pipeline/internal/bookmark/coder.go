@@ -39,11 +39,11 @@ func decode(text string, code func(*coder)) error {
 	data, err := base64.RawURLEncoding.DecodeString(text)
 	end := len(data) - crc32.Size
 	if err != nil || end < 0 || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]) {
-		return errors.New("its checksum is wrong")
+		return errors.New("checksum mismatch")
 	}
 	c := coder{reading: true, data: data[:end]}
 	if code(&c); c.failed {
-		return errors.New("its numbers are impossible")
+		return errors.New("the encoded data is truncated or contains an out-of-range value")
 	}
 	return nil
 }

@@ -115,7 +115,8 @@ func (st Start) ByLane(lanes int) []List {
 func (st Start) Validate(lanes int) error {
 	for lane, marks := range st.ByLane(lanes) {
 		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.Backlog().has(m.Position) }) {
-			return fmt.Errorf("the bookmarks of lane %d lack its backlog: load the states as they were saved", lane)
+			return fmt.Errorf("the list of unread rows for stream lane %d is missing or incomplete; "+
+				"load the saved states without modifying them", lane)
 		}
 	}
 	return nil
@@ -179,7 +180,8 @@ func (st Start) CanChange() error {
 		return errNeedsAllRanks
 	}
 	if st.Coverage.Stale {
-		return fault.Optionf("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position. " + orGoOnNearby)
+		return fault.Optionf("the stream positions in the saved state are out of date because the reader process had " +
+			"already exited when the state was saved; resume without the change and apply it at a later checkpoint, " + orGoOnNearby)
 	}
 	if st.IsRedealt() {
 		return nil
@@ -209,6 +211,8 @@ func (st Start) CanGoOn() error {
 	return nil
 }
 
-var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any. " + orGoOnNearby)
+var errNeedsAllRanks = fault.Optionf("the saved state does not contain the position of every stream lane, " +
+	"which is required to resume a stream that has changed; resume from the unmodified saved states of all ranks (if " +
+	"you already do, run one step with the change before skipping any steps), " + orGoOnNearby)
 
-const orGoOnNearby = "Or set Config.AllowChanges to go on near that position, where documents may repeat or be missed"
+const orGoOnNearby = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"

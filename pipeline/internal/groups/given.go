@@ -44,11 +44,13 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 func checkLength(row int, length, size float64) error {
 	switch {
 	case math.IsNaN(length):
-		return fault.Optionf("the length of row %d is null or NaN: give it a length, or select the other rows first", row)
+		return fault.Optionf("the length of row %d is null or NaN; provide a valid length, or filter out the row first", row)
 	case length < 0:
-		return fault.Optionf("row %d has the length %v: use lengths of 0 or more, or select the other rows first", row, length)
+		return fault.Optionf("row %d has negative length %v; provide a non-negative length, or filter out the row first",
+			row, length)
 	case length > size:
-		return fault.Optionf("row %d has the length %v, and a bucket has room for %v: allow more, or select the shorter rows first", row, length, size)
+		return fault.Optionf("row %d has length %v, which exceeds the bucket size %v; increase the bucket size, "+
+			"or filter out long rows first", row, length, size)
 	}
 	return nil
 }

@@ -214,7 +214,8 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 		return g, 0, err
 	}
 	if p.Groups[i] > 0 && (len(g.ends) != p.Groups[i] || tokens != p.Tokens[i]) {
-		return g, 0, fmt.Errorf("pipeline: %s: rows %d to %d don't have their stored lengths: write or index the data again", p.cfg.Name, w.first, w.end-1)
+		return g, 0, fmt.Errorf("pipeline: %s: the lengths of rows %d to %d do not match the stored lengths; "+
+			"rewrite the dataset or rebuild its index", p.cfg.Name, w.first, w.end-1)
 	}
 	p.store.save(i, g)
 	return g, tokens, nil

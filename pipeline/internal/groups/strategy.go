@@ -42,7 +42,8 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 		return bestFit(lengths, size), nil
 	}
 	if i := slices.IndexFunc(lengths, func(n int) bool { return n > size }); i >= 0 {
-		return grouping{}, fault.Optionf("row %d has %d tokens, and a bucket has room for %d: allow more tokens, or cut rows with Options.MaxLength", first+i, lengths[i], size)
+		return grouping{}, fault.Optionf("row %d has %d tokens, which exceeds the limit of %d tokens per bucket; "+
+			"increase the limit, or truncate rows with Options.MaxLength", first+i, lengths[i], size)
 	}
 	return buckets(lengths, size), nil
 }
@@ -109,7 +110,9 @@ func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 	for i, n := range lengths {
 		padded[i] = padding.Length(n, c.Options.PadMultiple)
 		if padded[i] > c.Size {
-			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens, or %d with Options.PadMultiple, and a bucket has room for %d: allow more tokens, or cut rows with Options.MaxLength", c.Name, first+i, n, padded[i], c.Size)
+			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens (%d after padding to Options.PadMultiple), "+
+				"which exceeds the limit of %d tokens per bucket; increase the limit, or truncate rows with Options.MaxLength",
+				c.Name, first+i, n, padded[i], c.Size)
 		}
 	}
 	return padded, nil

@@ -213,7 +213,8 @@ func (a *aligner) compare(photo, other picture, sample int) {
 	first, second := a.decoders[photo.column], a.decoders[other.column]
 	if op := first.Augment.Geometric(); op != "" {
 		a.warnings.warn(other.column, fmt.Sprintf(
-			"column %q doesn't follow the %s of column %q, so their pixels don't line up: if they belong together, leave that operation out of Images.Augment",
+			"column %q is not transformed by the %s operation that is applied to column %q, "+
+				"so the images will be misaligned; if they must stay aligned, remove that operation from Images.Augment",
 			other.column, op, photo.column))
 		return
 	}
@@ -223,12 +224,16 @@ func (a *aligner) compare(photo, other picture, sample int) {
 	}
 	if sameFlip && !alike && samePart(first, second, photo.size, photo.size, sample) {
 		a.warnings.warn(other.column, fmt.Sprintf(
-			`column %q has an image of %d×%d pixels beside one of %d×%d in column %q, so the two are cropped to different parts: if they belong together, store them in sizes of one aspect ratio, or use crop="whole" in Config.Images`,
+			"the image in column %q (%d×%d pixels) has a different aspect ratio than the %d×%d image in column %q, "+
+				"so they are cropped to different regions; if they must stay aligned, "+
+				"store them with the same aspect ratio, or use crop=\"whole\" in Config.Images",
 			other.column, size.X, size.Y, photo.size.X, photo.size.Y, photo.column))
 		return
 	}
 	a.warnings.warn(other.column, fmt.Sprintf(
-		`column %q doesn't follow the crop and flip of column %q, so their pixels don't line up: if they belong together, give both a size, and the same crop and flip, in Config.Images; for masks, use mode="labels"`,
+		`column %q is not cropped and flipped in the same way as column %q, so the images will be misaligned; `+
+			`if they must stay aligned, set a size and the same crop and flip for both in Config.Images `+
+			`(for masks, use mode="labels")`,
 		other.column, photo.column))
 }
 
@@ -245,7 +250,9 @@ func samePart(first, second images.Decoder, firstSize, secondSize image.Point, s
 }
 
 func misalignedWarning(name string) string {
-	return fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks in the size of their photo, %s; for other arrays and for coordinates, crop and flip both in a transform", name, asLabels)
+	return fmt.Sprintf("column %q appears to contain masks or coordinates, "+
+		"but is not cropped and flipped along with the images; for masks of the same size as the image, %s; "+
+		"for coordinates and other arrays, crop and flip both columns in a transform", name, asLabels)
 }
 
 // warnOfColumns warns of the masks and coordinates that the names and types of the columns show, unless

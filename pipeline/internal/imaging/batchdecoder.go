@@ -47,7 +47,8 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		return nil, err
 	}
 	if cfg.Whole && anyDecoder(decoders, augments) {
-		return nil, fault.Optionf("pipeline: Images.Augment is set, but with Options.Whole the program decodes the images: leave out one")
+		return nil, fault.Optionf("pipeline: Images.Augment cannot be combined with Options.Whole, " +
+			"which leaves image decoding to the caller; remove one of the two options")
 	}
 	warnOfScale(columns, decoders, cfg.Warn)
 	warnings := &columnWarnings{to: cfg.Warn}
@@ -68,7 +69,8 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 			continue
 		}
 		if _, ok := cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
-			return nil, fault.Optionf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
+			return nil, fault.Optionf("pipeline: Options.Pad cannot be applied to mask column %q because masks must "+
+				"have the same size as their images; remove the column from that option", c.Name)
 		}
 		decoded, err := decodedColumns(d, c)
 		if err != nil {
@@ -114,9 +116,9 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 		d.Warn = func(loss string) {
 			advice := "set Images.Type to uint16 or float32 in Config.Images"
 			if augments(d) {
-				advice += ", and leave out Images.Augment"
+				advice += ", and remove Images.Augment"
 			}
-			cfg.Warn(fmt.Sprintf("column %q: %s: to keep the values, %s", d.Column, loss, advice))
+			cfg.Warn(fmt.Sprintf("column %q: %s; to preserve the pixel values, %s", d.Column, loss, advice))
 		}
 		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
 	}

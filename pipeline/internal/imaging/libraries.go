@@ -32,5 +32,5 @@ func libraryAdvice(libraries []imageLibrary) string {
 	if missing == nil {
 		return ""
 	}
-	return "; if you read such files, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
+	return "; to decode images faster, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
 }

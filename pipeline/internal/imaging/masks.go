@@ -29,7 +29,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 		d := decoders[c.Name]
 		mayAlter := len(byColumn) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
 		if c.Kind == "image" && mayAlter && spatialName().MatchString(c.Name) && d.Mode != images.Labels && !modeIsDeliberate(d, byColumn) {
-			warnings.warn(c.Name, fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
+			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
+				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, asLabels))
 		}
 	}
 }
@@ -64,7 +65,8 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 			if modeIsDeliberate(d, byColumn) {
 				continue
 			}
-			resized, change := interpolates(d), "turned to "+strings.ToUpper(string(cmp.Or(d.Mode, images.RGB)))
+			resized := interpolates(d)
+			change := "converted to " + strings.ToUpper(string(cmp.Or(d.Mode, images.RGB)))
 			if resized {
 				change += " and resized with interpolation"
 			}
@@ -72,7 +74,8 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 			byPixels := oneChannel[i] && besidePhoto
 			byName := spatialName().MatchString(d.Column) && (oneChannel[i] || resized || len(byColumn) > 0)
 			if byPixels || byName {
-				warnings.warn(d.Column, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", d.Column, change, asLabels))
+				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
+					"which can alter the class IDs; %s", d.Column, change, asLabels))
 			}
 		}
 	}

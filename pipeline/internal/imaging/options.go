@@ -101,19 +101,23 @@ func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind ==
 // checkColumns refuses options that can't have an effect.
 func (o Options) checkColumns(columns []shards.Column) error {
 	if shared, _ := o.forColumn(""); shared.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
-		return fault.Optionf("pipeline: no column has images: leave out Config.Images, Images.Height and Images.Flip, or choose other columns")
+		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
+			"Images.Height and Images.Flip, or select an image column")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Columns)) {
 		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 		if i < 0 {
-			return fault.Optionf("pipeline: Config.Images names column %q, which isn't read: there are %v", name, columns)
+			return fault.Optionf("pipeline: Config.Images refers to column %q, which is not among the loaded columns %v",
+				name, columns)
 		}
 		c := columns[i]
 		if c.Kind == "number" && len(c.Shape) == 1 && o.Columns[name].Mode == images.Labels {
-			return fmt.Errorf("pipeline: the masks of column %v are flat lists, without a height and a width: store them as lists of lists or as PNG files, not as a fixed_shape_tensor", c.Field)
+			return fmt.Errorf("pipeline: the masks in column %v are flat lists with no height or width; "+
+				"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
 		}
 		if arrays := len(c.Shape) > 1 || c.Kind == "json"; !mayHaveImages(c) && c.Kind != "binary" && !(arrays && o.Columns[name].Mode == images.Labels) {
-			return fault.Optionf("pipeline: Config.Images names column %q, which has no image files: only the mode labels also takes arrays, if they have a height and a width", name)
+			return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
+				"arrays are supported only in mode \"labels\", and must have a height and a width", name)
 		}
 	}
 	return nil
@@ -129,10 +133,13 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 			continue
 		}
 		if own.Encoded {
-			return fault.Optionf("pipeline: column %q has Images.Augment, and Images.Encoded leaves it undecoded: leave out one", c.Name)
+			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
+				"which disables decoding; remove one of the two options", c.Name)
 		}
 		if !named && len(decoders) > 1 && isTargetImage(c.Name) {
-			return fault.Optionf("pipeline: column %q looks like masks, which Images.Augment would change: give it its own options in Images.Columns, such as the mode labels", c.Name)
+			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+
+				"which Images.Augment would alter; set separate options for the column in Images.Columns, "+
+				"such as mode \"labels\"", c.Name)
 		}
 		sharedIsUsed = sharedIsUsed || !named
 		op := own.Augment.Geometric()
@@ -142,12 +149,15 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 		for _, other := range columns {
 			_, decoded := decoders[other.Name]
 			if other.Name != c.Name && (decoded || other.Kind == "image" || isSpatial(other)) {
-				return fault.Optionf("pipeline: Images.Augment has %s, which moves the pixels of column %q, and column %q wouldn't follow: leave out that operation, or choose columns without %[3]q", op, c.Name, other.Name)
+				return fault.Optionf("pipeline: the Images.Augment operation %s moves the pixels of column %q, "+
+					"which would misalign it with column %q; remove the operation, or do not load column %[3]q",
+					op, c.Name, other.Name)
 			}
 		}
 	}
 	if len(o.Augment) > 0 && !sharedIsUsed {
-		return fault.Optionf("pipeline: Images.Augment has no effect, since Images.Columns replaces it for all columns of images: set it there")
+		return fault.Optionf("pipeline: the top-level Images.Augment has no effect because Images.Columns overrides it " +
+			"for every image column; set the augmentation in the per-column options instead")
 	}
 	return nil
 }
@@ -187,7 +197,8 @@ func (o Options) maskDecoder(photo Options, seed uint64) (images.Decoder, error)
 		{"Height", o.Height != 0 && (o.Height != photo.Height || o.Width != photo.Width) && (photo.Height == 0 || photo.Resize != 0)},
 	} {
 		if option.differs {
-			return images.Decoder{}, fmt.Errorf("labels are cropped and flipped with their photo, which has another Images.%s: set it only for the photo", option.name)
+			return images.Decoder{}, fmt.Errorf("Images.%s differs between the mask and its image; "+
+				"set the option only for the image, because masks are cropped and flipped along with it", option.name)
 		}
 	}
 	o.Crop, o.Scale, o.Ratio = photo.Crop, photo.Scale, photo.Ratio
@@ -224,17 +235,21 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	copy(ratio[:], o.Ratio)
 	switch {
 	case o.Height < 0 || o.Width < 0 || (o.Height == 0) != (o.Width == 0):
-		return d, fault.Optionf("Images.Height is %d and Images.Width is %d: set both, or neither", o.Height, o.Width)
+		return d, fault.Optionf("invalid image size (Images.Height %d, Images.Width %d): both must be positive, "+
+			"or both must be unset", o.Height, o.Width)
 	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, o.Crop):
-		return d, fault.Optionf("Images.Crop is %q: use center or random, whole or none", o.Crop)
+		return d, fault.Optionf("invalid Images.Crop %q: must be center, random, whole or none", o.Crop)
 	case o.Crop == "random" && o.Height == 0:
-		return d, fault.Optionf("Images.Crop is %q, and Images.Height isn't set: set a size, which all crops get", o.Crop)
+		return d, fault.Optionf("Images.Crop %q requires an output size, but Images.Height is not set", o.Crop)
 	case o.Crop != "random" && (o.Scale != nil || o.Ratio != nil):
-		return d, fault.Optionf("Images.Scale and Images.Ratio limit a random crop: set Images.Crop to random, or leave them out")
+		return d, fault.Optionf("Images.Scale and Images.Ratio apply only to random crops; set Images.Crop to random, " +
+			"or remove them")
 	case o.Scale != nil && !(len(o.Scale) == 2 && 0 <= scale[0] && scale[0] <= scale[1] && 0 < scale[1] && scale[1] <= 1):
-		return d, fault.Optionf("Images.Scale is %v: give the least and the largest share of the area, from 0 to 1", o.Scale)
+		return d, fault.Optionf("invalid Images.Scale %v: must be the minimum and maximum fraction of the image area, "+
+			"between 0 and 1", o.Scale)
 	case o.Ratio != nil && !(len(o.Ratio) == 2 && 0 < ratio[0] && ratio[0] <= ratio[1] && ratio[1] <= math.MaxFloat32):
-		return d, fault.Optionf("Images.Ratio is %v: give the least and the largest width/height, above 0", o.Ratio)
+		return d, fault.Optionf("invalid Images.Ratio %v: must be the minimum and maximum aspect ratio (width/height), "+
+			"both greater than 0", o.Ratio)
 	case o.Crop == "random":
 		d.Crop = images.RandomWithin(random, scale, ratio)
 	case o.Crop == "whole" && o.Height > 0:

@@ -10,7 +10,7 @@ import (
 )
 
 // asLabels is the advice for a column of masks.
-const asLabels = `give the column mode="labels" in Config.Images`
+const asLabels = `set mode="labels" for the column in Config.Images`
 
 // columnWarnings gives at most one warning for each column. Several goroutines may use it at once.
 type columnWarnings struct {
@@ -35,7 +35,8 @@ func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, wa
 			std = []float64{1}
 		}
 		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of 2 just halves the values
-			warn(fmt.Sprintf("Images.Mean is %v and Images.Std is %v, but they apply to values from 0 to 1: divide both by 255, or by 65535 if they are for 16 bits", mean, std))
+			warn(fmt.Sprintf("Images.Mean %v and Images.Std %v look too large for pixel values that are scaled to the "+
+				"range 0 to 1; divide both by 255 (or by 65535 for 16-bit images)", mean, std))
 		}
 	}
 }

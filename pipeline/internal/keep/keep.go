@@ -30,10 +30,12 @@ const Positions = "position_ids"
 var TokenTypes = []string{"token_type_ids", "mm_token_type_ids"}
 
 // TooLongAdvice completes the error for a document with kept values that doesn't fit into a row.
-const TooLongAdvice = `a document with kept values is never split: pack longer rows, or leave out such documents by setting Packing.TooLong to "drop"`
+const TooLongAdvice = "a document with values in kept columns cannot be split across rows; " +
+	`increase the packed length, or set Packing.TooLong to "drop" to skip such documents`
 
 // FillAdvice completes the messages about a column that may have a value for each token.
-const FillAdvice = "if some documents lack a token column, name it in Options.Fill with a value for their tokens, only in the sources that have the column"
+const FillAdvice = "if a per-token column is missing from some documents, " +
+	"set a fill value for it in Options.Fill (only in the sources that have the column)"
 
 // maxAxes is the most axes that the feed can describe to Python.
 const maxAxes = 8
@@ -42,11 +44,13 @@ const maxAxes = 8
 func Check(c shards.Column) error {
 	switch {
 	case c.Kind != "number" && c.Kind != "bool" && c.Kind != "binary":
-		return fault.Optionf("column %q has values of the kind %s, and Packing.Keep takes only numbers and arrays: let a transform make those", c.Name, c.Kind)
+		return fault.Optionf("column %q contains %s values, but Packing.Keep supports only numbers and arrays; "+
+			"convert the column in a transform", c.Name, c.Kind)
 	case len(c.Shape) > maxAxes:
-		return fault.Optionf("column %q has %d axes, and Packing.Keep takes up to %d: flatten some", c.Name, len(c.Shape), maxAxes)
+		return fault.Optionf("column %q has %d dimensions, but Packing.Keep supports at most %d; "+
+			"flatten some of the dimensions", c.Name, len(c.Shape), maxAxes)
 	case c.Name == Positions && (c.Type >= batch.Float16 || len(c.Shape) < 1 || len(c.Shape) > 2):
-		return fmt.Errorf("the column %v can't be kept: positions are an integer for each token, or a few", c.Field)
+		return fmt.Errorf("invalid position column %v: must contain one integer or one vector of integers per token", c.Field)
 	}
 	return nil
 }
@@ -92,7 +96,7 @@ func CheckNull(column string, null batch.Null, kept []string, opts shards.Option
 	if !null.Any() || IsFilled(column, opts) || null.Row && (slices.Contains(kept, column) || slices.Contains(TokenTypes, column)) {
 		return nil
 	}
-	return fault.Optionf("column %q has a null: give it a value with Options.Fill", column)
+	return fault.Optionf("column %q contains a null value; set a replacement value with Options.Fill", column)
 }
 
 // Fields remembers the type and shape of the kept columns. The zero value knows none. Several
@@ -107,11 +111,14 @@ func (all *Fields) Learn(f batch.Field) error {
 	stored, _ := all.known.LoadOrStore(f.Name, f)
 	switch first := stored.(batch.Field); {
 	case !slices.Equal(f.Shape, first.Shape) && f.Name == Positions:
-		return fmt.Errorf("column %q has %d numbers for each token, and %d in other documents: give all the same", f.Name, f.Item().Values(), first.Item().Values())
+		return fmt.Errorf("column %q has %d values per token in this document, but %d in other documents; "+
+			"use the same number in all documents", f.Name, f.Item().Values(), first.Item().Values())
 	case !slices.Equal(f.Shape, first.Shape):
-		return fmt.Errorf("column %q has the shape %v after its first axis, and %v in other documents: only the first axis of a kept column may differ, so resize, pad or flatten the others", f.Name, f.Shape[1:], first.Shape[1:])
+		return fmt.Errorf("column %q has trailing dimensions %v in this document, but %v in other documents; "+
+			"only the first dimension may vary, so resize, pad or flatten the arrays", f.Name, f.Shape[1:], first.Shape[1:])
 	case f.Type != first.Type:
-		return fmt.Errorf("column %q has the type %v, and %v in other documents: give all the same", f.Name, f.Type, first.Type)
+		return fmt.Errorf("column %q has type %v in this document, but %v in other documents; "+
+			"use the same type in all documents", f.Name, f.Type, first.Type)
 	}
 	return nil
 }

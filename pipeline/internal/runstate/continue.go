@@ -23,7 +23,7 @@ type Next struct {
 }
 
 // ErrOther marks an error of Continue that says only that the data or the order differs.
-var ErrOther = errors.New("make it as before, or start a new run")
+var ErrOther = errors.New("restore the original dataset and options, or start a new run")
 
 // Continue returns the state with which a saved run goes on from a position, with the present data.
 // It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.
@@ -34,7 +34,8 @@ func (s State) Continue(data Data, at EpochPosition) (Next, error) {
 	case c.now.Mixes():
 		err = c.mixture()
 	case s.Mixes():
-		err = errors.New("that was a mixture: to go on with one of its sources, make a mixture of that one")
+		err = errors.New("the state was saved with a mixture, but the current dataset is not a mixture; " +
+			"to resume with a single source, create a mixture that contains only that source")
 	default:
 		err = c.alone()
 	}
@@ -67,16 +68,16 @@ func (c *comparison) alone() error {
 	then, now := c.saved.Sources[0], c.now.Sources[0]
 	c.State = c.now
 	if !slices.Equal(then.Facts, now.Facts) {
-		if err := c.checkGrowth("the data", then, now, c.at.Position > 0); err != nil {
+		if err := c.checkGrowth("the dataset", then, now, c.at.Position > 0); err != nil {
 			return err
 		}
 		order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), nil)
 		if err == nil && then.Order.Family != order.Family {
-			err = otherOrder("the data", then.Order, order)
+			err = otherOrder("the dataset", then.Order, order)
 		}
 		return err
 	}
-	c.notePaths("the data", then, now)
+	c.notePaths("the dataset", then, now)
 	lanes := c.saved.last().Components[0].Lanes
 	order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), lanes)
 	switch {
@@ -88,7 +89,7 @@ func (c *comparison) alone() error {
 	case c.at.Position == 0 && then.Order.differsInLanes(order):
 		return nil
 	}
-	return c.checkOrder("the data", then.Order, order)
+	return c.checkOrder("the dataset", then.Order, order)
 }
 
 // mixture continues a run with a mixture. If that has changed, it adds a stage.
@@ -135,7 +136,8 @@ func (c *comparison) mixture() error {
 		}
 	}
 	if !atStart && c.otherBatch() {
-		c.warn("the global batch has changed, so the lanes of the mixture's sources move, and some rows may come again early")
+		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
+			"streamed; some rows may be repeated before all rows have been read")
 	}
 	return c.checkSlots()
 }
@@ -164,7 +166,9 @@ func (c *comparison) add(i int) {
 	c.Sources = append(c.Sources, source)
 	for id, old := range c.saved.Sources {
 		if old.Files != (Listing{}) && old.Files == source.Files && slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts) {
-			c.warn("%s looks like %s, but it is new, and begins with its first row: a source goes on only under its old name", source.label(i), old.label(id))
+			c.warn("%s appears to contain the same data as %s in the saved state, "+
+				"but is treated as a new source and starts from its first row; to resume the source, use its original name",
+				source.label(i), old.label(id))
 			return
 		}
 	}
@@ -174,7 +178,7 @@ func (c *comparison) add(i int) {
 func (c *comparison) noteStage(stage Stage) {
 	before := c.saved.last()
 	if before.Alone {
-		c.note("that was no mixture")
+		c.note("the dataset has changed from a single source to a mixture")
 		return
 	}
 	var kept []int
@@ -182,16 +186,16 @@ func (c *comparison) noteStage(stage Stage) {
 		if i := before.index(component.ID); i >= 0 {
 			kept = append(kept, i)
 		} else {
-			c.note("%s is added", c.Sources[component.ID].label(component.ID))
+			c.note("%s was added to the mixture", c.Sources[component.ID].label(component.ID))
 		}
 	}
 	for _, component := range before.Components {
 		if stage.index(component.ID) < 0 {
-			c.note("%s is removed", c.Sources[component.ID].label(component.ID))
+			c.note("%s was removed from the mixture", c.Sources[component.ID].label(component.ID))
 		}
 	}
 	if !slices.IsSorted(kept) {
-		c.note("the sources are in another order")
+		c.note("the order of the sources has changed")
 	}
 	c.Changes = append(c.Changes, before.mix().Changes(stage.mix())...)
 }
@@ -232,7 +236,8 @@ func (c *comparison) checkSlots() error {
 		streams = streams || source.Weight > 0 && len(source.OrderedSets()) > 0 && strings.HasPrefix(c.data.Order, "streaming")
 	}
 	if len(c.Stages) > 1 && streams != (c.savedBatch() > 0) {
-		return fmt.Errorf("only one of the two mixtures has a source that streams: %w", ErrOther)
+		return fmt.Errorf("cannot resume because either the saved or the current mixture uses a streaming order, "+
+			"but the other does not; %w", ErrOther)
 	}
 	return nil
 }

@@ -44,22 +44,22 @@ func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	for _, m := range orderName().FindAllStringSubmatch(order, -1) {
 		if version, _ := strconv.Atoi(m[2]); versions[m[1]] > 0 && version > versions[m[1]] {
-			return tooNew(fmt.Sprintf("the order %s/%s", m[1], m[2]))
+			return tooNew(fmt.Sprintf("sampling order %s/%s", m[1], m[2]))
 		}
 	}
 	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, record) {
 		name, _, _ := strings.Cut(data, " ")
-		return tooNew(fmt.Sprintf("the format %.20q", name))
+		return tooNew(fmt.Sprintf("format %.20q", name))
 	}
 	return nil
 }
 
 func tooNew(what string) error {
-	return fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has %s, which this one doesn't know: upgrade shardfeed", what)
+	return fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported %s); upgrade shardfeed", what)
 }
 
 // ErrUnknown is the error of Parse for a cursor that no pipeline has made.
-var ErrUnknown = errors.New("the cursor has an unknown order")
+var ErrUnknown = errors.New("the saved state has an unknown sampling order")
 
 // Parse returns the run state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
@@ -73,7 +73,7 @@ func Parse(cursorOrder string) (s State, err error) {
 		err = s.check()
 	}
 	if err != nil {
-		return State{}, fmt.Errorf("sampler: the cursor is damaged, or from a later version of shardfeed: %w", err)
+		return State{}, fmt.Errorf("sampler: the saved state is corrupt or from a newer version of shardfeed: %w", err)
 	}
 	return s, nil
 }
@@ -82,16 +82,16 @@ func Parse(cursorOrder string) (s State, err error) {
 // weights and positions.
 func (s State) check() error {
 	if len(s.Stages) == 0 {
-		return errors.New("it has no stage")
+		return errors.New("the list of training stages is empty")
 	}
 	for i, stage := range s.Stages {
 		if stage.Length < 0 || len(stage.Components) == 0 || stage.Alone && (i > 0 || len(stage.Components) > 1) {
-			return fmt.Errorf("stage %d has the length %d and %d sources", i, stage.Length, len(stage.Components))
+			return fmt.Errorf("invalid training stage %d: epoch length %d, %d sources", i, stage.Length, len(stage.Components))
 		}
 		seen := map[int]bool{}
 		for _, component := range stage.Components {
 			if component.ID >= len(s.Sources) || seen[component.ID] {
-				return fmt.Errorf("stage %d has source %d, which is unknown or comes twice", i, component.ID)
+				return fmt.Errorf("training stage %d refers to unknown or duplicate source %d", i, component.ID)
 			}
 			seen[component.ID] = true
 		}
@@ -111,7 +111,7 @@ func (p *Component) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	if len(numbers) < 2 || slices.Min(numbers) < 0 {
-		return fmt.Errorf("a stage has the part %v", numbers)
+		return fmt.Errorf("invalid mixture component %v: expected at least two integers, all non-negative", numbers)
 	}
 	*p = Component{ID: numbers[0], Weight: numbers[1], Lanes: numbers[2:]}
 	return nil

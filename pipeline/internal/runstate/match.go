@@ -15,7 +15,8 @@ func (c *comparison) match() (ids []int, err error) {
 	before := c.saved.last().Components
 	byName := c.now.Sources[0].Name != "" && c.saved.Sources[before[0].ID].Name != ""
 	if !byName && len(c.now.Sources) < len(before) {
-		return nil, fmt.Errorf("that had %d sources, and this one has %d: without names, sources can only be added at the end, so keep the others, with the weight 0", len(before), len(c.now.Sources))
+		return nil, fmt.Errorf("the state was saved with %d sources, but the current mixture has %d; "+
+			"unnamed sources cannot be removed, so keep them and set their weights to 0", len(before), len(c.now.Sources))
 	}
 	free := len(c.saved.Sources)
 	for i, source := range c.now.Sources {
@@ -32,7 +33,8 @@ func (c *comparison) match() (ids []int, err error) {
 		ids = append(ids, id)
 	}
 	if !byName && free > len(c.saved.Sources) && c.saved.Sources[before[0].ID].Name != "" {
-		return nil, errors.New("its sources had names: give these their names again")
+		return nil, errors.New("the state was saved with named sources, but the current sources have no names; " +
+			"pass the same names to Mix")
 	}
 	return ids, nil
 }
@@ -55,10 +57,13 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 		old = alike[0]
 	}
 	if old > 0 && c.now.Sources[0].Name == "" {
-		return nil, fmt.Errorf("that had the data of source %d: without names, sources can only be added at the end, so put it first", old)
+		return nil, fmt.Errorf("the state was saved with the dataset that is now source %d of the mixture; "+
+			"move that source to the front, because unnamed sources can only be added at the end", old)
 	}
 	if len(alike) > 1 && !slices.Equal(c.now.Sources[old].Paths, then.Paths) {
-		c.warn("%d sources have the size of the data that the run had, and %s is taken for it: if it is another one, put that first, or its rows will come again early", len(alike), c.now.Sources[old].label(old))
+		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset; "+
+			"if this is wrong, list the correct source first, or rows that were already read will be repeated",
+			len(alike), c.now.Sources[old].label(old))
 	}
 	for id := 1; id < len(c.now.Sources); id++ {
 		ids = append(ids, id)

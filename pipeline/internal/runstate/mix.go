@@ -18,10 +18,10 @@ type Mix struct {
 // differ.
 func (m Mix) Changes(next Mix) (changes []string) {
 	if !slices.Equal(m.shares(), next.shares()) {
-		changes = append(changes, fmt.Sprintf("it had the weights %s, and has the weights %s", m.weightsText(), next.weightsText()))
+		changes = append(changes, fmt.Sprintf("the mixture weights changed from %s to %s", m.weightsText(), next.weightsText()))
 	}
 	if m.Length != next.Length {
-		changes = append(changes, fmt.Sprintf("the epoch length was %s, and is %s", m.lengthText(), next.lengthText()))
+		changes = append(changes, fmt.Sprintf("the epoch length changed from %s to %s", m.lengthText(), next.lengthText()))
 	}
 	return changes
 }
@@ -50,7 +50,7 @@ func (m Mix) weightsText() (all []string) {
 
 func (m Mix) lengthText() string {
 	if m.Length < 0 {
-		return "endless"
+		return "unlimited"
 	}
 	return strconv.Itoa(m.Length)
 }

@@ -94,7 +94,8 @@ func (d Data) orderBetween(source *view.Set, first, end int, lanes []int) (sampl
 	}
 	some := source.Between(first, end)
 	if some == nil {
-		return nil, fmt.Errorf("it had the rows from %d to %d, and has %d", first, end, source.Rows())
+		return nil, fmt.Errorf("the row range [%d, %d) in the saved state does not match the dataset, which has %d rows",
+			first, end, source.Rows())
 	}
 	return d.order(some, lanes)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
+const asNewSource = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
 
 // keep checks that the present source i has the rows of the saved source id, and perhaps appended
 // ones. It updates that source in the result.
@@ -24,24 +24,31 @@ func (c *comparison) keep(i, id int) error {
 	otherFiles := then.Files.differs(listing(set, then.Files.Count))
 	if !slices.Equal(then.Facts, now.Facts) {
 		if moved || otherFiles {
-			return fmt.Errorf("%s has other rows, in files that don't begin with its old ones: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
+			return fmt.Errorf("%s has changed since the state was saved, and its file list no longer starts with the "+
+				"original files (saved: [%s], current: [%s]); %s", label, then.text(), now.text(), asNewSource)
 		}
 		midway := c.at.Position > 0 && c.saved.last().index(id) >= 0
 		if err := c.checkGrowth(label, then, now, midway); err != nil {
 			return err
 		}
 		if len(now.Facts) > 1 {
-			return fmt.Errorf("%s has grown, and in a mixture only plain files may: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
+			return fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
+				"but a mixture source can grow only if it reads files directly, "+
+				"without operations such as packing or concatenation; %s", label, then.text(), now.text(), asNewSource)
 		}
 		rows = then.Facts[0].count
 		then.Grown = append(slices.Clip(then.Grown), Growth{len(c.Stages), rows})
 		if then.Files == (Listing{}) {
-			c.warn("%s has grown, and its first %d rows are taken for the old ones: if a new file sorts before an old one, rows will come again early", label, rows)
+			c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
+				"if a new file sorts before an original file, some rows will be repeated", label, rows)
 		}
 	} else if moved && otherFiles {
-		return fmt.Errorf("%s has other rows: it had the files of %s, and has others, of %s: give other data another name", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
+			"use a new source name for different data",
+			label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
 	} else if otherFiles {
-		c.warn("%s has other files than when the position was saved, and goes on as if they had the same rows", label)
+		c.warn("the files of %s have changed since the state was saved; "+
+			"resuming on the assumption that they contain the same rows", label)
 	}
 	c.notePaths(label, then, now)
 	if then.Order != (Order{}) {
@@ -75,10 +82,14 @@ func (c *comparison) checkPaths(id int, then, now Source) error {
 	}
 	paths := strings.Join(now.Paths, ", ")
 	if other := slices.IndexFunc(c.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
-		return fmt.Errorf("%s has the data of %s, since the sources are in the order %s: keep them in their old order, or each under its name", then.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
+		return fmt.Errorf("%s now refers to the data that was saved as %s (current source order: %s); "+
+			"restore the original order or names of the sources",
+			then.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
 	}
 	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
-		return fmt.Errorf("the data of %s is now %s, and %s has its place: keep the sources in their order, or each under its name, and add new ones at the end", then.label(id), c.now.Sources[i].label(i), paths)
+		return fmt.Errorf("the data that was saved as %s is now %s, and path %s has taken its place; "+
+			"restore the original order or names of the sources, and add new sources at the end",
+			then.label(id), c.now.Sources[i].label(i), paths)
 	}
 	return nil
 }
@@ -98,7 +109,8 @@ func (s State) firstPaths() string {
 // notePaths warns if one of several tables has another path. That is no error, since data may move.
 func (c *comparison) notePaths(label string, then, now Source) {
 	if len(then.Paths) > 0 && !slices.Equal(then.Paths, now.Paths) && (len(c.now.Sources) > 1 || len(now.Paths) > 1) {
-		c.warn("the position was saved with %s in %s, and goes on with %s, which has the same size", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+		c.warn("the path of %s has changed from %s to %s since the state was saved; resuming because the size is unchanged",
+			label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
 	}
 }
 
@@ -106,7 +118,8 @@ func (c *comparison) notePaths(label string, then, now Source) {
 // nothing else differs, and otherwise it fails. It also fails if a selection or weights refer to
 // the rows by index, or if the run is midway through an epoch that reads the source.
 func (c *comparison) checkGrowth(label string, then, now Source, midway bool) error {
-	differs := fmt.Errorf("%s has other rows: it had [%s], and has [%s]: %w", label, then.text(), now.text(), ErrOther)
+	differs := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
+		label, then.text(), now.text(), ErrOther)
 	if len(then.Facts) != len(now.Facts) {
 		return differs
 	}
@@ -123,17 +136,18 @@ func (c *comparison) checkGrowth(label string, then, now Source, midway bool) er
 	if added == 0 {
 		return differs
 	}
-	growth := fmt.Sprintf("%s has %d more rows", label, added)
+	growth := fmt.Sprintf("%s has grown by %d rows", label, added)
 	if moves {
-		return fmt.Errorf("%s, so the rows of its split, selection or weights would move: %s", growth, asNewSource)
+		return fmt.Errorf("%s, which would change the rows that its split, selection or weights refer to; %s", growth, asNewSource)
 	}
 	if !same {
 		return differs
 	}
 	if midway {
-		return fault.Optionf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
+		return fault.Optionf("%s, but Config.AllowChanges allows a dataset to grow only between epochs; "+
+			"until the current epoch ends, %s", growth, asNewSource)
 	}
-	c.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
+	c.note("%s (saved: [%s], current: [%s])", growth, then.text(), now.text())
 	return nil
 }
 
@@ -153,11 +167,12 @@ func (c *comparison) checkOrder(label string, then, now Order) error {
 	case then.base != now.base || then.Global == c.data.Global:
 		return otherOrder(label, then, now)
 	case c.at.Position > 0:
-		return fault.OtherBatchf("the order depends on the global batch, which has changed: keep it until the epoch ends")
+		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
+			"order depends on it; keep the original size until the epoch ends")
 	}
 	return nil
 }
 
 func otherOrder(label string, then, now Order) error {
-	return fmt.Errorf("%s had the order %s, now %s: %w", label, then.text, now.text, ErrOther)
+	return fmt.Errorf("the sampling order of %s changed from %s to %s; %w", label, then.text, now.text, ErrOther)
 }

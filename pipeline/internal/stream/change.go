@@ -153,7 +153,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	case firstDiff < 0:
 		coverageErr = st.CanGoOn()
 	case coverageErr != nil && !st.AllowChanges:
-		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, coverageErr)
+		return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 	default:
 		if err := o.lanes[firstDiff].checkRepeatable(ctx, differences[firstDiff]); err != nil {
 			return err
@@ -289,7 +289,9 @@ func (l *lane) checkRepeatable(ctx context.Context, firstDiff *otherRowsError) e
 	if ok && second.made.Agrees(firstDiff.made) {
 		return nil
 	}
-	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
+	return fault.Optionf("pipeline: cannot resume exactly because transform %s is not deterministic: "+
+		"it returned different results for the same rows of %s; make the transform stateless, "+
+		"and seed any random number generator with the row's seed", l.stream.Name, l.stream.name)
 }
 
 // otherRowsError reports a section that differs from its bookmark.
@@ -303,10 +305,14 @@ func (e *otherRowsError) Unwrap() error { return e.err }
 
 // otherRows returns the error for a section that differs from its bookmark.
 func (s *Stream) otherRows(sec *laneSection, made bookmark.Bookmark) error {
-	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges, between two steps of the optimizer"
-	where := fmt.Sprintf("the window from row %d of %s", sec.Row, sec.file)
+	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
+		"at the end of an optimizer step"
 	if s.Transform == nil {
-		return &otherRowsError{made, fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it. %s", where, goOn)}
+		return &otherRowsError{made, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
+			"file %s have changed since they were last read; restore the original file and read options; %s",
+			sec.Row, sec.file, advice)}
 	}
-	return &otherRowsError{made, fault.Optionf("pipeline: the transform %s has given other rows than before for %s, so the run can't go on exactly: restore the function and the file, and draw random numbers only from the seed of a row. %s", s.Name, where, goOn)}
+	return &otherRowsError{made, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
+		"changed for the shuffle window starting at row %d of file %s; restore the original transform and file, "+
+		"and seed any random number generator with the row's seed; %s", s.Name, sec.Row, sec.file, advice)}
 }

@@ -13,19 +13,27 @@ type change struct {
 	isNearby     bool // the bookmarks of some rank or step are missing, so lanes resume only approximately
 }
 
-const namesItsInputs = "names its inputs: with the key __input__ in a batched transform of Python, or with Rows.SetInputs in Go"
+const namesItsInputs = "make the transform report the input row of each output row (with the __input__ key in a " +
+	"batched Python transform, or with Rows.SetInputs in Go)"
 
 // warnOfChange tells the user how a changed stream continues, and whether its jumps lose or repeat
 // documents.
 func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
-	const differs = "%s gives other rows than before, since its transform, its packed length or a file has changed. %s. From now on, an exact resume needs the saved positions of all ranks"
+	const differs = "stream %s produces different rows than when the state was saved, because its transform, " +
+		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case c.isNearby:
-		s.Options.Warn(fmt.Sprintf("%s has changed in this run, and the saved position doesn't tell where each lane is. The lanes go on near the right place, so documents may repeat or be missed. To go on exactly, resume from the saved positions of all ranks", s.name))
+		s.Options.Warn(fmt.Sprintf("stream %s has changed during this run, and the saved state does not contain the "+
+			"position of every stream lane. Reading resumes from approximate positions, "+
+			"so documents may be repeated or skipped. To resume exactly, load the saved states of all ranks", s.name))
 	case c.isUnrecorded:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "An earlier release has saved the position, so a lane leaves out the rest of its current window, and in a mixture some rows after it. If that window ends its pass, the next pass begins"))
+		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
+			"so each affected stream lane skips the rest of its current shuffle window (in a mixture, "+
+			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case c.isNew:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, and the counts of what was consumed say how many"))
+		s.Options.Warn(fmt.Sprintf(differs, s.name, "Reading resumes with the input rows that have not been delivered "+
+			"yet. The rest of a partially delivered row may be skipped; "+
+			"the consumption statistics report how many documents are affected"))
 	}
 	var omitted bookmark.Losses
 	skipped := st.Skipped
@@ -36,12 +44,17 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		}
 	}
 	if omitted.Uncounted > 0 && !c.isNearby {
-		s.Options.Warn(fmt.Sprintf("%s: some lanes leave out the rest of their current windows, since the saved position doesn't say what has come of them. If such a window ends its pass, the next pass begins", s.name))
+		s.Options.Warn(fmt.Sprintf("%s: some stream lanes skip the rest of their current shuffle window because the "+
+			"saved state does not record which of its rows were delivered. "+
+			"A lane that reaches the end of its files starts its next pass", s.name))
 	}
 	if omitted.LeftOut > 0 {
-		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them. That takes least room if the transform %s", s.name, omitted.LeftOut, namesItsInputs))
+		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents that could not be recorded within the size limit "+
+			"of the saved state; to reduce the size of the state, %s", s.name, omitted.LeftOut, namesItsInputs))
 	}
 	if skipped {
-		s.Options.Warn(fmt.Sprintf("%s has changed, so the skipped steps have other documents than before the change, and documents that they had then may return. To keep certain ones out, let the transform drop them", s.name))
+		s.Options.Warn(fmt.Sprintf("stream %s has changed, so the skipped steps now contain different documents, "+
+			"and the documents that you meant to skip may still appear; to exclude specific documents, "+
+			"filter them out in the transform", s.name))
 	}
 }

@@ -38,7 +38,7 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if search.isOver() {
 		return s.nothingLeft(fmt.Sprintf("the first %d rows", search.rows))
 	}
-	return s.nothingLeft("its files")
+	return s.nothingLeft("the input files")
 }
 
 // search transforms rows from the start of the files to learn the columns, until isDone returns true.
@@ -168,11 +168,14 @@ func (s *Stream) learn(r *result) error {
 func (s *Stream) nothingLeft(rows string) error {
 	switch {
 	case s.columns != nil && s.packing != nil && s.packing.Drop:
-		return fault.Optionf("pipeline: %s has no document of 1 to %d tokens in %s, and Packing.TooLong drops longer ones: pack longer rows", s.name, s.packing.Length, rows)
+		return fault.Optionf("pipeline: stream %s has no document of 1 to %d tokens in %s, "+
+			"and Packing.TooLong drops longer documents; increase the packed length", s.name, s.packing.Length, rows)
 	case s.Transform == nil:
-		return fault.Optionf("pipeline: %s has no tokens to pack in %s: check the column", s.name, rows)
+		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
+			s.name, rows)
 	case s.packing != nil:
-		return fault.Optionf("pipeline: %s: the transform %s leaves no tokens in %s: check its filter", s.name, s.Name, rows)
+		return fault.Optionf("pipeline: %s: transform %s returned no tokens for %s; "+
+			"check whether the transform filters out every row", s.name, s.Name, rows)
 	}
-	return fault.Optionf("pipeline: %s: the transform %s drops every row of %s: check its filter", s.name, s.Name, rows)
+	return fault.Optionf("pipeline: %s: transform %s dropped every row of %s; check its filter condition", s.name, s.Name, rows)
 }

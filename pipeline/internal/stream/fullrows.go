@@ -112,13 +112,16 @@ func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 	if !hasEnoughData || padding <= 0.02 || stats.rows >= enoughRows*stats.sections || 2*stats.documents >= stats.inputs {
 		return
 	}
-	advice := "use fewer Streaming.Lanes or more data, or filter once with shardfeed.write"
+	advice := "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"
 	if !o.FullRows && s.Window > 0 {
-		advice = "in a new run, leave out Streaming.Window, or make it larger"
+		advice = "start a new run with Streaming.Window increased or unset"
 	} else if !o.FullRows {
-		advice = "this run keeps the windows of the release that began it, but a new run fills its rows"
+		advice = "start a new run to reduce the padding, because this run keeps the packing behavior of the older " +
+			"shardfeed version that started it"
 	}
 	s.warningOfPadding.Do(func() {
-		s.Options.Warn(fmt.Sprintf("%s: the transform leaves %d documents of %d, so %.0f %% of their packed rows is padding, and a mixture gets as many fewer tokens from it: %s", s.name, stats.documents, stats.inputs, 100*padding, advice))
+		s.Options.Warn(fmt.Sprintf("%s: the transform returned only %d documents for %d input rows, "+
+			"so the packed rows are %.0f%% padding, which also reduces this stream's share of the tokens in a mixture; %s",
+			s.name, stats.documents, stats.inputs, 100*padding, advice))
 	})
 }

@@ -47,7 +47,7 @@ type production struct {
 	made, rows    int // how many sections it has made so far, and their total rows
 }
 
-var errRetired = errors.New("pipeline: Resume has changed the order while a loop was reading: start the loop again")
+var errRetired = errors.New("pipeline: Resume changed the sampling order while an iteration was in progress; start a new iteration")
 
 // want requests a row. It returns the section that has the row, or nil if that isn't ready.
 func (l *lane) want(row int) *laneSection {
@@ -97,7 +97,9 @@ func (l *lane) restart(row int) *production {
 	// The row lies before all bookmarks. Only a replay from row 0 could reach it, and after a change that
 	// would give different rows.
 	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].Before > 0 {
-		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
+		prod.err = fault.Optionf("pipeline: cannot rewind stream %s to before the saved state because the stream has "+
+			"changed during this run; load an earlier state, and use the transform and files that it was saved with",
+			l.stream.name)
 		return prod
 	}
 	backlog := l.backlog
@@ -196,7 +198,7 @@ func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-s.ctx.Done():
-		return fmt.Errorf("pipeline: %s is closed, or the context of Open has ended: %w", s.name, context.Cause(s.ctx))
+		return fmt.Errorf("pipeline: stream %s is closed, or the context passed to Open is done: %w", s.name, context.Cause(s.ctx))
 	}
 }
 

@@ -16,5 +16,5 @@ func (s *Stream) blameOmitted(w *window, err error) error {
 	case s.Transform == nil:
 		return w.Omitted
 	}
-	return fmt.Errorf("%w\nThe transform has got these rows without a column: %w", err, w.Omitted)
+	return fmt.Errorf("%w\nA column was omitted from the transform's input, which may have caused this error: %w", err, w.Omitted)
 }

@@ -22,11 +22,12 @@ func (c *TransformBatch) checkInputs(result []batch.Column) error {
 		return nil
 	}
 	if len(c.inputs) != result[0].Rows {
-		return fmt.Errorf("it has returned %d rows, and has given SetInputs %d numbers: give one for each row", result[0].Rows, len(c.inputs))
+		return fmt.Errorf("the transform returned %d rows, but passed %d indexes to SetInputs; pass one index per output row",
+			result[0].Rows, len(c.inputs))
 	}
 	for _, input := range c.inputs {
 		if input < unknownInput || input >= len(c.origins) {
-			return fmt.Errorf("it has got %d rows, and has given SetInputs the number %d: count the rows from 0", len(c.origins), input)
+			return fmt.Errorf("index %d passed to SetInputs is out of range for %d input rows", input, len(c.origins))
 		}
 	}
 	return nil

@@ -36,7 +36,9 @@ func (s *Stream) measure(sec *laneSection) error {
 		_, length := itemsOf(&d.columns[0], d.row)
 		for _, c := range d.columns[1:s.tokenColumns()] {
 			if _, n := itemsOf(&c, d.row); n != length && (n > 0 || !s.isOptional(c.Name)) {
-				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out; "+keep.FillAdvice, s.documentName(d), c.Name, n, length)
+				return fault.Optionf("pipeline: %s: column %q has %d values, but the document has %d tokens; "+
+					"provide one value per token, or remove the column; "+keep.FillAdvice,
+					s.documentName(d), c.Name, n, length)
 			}
 		}
 		if s.packing.Drop && length > s.packing.Length {
@@ -57,7 +59,8 @@ func (s *Stream) measure(sec *laneSection) error {
 // warnOfTooLong warns of the first document that is left out for its length.
 func (s *Stream) warnOfTooLong(d piece, length int) {
 	s.warningOfTooLong.Do(func() {
-		s.Options.Warn(fmt.Sprintf("%s: pack leaves out the documents that are longer than a row of %d tokens, such as %s, which has %d", s.name, s.packing.Length, s.documentName(d), length))
+		s.Options.Warn(fmt.Sprintf("%s: dropping documents that exceed the packed length of %d tokens; for example, "+
+			"%s has %d tokens", s.name, s.packing.Length, s.documentName(d), length))
 	})
 }
 
@@ -90,9 +93,9 @@ func (s *Stream) documentName(d piece) string {
 		return s.rowName(d.origins[d.row])
 	}
 	if input := s.inputOf(d.result, d.row); input != unknownInput {
-		return fmt.Sprintf("what the transform %s has made from %s", s.Name, s.rowName(d.origins[input]))
+		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(d.origins[input]))
 	}
-	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
+	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(d.origins[0].file))
 }
 
 // itemsOf returns the first item of a row, and the number of its items. A single value is one item.

@@ -168,10 +168,11 @@ func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 		return nil
 	}
 	if sec.Pass > empty.since+p.order.Lanes+1 {
-		return s.nothingLeft("its files")
+		return s.nothingLeft("the input files")
 	}
 	if empty.dropped < manyDropped && empty.dropped+sec.inputs >= manyDropped {
-		s.Options.Warn(fmt.Sprintf("%s: a lane has got nothing from its last %d rows, up to %s, and the batches wait for it: leave out files whose rows are all dropped", s.name, manyDropped, sec.file))
+		s.Options.Warn(fmt.Sprintf("%s: loading is stalled because %d consecutive input rows produced no output (now "+
+			"reading file %s); exclude files whose rows are all filtered out", s.name, manyDropped, sec.file))
 	}
 	empty.dropped += sec.inputs
 	return nil
@@ -206,7 +207,7 @@ func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) erro
 			from = bookmark.Position{Pass: from.Pass + 1}
 		}
 	}
-	return fmt.Errorf("pipeline: %s: no file has a row that can be read: restore the files", p.stream.name)
+	return fmt.Errorf("pipeline: %s: none of the files contains a readable row; restore the files", p.stream.name)
 }
 
 // readStretch starts the tasks for the rest of a stretch, and returns the number of its windows.

@@ -168,5 +168,8 @@ func (s *Stream) CompareBookmarks() {
 }
 
 func (s *Stream) warnOfRepeats() {
-	s.Options.Warn(fmt.Sprintf("%s: one lane gets far fewer rows from a pass than another, so some rows come again long before all have come: files of one size differ much in their rows. In the long run all rows come equally often. To even that out sooner in a new run, use fewer Streaming.Lanes", s.name))
+	s.Options.Warn(fmt.Sprintf("%s: files of similar size produce very different numbers of rows, "+
+		"so some rows will be repeated long before all rows have been read. Over a long run, "+
+		"all rows are still read equally often. To reduce early repeats, start a new run with a lower Streaming.Lanes",
+		s.name))
 }

@@ -151,7 +151,10 @@ func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	sec.leftOut += missing
 	if u.Positions.Size() > 1 && missing > 1 && len(pieces) == 0 {
 		s.warningOfInputs.Do(func() {
-			s.Options.Warn(fmt.Sprintf("%s: the transform %s gives other values than before, and gets several rows at once. So it is unknown which rows have made the documents that came before the change, and the lanes leave out the other documents of those calls. That doesn't happen if it %s", s.name, s.Name, namesItsInputs))
+			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed, "+
+				"and the documents that were already delivered cannot be traced to their input rows, "+
+				"so the remaining documents of the affected transform calls are skipped; to avoid this in the future, %s",
+				s.name, s.Name, namesItsInputs))
 		})
 	}
 }

@@ -93,9 +93,9 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
-			return nil, fmt.Errorf("%w: give a SampleError a number from Rows.Samples", fault.Opaque(err))
+			return nil, fmt.Errorf("%w; SampleError.Sample must be one of the values in Rows.Samples", fault.Opaque(err))
 		}
-		if err := c.Skip(i, fmt.Errorf("the transform %s: %w", s.Name, bad.Err)); err != nil {
+		if err := c.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
 		}
 		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == c.origins[i] })
@@ -117,7 +117,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 	r := &result{origins: c.origins}
 	failed := make(chan error, 1)
 	go func() { // a separate goroutine, since the transform may call runtime.Goexit
-		err := errors.New("it called runtime.Goexit")
+		err := errors.New("the transform called runtime.Goexit")
 		defer func(began time.Time) {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
@@ -140,7 +140,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 		r.columns, err = columns, callErr
 	}()
 	if err := <-failed; err != nil {
-		return nil, fmt.Errorf("pipeline: the transform %s, on rows of %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
+		return nil, fmt.Errorf("pipeline: transform %s failed on rows of file %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
 	}
 	return r, nil
 }
@@ -149,13 +149,15 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 func checkColumns(columns []batch.Column) error {
 	for _, c := range columns {
 		if c.Rows != columns[0].Rows {
-			return fmt.Errorf("it has returned %d rows of column %q, and %d of %q: return equally many", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
+			return fmt.Errorf("the transform returned %d rows in column %q, but %d rows in column %q; "+
+				"all columns must have the same number of rows", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
 		}
 		if _, err := batch.NewLayout([]batch.Field{c.Field}, 0); err != nil {
 			return err
 		}
 		if !isWhole(c) {
-			return fmt.Errorf("its column %q doesn't have the values of %d rows: make it with batch.Values or batch.Ragged", c.Name, c.Rows)
+			return fmt.Errorf("the data or offsets of column %q do not match its row count %d; "+
+				"create the column with batch.Values or batch.Ragged", c.Name, c.Rows)
 		}
 	}
 	return nil
@@ -261,7 +263,9 @@ func (s *Stream) otherColumns(r *result) error {
 	for _, c := range r.columns {
 		now = append(now, c.Field)
 	}
-	return fault.Optionf("pipeline: the transform %s has returned the columns %v for its first rows, and %v for rows of %s: return the same for all", s.Name, first, now, s.files.Path(r.origins[0].file))
+	return fault.Optionf("pipeline: transform %s returned columns %v for the first rows, "+
+		"but columns %v for rows of file %s; every call must return the same columns",
+		s.Name, first, now, s.files.Path(r.origins[0].file))
 }
 
 // describe returns the columns of a result. A column with the name, type and shape of a stored one keeps

@@ -142,7 +142,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		}
 		mark, err := bookmark.Parse(rest, s.Sources[id].firstLength())
 		if err != nil {
-			return b, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+			return b, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
 		if lanes := s.Sources[id].AllLanes(); mark.Deal >= len(lanes) || mark.Lane >= lanes[mark.Deal] {
 			return b, noLane(word)
@@ -158,5 +158,5 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 }
 
 func noLane(word string) error {
-	return fmt.Errorf("sampler: the cursor is damaged: the bookmark %.80q is of no lane of the run", word)
+	return fmt.Errorf("sampler: the saved state is corrupt: bookmark %.80q refers to an unknown source or stream lane", word)
 }

@@ -56,7 +56,8 @@ func (n *Next) keepLanes(d Data, component Component) {
 		return
 	}
 	if cure := d.KeepsLanes(component.ID); cure != "" {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d: to change them, %s", component.Label(), saved.Lanes, asked, cure))
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
+			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, cure))
 		return
 	}
 	saved.EarlierLanes, saved.Lanes = saved.AllLanes(), lanes

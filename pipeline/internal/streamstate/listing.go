@@ -124,12 +124,12 @@ type resizedFile struct {
 }
 
 func (f resizedFile) String() string {
-	return fmt.Sprintf("%s had %d bytes, and has %d", f.name, f.then, f.now)
+	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.then, f.now)
 }
 
 func (l *listing) compare(files []shards.StreamFile) (d difference) {
 	if l.Files < len(files) && l.has(files[:l.Files]) {
-		return difference{others: []string{fmt.Sprintf("the files from %s on are new", files[l.Files].Name)}}
+		return difference{others: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
 	}
 	cells := newListing(files, len(l.Cells)).Cells
 	for i := range cells {
@@ -148,7 +148,8 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 		d.add(f)
 	}
 	if !explained {
-		d.others = append(d.others, fmt.Sprintf("more files differ than a saved position can name: there were %d, and there are %d", l.Files, len(files)))
+		d.others = append(d.others, fmt.Sprintf("too many files have changed to list them all (the state was saved "+
+			"with %d files, and there are now %d)", l.Files, len(files)))
 	}
 	return d
 }

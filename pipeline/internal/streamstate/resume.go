@@ -40,7 +40,8 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	n.Slots *= max(1, next.Split)
 	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
 	if d.length() == 0 && at[0] > 0 {
-		return n, errors.New("it is beyond epoch 0, which is the only one of a stream without a length: keep a length")
+		return n, errors.New("the saved state is past epoch 0, but a stream without an epoch length has only one " +
+			"epoch; set an epoch length")
 	}
 	n.Length = d.length()
 	at = n.goOn(d, c.Tail, next, at, changed)
@@ -56,11 +57,13 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	suits := c.Global == last.Global || last.Global == 0 && c.Global%s.Slots == 0
 	switch {
 	case !suits && c.Step > 0:
-		return at, fault.OtherBatchf("it wasn't saved with a global batch of %d: leave that number as it was, also to go on with another batch", c.Global)
+		return at, fault.OtherBatchf("the global batch size %d in the saved state is not the value that it was saved "+
+			"with; do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at[0] > 0:
-		return at, fmt.Errorf("it is in epoch %d, and a stream without a length has only epoch 0", at[0])
+		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at[0])
 	case slices.Compare(at[:], last.From[:]) < 0:
-		return at, fmt.Errorf("it is before row %d of epoch %d, where the run has changed: use a state that was saved before that", last.From[1], last.From[0])
+		return at, fmt.Errorf("cannot resume before row %d of epoch %d, where the run's configuration changed; "+
+			"load a state that was saved before the change", last.From[1], last.From[0])
 	}
 	return at, nil
 }

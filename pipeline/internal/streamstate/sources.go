@@ -169,7 +169,8 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 		return err
 	}
 	if path := pathOf(source); path != saved.Path {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("the position was saved with the source %s, and goes on with %s, which has the same sizes", saved.Path, path))
+		n.Warnings = append(n.Warnings, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
+			"was saved; resuming because the sizes are unchanged", saved.Path, path))
 	}
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
@@ -191,14 +192,15 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	}
 	then, now := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
 	if !then.DifferInPacking(now) {
-		return fault.Optionf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
+		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
+			"restore the original settings. %s", source.Label(), saved.Facts, facts, asNewSource)
 	}
 	if then.PackedLength() != now.PackedLength() {
-		n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then.PackedLength(), now.PackedLength()))
+		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d", source.Label(), then.PackedLength(), now.PackedLength()))
 		saved.FirstLength = saved.firstLength()
 	}
 	if then.DropsLong() != now.DropsLong() {
-		n.Changes = append(n.Changes, fmt.Sprintf("%s has another Packing.TooLong for the documents that are longer than a row", source.Label()))
+		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
 		saved.Repacked = true
 	}
 	saved.Facts = facts
@@ -220,13 +222,18 @@ func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.Strea
 	}
 	changed := saved.Listing.compare(files)
 	if len(changed.others) > 0 {
-		return nil, fault.Optionf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read new files too, give a mixture a source that has only them, and set Config.AllowChanges", source.Label(), changed)
+		return nil, fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
+			"or select only those files with a glob pattern. To read new files as well, "+
+			"add them to a mixture as a separate source and set Config.AllowChanges", source.Label(), changed)
 	}
 	if len(changed.removed) > source.Stream().Options.SkipBad {
-		return nil, fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
+		return nil, fault.Optionf("the file list of %s has changed: %v; restore the missing files, "+
+			"or set Options.SkipBad to resume without them", source.Label(), changed)
 	}
 	if len(changed.removed) > 0 {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If one of them is in a lane's current window, or a lane is replayed, some rows of other files may come twice or be left out", source.Label(), difference{removed: changed.removed}))
+		n.Warnings = append(n.Warnings, fmt.Sprintf("resuming %s without some of its files: %v. "+
+			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
+			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: changed.removed}))
 	}
 	for _, f := range changed.resized {
 		resized[f.name] = [2]int64{f.then, f.then}
@@ -246,4 +253,5 @@ func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.Strea
 	return changed.withRemoved(files), nil
 }
 
-const asNewSource = "Only as a source with a new name, in a mixture and with Config.AllowChanges, can it be otherwise, but then it begins with its first row, so its rows come again"
+const asNewSource = "To use the new settings, add the source to a mixture under a new name and set " +
+	"Config.AllowChanges; the source then restarts from its first row, so rows that were already read are repeated"

@@ -177,12 +177,15 @@ func Parse(cursorOrder string) (s State, err error) {
 	}
 	switch {
 	case !Describes(cursorOrder):
-		return s, errors.New("sampler: the cursor is from another data set: that had no stream, and this one has: make it as before, or start a new run")
+		return s, errors.New("sampler: the saved state is from a different dataset: " +
+			"the current dataset contains a stream, but the saved dataset did not; restore the original dataset, " +
+			"or start a new run")
 	case !ok:
-		return s, fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.10q, which this one doesn't know: upgrade shardfeed", cursorOrder)
+		return s, fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported format "+
+			"%.10q); upgrade shardfeed", cursorOrder)
 	}
 	if err := s.decode(text); err != nil {
-		return s, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+		return s, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
 	return s, nil
 }
@@ -192,16 +195,16 @@ func (s *State) validate() error {
 		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && slices.Min(source.AllLanes()) > 0 && slices.Max(source.AllLanes()) <= bookmark.MaxLanes
 		isCounted := source.Listing == nil && source.Lanes == 0 && !slices.ContainsFunc(source.AutoLanes, func(n int) bool { return n < 0 })
 		if !isStream && !isCounted {
-			return fmt.Errorf("source %d is impossible", id)
+			return fmt.Errorf("source %d has an invalid file list or number of stream lanes", id)
 		}
 	}
 	for i, id := range s.Mixed {
 		if id < 0 || id >= len(s.Sources) || slices.Contains(s.Mixed[:i], id) {
-			return fmt.Errorf("the mixture has source %d, which is unknown or comes twice", id)
+			return fmt.Errorf("the mixture refers to unknown or duplicate source %d", id)
 		}
 	}
 	if len(s.Stages) == 0 {
-		return errors.New("it has no stage")
+		return errors.New("the list of training stages is empty")
 	}
 	o := sampler.Endless{Slots: s.Slots, Global: cmp.Or(s.last().Global, s.Slots), Sources: make([]sampler.EndlessSource, len(s.Sources)), Stages: s.Stages}
 	return o.Validate()

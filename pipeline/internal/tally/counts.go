@@ -91,7 +91,8 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 		}
 		saved, ok := parseRankCounts(rest)
 		if !ok || len(saved.Counts) > sources {
-			return nil, fmt.Errorf("sampler: the cursor is damaged: its bookmarks have the counts %.80q: load the state as it was saved", text)
+			return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid row and token counts %.80q; "+
+				"load the state without modifying it", text)
 		}
 		saved.Counts = saved.grown(sources)
 		run = append(run, saved)
@@ -165,9 +166,9 @@ func (run RunCounts) Conflict() error {
 		first := run[0]
 		switch {
 		case saved.World != first.World:
-			return fmt.Errorf("one was saved on %d ranks, and another on %d", first.World, saved.World)
+			return fmt.Errorf("the states were saved with different world sizes (%d and %d)", first.World, saved.World)
 		case seen[saved.Rank]:
-			return fmt.Errorf("two are of rank %d, and have different counts", saved.Rank)
+			return fmt.Errorf("two states saved by rank %d have different row or token counts", saved.Rank)
 		}
 		seen[saved.Rank] = true
 	}
