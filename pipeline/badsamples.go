@@ -151,7 +151,7 @@ func unwrapNotBadSample(err error) error {
 	return err
 }
 
-var errCounted = errors.New("the sample is lost, and was counted with its file")
+var errCounted = errors.New("the sample belongs to a missing or corrupt file that has already been reported")
 
 // readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
 func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
@@ -193,7 +193,7 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	}
 	cfg, lost := &s.cfg, s.losses.Load()
 	if limit := max(cfg.SkipBad, lost.SkipBad); s.bad+lost.Rows >= limit {
-		return fmt.Errorf("more than %d samples can't be read: %w", limit, bad)
+		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
 	}
 	s.bad++
 	s.known[bad.Sample] = bad.Err
@@ -218,20 +218,22 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	if after == before { // another goroutine has found it
 		return nil
 	}
-	outcome := "other rows replace them"
+	outcome := "replace them with other rows"
 	if s.cfg.DropBad {
-		outcome = "they are dropped"
+		outcome = "drop them"
 	}
 	if needed := s.bad + after.Rows; needed > max(s.cfg.SkipBad, after.SkipBad) {
 		// Don't use fault.Optionf here: callers must see a missing file, not a wrong option.
 		const option = "Options.SkipBad"
-		return fmt.Errorf("%d rows are lost: restore the file, or set %s to %d or more, so that %s", lost.End-lost.First, option, needed, outcome)
+		return fmt.Errorf("%d rows cannot be read; restore the file, or set %s to at least %d to %s",
+			lost.End-lost.First, option, needed, outcome)
 	}
 	if s.cfg.DropBad {
-		s.cfg.Warn(fmt.Sprintf("dropping the %d rows of a lost shard: %v", lost.End-lost.First, lost))
+		s.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", lost.End-lost.First, lost))
 		s.lostShards = append(s.lostShards, lostShard{s.reader.NoLosses().With(lost), lost})
 	} else {
-		s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
+		s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v",
+			lost.End-lost.First, lost))
 	}
 	s.losses.Store(after) // after the warning, since other reads then replace these rows at once
 	if p := s.batches.plan.Load(); p.steps > 0 && !s.own {

@@ -30,7 +30,7 @@ func (d *openData) follow(p *plan) error {
 	err := d.reader.Follow(p.lookAhead())
 	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
 		needed := advisor.measure(footprint.NewMeter(advisor.tables), d.cfg.localRanks())
-		err = fmt.Errorf("%s: %s", refusal.Problem, advisor.advice(needed))
+		err = fmt.Errorf("%s; %s", refusal.Problem, advisor.advice(needed))
 	}
 	if err == nil {
 		advisor.check()
@@ -148,7 +148,7 @@ func (n cacheDemand) enough(peak int64) int64 { return min(2*peak, n.meter.Total
 
 // explain gives the sizes and the advice that follow a problem.
 func (a *cacheAdvisor) explain(n cacheDemand) string {
-	return fmt.Sprintf("for %s and %s they take about %s, and the cache has room for %v: %s",
+	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
 		plural(n.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(n.peak), n.budget, a.advice(n))
 }
 
@@ -157,20 +157,21 @@ func (a *cacheAdvisor) explain(n cacheDemand) string {
 func (a *cacheAdvisor) advice(n cacheDemand) string {
 	size := n.enough(n.peak)
 	if size <= n.budget.Bytes {
-		return "other data takes room too, so " + a.largerCache(n.budget.Bytes+size)
+		return "the cache also contains other data, so " + a.largerCache(n.budget.Bytes+size)
 	}
 	if order := a.fittingOrder(n); order != "" {
-		return fmt.Sprintf("%s, or in a new run Config.Order=%q", a.largerCache(size), order)
+		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.largerCache(size), order)
 	}
 	return a.largerCache(size)
 }
 
 func (a *cacheAdvisor) largerCache(bytes int64) string {
 	if a.data.cfg.CacheSize != 0 {
-		return fmt.Sprintf("use a larger cache (Options.CacheSize=%d, which is %s)", bytes, disk.FormatSize(bytes))
+		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", bytes, disk.FormatSize(bytes))
 	}
 	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
-	return fmt.Sprintf("use a larger cache (SHARDFEED_CACHE_SIZE=%s, with SHARDFEED_CACHE on a disk that has this room)", size)
+	return fmt.Sprintf("use a larger cache by setting SHARDFEED_CACHE_SIZE=%s (SHARDFEED_CACHE must be on a disk with "+
+		"enough free space)", size)
 }
 
 // fittingOrder returns streaming:auto or the streaming order with the most lanes that fits the

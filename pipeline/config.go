@@ -146,16 +146,19 @@ func (c *Config) prepare() error {
 		c.Alloc = batch.Heap
 	}
 	if c.Workers < 0 || c.Workers > maxPrefetch {
-		return fault.Optionf("pipeline: Config.Workers is %d: use 1 to %d", c.Workers, maxPrefetch)
+		return fault.Optionf("pipeline: invalid Config.Workers %d: must be between 1 and %d", c.Workers, maxPrefetch)
 	}
 	if c.Prefetch < 0 || c.Prefetch > maxPrefetch {
-		return fault.Optionf("pipeline: Config.Prefetch asks for %d batches: read at least 1 and at most %d batches ahead", c.Prefetch, maxPrefetch)
+		return fault.Optionf("pipeline: invalid Config.Prefetch: cannot prefetch %d batches; "+
+			"the number must be between 1 and %d", c.Prefetch, maxPrefetch)
 	}
 	if c.PrefetchBytes < 0 {
-		return fault.Optionf("pipeline: Config.PrefetchBytes is %d: use a number of bytes, or 0 for the default", c.PrefetchBytes)
+		return fault.Optionf("pipeline: invalid Config.PrefetchBytes %d: must be a positive number of bytes, "+
+			"or 0 for the default", c.PrefetchBytes)
 	}
 	if c.DropBad && c.SkipBad <= 0 {
-		return fault.Optionf("pipeline: Config.DropBad is set, but Options.SkipBad is %d; set Options.SkipBad to the number of rows that may be dropped", c.SkipBad)
+		return fault.Optionf("pipeline: Config.DropBad is set, but Options.SkipBad is %d; "+
+			"set Options.SkipBad to the number of rows that may be dropped", c.SkipBad)
 	}
 	if _, err := c.Images.Decoder(c.Seed); err != nil {
 		return err
@@ -164,7 +167,7 @@ func (c *Config) prepare() error {
 		return err
 	}
 	if c.Sampler != nil && c.Order != "" {
-		return fault.Optionf("pipeline: Config.Order and Config.Sampler are both set: leave out one")
+		return fault.Optionf("pipeline: Config.Order cannot be combined with Config.Sampler; set only one of them")
 	}
 	return nil
 }
@@ -177,13 +180,17 @@ func (c Config) checkAccumulation() error {
 	world := max(1, c.World)
 	switch {
 	case c.Accumulation < 0 || c.Accumulation > max(1, math.MaxInt32/world/max(1, c.BatchSize)):
-		return fault.Optionf("pipeline: Config.Accumulation is %d: use 1 or more, and at most 2 billion samples in an optimizer step", c.Accumulation)
+		return fault.Optionf("pipeline: invalid Config.Accumulation %d: must be at least 1, "+
+			"and the global batch size must not exceed 2 billion", c.Accumulation)
 	case c.Accumulation <= 1:
 		return nil
 	case c.Sampler != nil:
-		return fault.Optionf("pipeline: Config.Accumulation is for the orders of Config.Order: with Config.Sampler, leave it out, and accumulate in the loop alone")
+		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with Config.Sampler; " +
+			"omit Config.Accumulation and accumulate gradients in the training loop")
 	case c.GlobalBatch > 0 && c.GlobalBatch < world*c.Accumulation:
-		return fault.Optionf("pipeline: Config.GlobalBatch is %d, which can't fill %d batches on each of %d ranks: it counts the samples of a whole optimizer step, so enlarge it, or lower Config.Accumulation", c.GlobalBatch, c.Accumulation, world)
+		return fault.Optionf("pipeline: Config.GlobalBatch %d is too small for %d gradient accumulation steps on %d "+
+			"ranks; increase the global batch size, which covers a whole optimizer step, or reduce Config.Accumulation",
+			c.GlobalBatch, c.Accumulation, world)
 	}
 	return nil
 }

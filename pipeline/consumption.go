@@ -54,9 +54,10 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	case err != nil:
 		return nil, err
 	case c == sampler.Cursor{}:
-		return nil, errors.New("pipeline: the cursor is empty: give a result of Pipeline.Cursor")
+		return nil, errors.New("pipeline: the cursor is empty; pass a cursor returned by Pipeline.Cursor")
 	case c.Global < 1 || c.Epoch < 0 || c.Step < 0 || c.Step > math.MaxInt/c.Global:
-		return nil, fmt.Errorf("sampler: the cursor is damaged: it is at epoch %d, step %d of a global batch of %d", c.Epoch, c.Step, c.Global)
+		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
+			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
 	optimizer, within, shape, err := splitCursor(c)
 	switch {
@@ -78,14 +79,16 @@ func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	}
 	saved, err := runstate.Parse(c.Order)
 	if errors.Is(err, runstate.ErrUnknown) {
-		return nil, fmt.Errorf("pipeline: the order %.80q doesn't tell its rows, as with a sampler of your own, or weighted rows within a concatenation: count them in the loop", c.Order)
+		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for sampling order %.80q (custom "+
+			"samplers and concatenations of weighted datasets are not supported); count the rows in the training loop instead",
+			c.Order)
 	}
 	if err != nil {
 		return nil, err
 	}
 	reads, err := saved.Read(c.Seed, c.Global, runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}, within)
 	if err != nil {
-		return nil, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+		return nil, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
 	all := make([]Consumption, len(reads))
 	for id, read := range reads {
@@ -147,10 +150,13 @@ func (r savedRun) checkRanks() error {
 		return nil
 	}
 	if err := r.counts.Conflict(); err != nil {
-		return fmt.Errorf("pipeline: the cursors are from different runs: %w: give those that all ranks have saved together", err)
+		return fmt.Errorf("pipeline: the saved states are from different runs: %w; "+
+			"pass the states of all ranks from the same checkpoint", err)
 	}
 	if missing := r.counts.MissingRanks(); missing != nil {
-		return fmt.Errorf("pipeline: the run has %d ranks, and the cursors lack %d of them, first rank %d: each counts only its own rows, so give those of all ranks", r.counts[0].World, len(missing), missing[0])
+		return fmt.Errorf("pipeline: the run has %d ranks, "+
+			"but the saved state is missing for %d of them (starting with rank %d); pass the states of all ranks",
+			r.counts[0].World, len(missing), missing[0])
 	}
 	return nil
 }

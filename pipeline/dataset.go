@@ -30,7 +30,7 @@ type Dataset struct {
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	d = freeze(d).refusingStreams("select", "drop rows in its transform, or name fewer files")
+	d = freeze(d).refusingStreams("select", "filter rows in the stream's transform, or pass fewer files")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
@@ -76,7 +76,7 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	d = freeze(d).refusingStreams("weighted", "mix streams by weight, or drop and repeat rows in the transform")
+	d = freeze(d).refusingStreams("weighted", "mix streams by weight, or drop and repeat rows in the stream's transform")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
@@ -201,11 +201,11 @@ type Bucketing struct {
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
 // Options.PadMultiple pads the batches, but doesn't round given lengths, whose unit may not be tokens.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
-	d = d.refusingStreams("bucket", "pack it, or pad its batches")
+	d = d.refusingStreams("bucket", "pack the stream or pad its batches instead")
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
-const splitStreams = "make a stream of the files for each part"
+const splitStreams = "divide the files and create a separate stream for each split"
 
 // refusingStreams returns d, except that it fails to open if it has streams. The error names the
 // operation that needs counted rows, and what to do instead.
@@ -242,7 +242,7 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 		parts := make([]*view.Set, len(sets))
 		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 			if sets[i].open == nil {
-				return errors.New("pipeline: a Dataset is zero: start with Files")
+				return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")
 			}
 			opts := common
 			opts.Context = ctx

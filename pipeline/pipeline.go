@@ -92,7 +92,8 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 		return nil, err
 	}
 	if len(cfg.FillText) > 0 || cfg.Images.options().ChangesPixels() {
-		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
+		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are not supported by New; " +
+			"omit them, or use Open to read files")
 	}
 	p.own = true
 	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
@@ -125,12 +126,13 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 // sample number means the same row in each epoch.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
-		if err := s.RefuseStreams("Config.Sampler or Config.Select", "leave it out, and drop or repeat rows in the stream's transform"); err != nil {
+		const advice = "omit the option, and drop or repeat rows in the stream's transform"
+		if err := s.RefuseStreams("Config.Sampler or Config.Select", advice); err != nil {
 			return nil, err
 		}
 	}
 	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
-		return nil, fault.Optionf("pipeline: Config.Select has row %d, and the data has %d rows", c.Select[i], s.Len())
+		return nil, fault.Optionf("pipeline: Config.Select index %d is out of range: the dataset has %d rows", c.Select[i], s.Len())
 	} else if c.Select != nil {
 		return s.Pick(c.Select), nil
 	} else if c.Sampler != nil {
@@ -211,7 +213,8 @@ func (p *Pipeline) Close() error {
 // assemble makes the plan of a run that begins, and the loader that reads its steps.
 func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Accumulation > 1 && p.hasBuckets() {
-		return fault.Optionf("pipeline: Config.Accumulation can't cut up buckets, which differ in size: leave it out and accumulate in the loop alone, or pack the rows")
+		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
+			"omit the option and accumulate gradients in the training loop, or use packing instead")
 	}
 	if err := p.checkDropBad(); err != nil {
 		return err

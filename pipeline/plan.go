@@ -34,11 +34,12 @@ type plan struct {
 func newPlan(c Config, s *view.Set) (*plan, error) {
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
-		return nil, fault.Optionf("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
+		return nil, fault.Optionf("pipeline: Config.BatchSize cannot be combined with Config.GlobalBatch; set only one of them")
 	case c.BatchSize < 0 || c.BatchSize > math.MaxInt32/max(1, c.World):
-		return nil, fault.Optionf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
+		return nil, fault.Optionf("pipeline: invalid Config.BatchSize %d: must be at least 1, "+
+			"and the global batch size must not exceed 2 billion", c.BatchSize)
 	case c.GlobalBatch < 0:
-		return nil, fault.Optionf("pipeline: Config.GlobalBatch is %d: use 1 or more", c.GlobalBatch)
+		return nil, fault.Optionf("pipeline: invalid Config.GlobalBatch %d: must be at least 1", c.GlobalBatch)
 	}
 	data := c.runData(s)
 	if !s.HasStreams() {

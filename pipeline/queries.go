@@ -71,7 +71,7 @@ func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin
 // shortest first, and with a warning. The pipeline doesn't use those: it makes the bucket smaller.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
-		return nil, fmt.Errorf("pipeline: sample %d is out of range: there are %d", sample, p.Samples())
+		return nil, fmt.Errorf("pipeline: sample %d is out of range: the dataset has %d samples", sample, p.Samples())
 	}
 	allowed, err := p.skipper.allowed.of(ctx, batch.Step{Epoch: epoch})
 	if err != nil {

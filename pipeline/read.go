@@ -96,7 +96,8 @@ func kindsOf(columns []shards.Column) map[string]string {
 // await waits until the streams have the rows of a step.
 func (r *batchReader) await(ctx context.Context, step batch.Step) error {
 	if r.set.Endless() && step.Epoch != 0 {
-		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
+		return fault.Optionf("pipeline: cannot read epoch %d of an endless stream, which has only epoch 0; "+
+			"set Streaming.Length to divide the stream into epochs", step.Epoch)
 	}
 	if r.set.Packed() {
 		if err := r.counter.Load().count(ctx, step); err != nil {

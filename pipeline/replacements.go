@@ -85,7 +85,8 @@ func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
 	}
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), func() {
 		a.warned.Do("limit", func() {
-			a.cfg.Warn("all rows that are short enough for a bucket are bad, so longer ones replace them and exceed its limit: select the good rows before bucket")
+			a.cfg.Warn("a bucket exceeds its size limit because no valid row is short enough to replace a bad row; " +
+				"select only the valid rows before calling bucket")
 		})
 	})
 }

@@ -42,7 +42,7 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 		next, at, err = r.continuation(saved)
 	}
 	if err != nil && within == 0 && shape.Batches > 1 && saved.Global != r.fresh.sampler.Global {
-		err = fmt.Errorf("%w (steps are those of the optimizer, which had %d batches each)", err, shape.Batches)
+		err = fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, shape.Batches)
 	}
 	if err != nil || !next.splitter.accumulates() {
 		return next, at, err
@@ -63,14 +63,16 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	if shape.Epoch > 0 {
 		after = min(after, shape.Epoch)
 	}
-	where := fmt.Sprintf("sampler: the cursor is within an optimizer step, after batch %d of epoch %d", c.Step, c.Epoch)
+	where := fmt.Sprintf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d)",
+		c.Step, c.Epoch)
 	nearest := fmt.Sprintf("resume from the end of an optimizer step, such as after batch %d or %d", before, after)
 	world, global := max(1, r.cfg.World), r.fresh.sampler.Global
 	if shape.Batches != r.cfg.accumulation() || shape.Ranks != world || c.Global != global {
-		const text = "%s, an accumulation of %d and %d rows in an optimizer step"
+		const text = "%s, gradient accumulation steps %d and global batch size %d"
 		then := fmt.Sprintf(text, plural(shape.Ranks, "rank"), shape.Batches, c.Global)
 		now := fmt.Sprintf(text, plural(world, "rank"), r.cfg.accumulation(), global)
-		return nil, c, fmt.Errorf("%s. It had %s, and this run has %s: keep those, or %s", where, then, now, nearest)
+		return nil, c, fmt.Errorf("%s: the saved run used %s, but this run uses %s; restore the original settings, or %s",
+			where, then, now, nearest)
 	}
 	if !r.cfg.AllowChanges {
 		return r.continuation(saved)
@@ -79,7 +81,8 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	strict.cfg.AllowChanges = false
 	next, at, err := strict.continuation(saved)
 	if err != nil {
-		return nil, c, fault.Optionf("%s, where Config.AllowChanges has no effect: if the data has changed, %s. Here, %w", where, nearest, err)
+		return nil, c, fault.Optionf("%s, so Config.AllowChanges has no effect: %w; if the dataset has changed, %s",
+			where, err, nearest)
 	}
 	return next, at, nil
 }
@@ -93,7 +96,9 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 		return r.resumeStreams(c)
 	}
 	if streamstate.Describes(c.Order) {
-		return nil, c, errors.New("sampler: the cursor is from another data set: that had a stream, and this one has none: make it as before, or keep the stream in the mixture with the weight 0")
+		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
+			"the original dataset contained a stream, but the current one does not; " +
+			"use the original dataset, or keep the stream in the mixture with weight 0")
 	}
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
@@ -160,11 +165,11 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 		if advice := r.oldRows(); advice != "" {
 			err = fmt.Errorf("%w: %s", err, advice)
 		}
-		return nil, c, fmt.Errorf("sampler: the cursor is from another data set: %w", err)
+		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", err)
 	}
 	plan, err := planOf(r.cfg, data, next.State)
 	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
 	return r.resumeAt(plan, c, at, next.Warnings)
 }
@@ -174,7 +179,7 @@ func (r resumer) checkChanges(changes []string) error {
 	if len(changes) == 0 || r.cfg.AllowChanges {
 		return nil
 	}
-	return fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(changes, "; "))
+	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
 // resumeAt converts a position to a step of the next plan, and returns the results of continuation.
@@ -254,10 +259,11 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
 		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
 		if isOld || hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
-			return "save a position once each lane has given a row with this release, and resume from that with Config.AllowChanges"
+			return "train with this version until every stream lane has produced a row, save the state, " +
+				"and resume from it with Config.AllowChanges"
 		}
 		if !r.cfg.AllowChanges {
-			return "resume with Config.AllowChanges, between two steps of the optimizer"
+			return "resume with Config.AllowChanges from a state saved at the end of an optimizer step"
 		}
 		return ""
 	}
@@ -267,11 +273,11 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		err = r.checkChanges(next.Changes)
 	}
 	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
 	plan, err := streamPlanOf(r.cfg, data, next.Run)
 	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
 	plan, at, err := r.resumeAt(plan, c, next.At, next.Warnings)
 	if err != nil {

@@ -61,7 +61,7 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	default:
 		stage = "user code"
 	}
-	return stage, fmt.Sprintf("%s: %s. Batches need their time mostly for %s.", text, s.cure(cause, stage), stage)
+	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", text, s.cure(cause, stage), stage)
 }
 
 // manyRows is the number of rows in flight from which more workers get no more from a mount.
@@ -72,37 +72,40 @@ func (s Stats) cure(cause pace.Cause, stage string) string {
 	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait))) // workers
 	switch {
 	case cause == pace.Gaps:
-		return "range over Epochs, which reads ahead into the next"
+		return "iterate with Epochs, which prefetches across epoch boundaries"
 	case stage == "download" && !s.streams:
-		return `raise SHARDFEED_CACHE_SIZE until the data fits, and make sure that Config.Order is "streaming:auto"`
+		return `increase SHARDFEED_CACHE_SIZE until the dataset fits in the cache, ` +
+			`and make sure that Config.Order is "streaming:auto"`
 	case cause == pace.SlowSamples && s.Pace.Prefetch >= pace.MostAhead*s.Pace.Workers:
-		return "the queue is deep, but each loop begins with an empty one: range over Epochs, or make the slowest samples faster"
+		return "the prefetch queue is large, but starts empty in each loop, so iterate with Epochs or speed up the slowest samples"
 	case cause == pace.SlowSamples:
-		return fmt.Sprintf("set Config.Prefetch to %d, if the memory allows it", min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
+		return fmt.Sprintf("set Config.Prefetch to %d if there is enough memory",
+			min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
 	case cause == pace.Waiting && s.streams:
-		return "raise Config.Workers and Streaming.Lanes"
+		return "increase Config.Workers and Streaming.Lanes"
 	case cause == pace.Waiting && stage == "gather" && s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps):
-		return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
+		return "rows are already read in parallel, so copy the data to a faster disk or file system"
 	case cause == pace.Waiting && s.Pace.Room < needed:
-		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d, if the memory allows it", 2*needed)
+		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*needed)
 	case cause == pace.Waiting && s.auto:
-		return fmt.Sprintf("the loader adds workers by itself, so if they stay at %d, use faster storage or a higher Config.Workers", s.Pace.Workers)
+		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+
+			"use faster storage or increase Config.Workers", s.Pace.Workers)
 	case cause == pace.Waiting:
-		return "set Config.AutoWorkers, which Config.Prefetch limits, as does SetMaxOpenConns for a database"
+		return "set Config.AutoWorkers (concurrency is limited by Config.Prefetch and, for a database, by SetMaxOpenConns)"
 	}
-	more := "use more cores, and as many Config.Workers"
+	more := "use more cores and increase Config.Workers to match"
 	if share := cores.OfRank(s.localRanks); s.Pace.Workers < share {
-		more = fmt.Sprintf("raise Config.Workers to %d", share)
+		more = fmt.Sprintf("increase Config.Workers to %d", share)
 	}
 	switch {
 	case stage == "user code":
-		return more + ", or store the result of the steps that aren't random"
+		return more + ", or precompute the deterministic preprocessing steps"
 	case stage == "decode" && s.ImageAdvice() != "":
 		return more + ", or " + s.ImageAdvice()
 	case stage == "decode":
 		return more + ", or run shardfeed convert once"
 	}
-	return more + ", or read fewer Options.Columns in larger batches"
+	return more + ", or read fewer columns (Options.Columns) in larger batches"
 }
 
 // Stats returns the statistics since Open. It may be called at any time.

@@ -77,11 +77,12 @@ func Stream(path string, s Streaming) Dataset {
 func (s Streaming) check() error {
 	switch {
 	case s.Length < 0 || s.Length >= sampler.LaneRows:
-		return fault.Optionf("pipeline: Streaming.Length is %d: use 1 to %d, or leave it out for an endless stream", s.Length, sampler.LaneRows-1)
+		return fault.Optionf("pipeline: invalid Streaming.Length %d: must be between 1 and %d, or unset for an endless stream",
+			s.Length, sampler.LaneRows-1)
 	case s.Lanes < 0 || s.Lanes > bookmark.MaxLanes:
-		return fault.Optionf("pipeline: Streaming.Lanes is %d: use 1 to %d, or leave it out", s.Lanes, bookmark.MaxLanes)
+		return fault.Optionf("pipeline: invalid Streaming.Lanes %d: must be between 1 and %d, or unset", s.Lanes, bookmark.MaxLanes)
 	case s.Window < 0:
-		return fault.Optionf("pipeline: Streaming.Window is %d: use 1 or more rows, or leave it out", s.Window)
+		return fault.Optionf("pipeline: invalid Streaming.Window %d: must be at least 1, or unset", s.Window)
 	}
 	return nil
 }

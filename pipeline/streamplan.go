@@ -126,7 +126,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		start.Coverage = coverage
 		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
 		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
-			return fmt.Errorf("sampler: the cursor is damaged: %w", err)
+			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
 		start = start.RewindToBookmarks()
 		changedBefore := slices.Contains(words.Changed, id)
@@ -136,7 +136,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		}
 		s.starts[id] = start
 		if err := checkStart(start, changedBefore, slices.Contains(s.loaded.Allowed, id)); err != nil {
-			return fmt.Errorf("sampler: %s %w", component.Label(), err)
+			return fmt.Errorf("sampler: cannot resume %s: %w", component.Label(), err)
 		}
 	}
 	return nil
@@ -147,7 +147,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 // start.Changed means that the run state records another packed length, file or number of lanes, which
 // the lanes have yet to handle.
 func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
-	what := "has changed in this run"
+	what := "the stream has changed during this run"
 	var err error
 	switch {
 	case start.OwnOnly || start.AllowChanges:
@@ -156,7 +156,7 @@ func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
 	case start.Changed:
 		err = start.CanChange()
 	case allowedBefore: // the bookmarks of its own lanes suffice
-		what = "may have changed at an earlier resume"
+		what = "the stream may have changed when the run was previously resumed"
 		start.OwnOnly = true
 		err = start.CanGoOn()
 	}
@@ -177,7 +177,7 @@ func hasLostShare(counts tally.RunCounts, id int) bool {
 // A stream that has changed goes on exactly only from the cursors of all ranks.
 func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	if len(cursors) == 0 {
-		return sampler.Cursor{}, errors.New("pipeline: there are no cursors to join: give one of each rank")
+		return sampler.Cursor{}, errors.New("pipeline: no saved states were provided; pass one per rank")
 	}
 	var bookmarks []string
 	joined := cursors[0]
@@ -185,7 +185,9 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 		bookmarks = append(bookmarks, c.Bookmarks)
 		c.Bookmarks = joined.Bookmarks
 		if c != joined {
-			return sampler.Cursor{}, fmt.Errorf("pipeline: cursor %d (epoch %d, step %d) is from another step or run than cursor 0 (epoch %d, step %d): join those that the ranks have saved together", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
+			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
+				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+
+				"pass the states of all ranks from the same checkpoint", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
 		}
 	}
 	return joined.WithBookmarks(bookmarks...), nil

@@ -42,7 +42,11 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	d.warnOfSharedLanes(plan)
 	if mayDiffer || replayed > longReplay*current.batches.Size {
-		d.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches. If the transform or a file has changed since the run began, documents may repeat or be missed. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
+		d.cfg.Warn(fmt.Sprintf("to reach step %d of epoch %d, rank %d has to replay about %d earlier rows (equivalent "+
+			"to %d batches) because no stream position was saved for that step; "+
+			"documents may be repeated or skipped if the transform or a file has changed since the run began; "+
+			"to avoid the replay, resume from the saved states of all ranks, and do not skip steps or epochs",
+			skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
 	}
 }
 
@@ -56,10 +60,13 @@ const leastEvenness = 80
 func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, lanes int) {
 	files := plural(len(component.Files), "file")
 	if s.Lanes > lanes && lanes == len(component.Files) {
-		d.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", component.Label(), files, plural(lanes, "lane"), s.Lanes))
+		d.cfg.Warn(fmt.Sprintf("%s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
+			component.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
 	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
-		d.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, component.Label(), lanes, even))
+		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d stream lanes, "+
+			"so rows begin to repeat after about %d%% of the data has been read; reduce Streaming.Lanes, or use smaller files",
+			files, component.Label(), lanes, even))
 	}
 }
 
@@ -69,7 +76,9 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		return
 	}
 	if s.ByClass() {
-		d.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", component.Label()))
+		d.cfg.Warn(fmt.Sprintf("%s has one directory per class, but a stream shuffles only neighboring files, "+
+			"so a batch may contain few classes; for training, use a Dataset (in Go, pipeline.Files), which shuffles all rows",
+			component.Label()))
 		return
 	}
 	plan := current.stream
@@ -78,7 +87,10 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		return
 	}
 	s.WatchSorting(func(column string) {
-		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", component.Label(), column, plural(count, "lane"), global))
+		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q and uses only %s for a global batch size of %d, "+
+			"so batches will be poorly shuffled, which can hurt training; "+
+			"create smaller, shuffled shards with shardfeed convert --shuffle, or use a Dataset (in Go, "+
+			"pipeline.Files), which shuffles all rows", component.Label(), column, plural(count, "lane"), global))
 	})
 }
 
@@ -105,18 +117,22 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	if waste < 0.1 {
 		return
 	}
-	advice := "in a new run, split the data into more files of similar size"
+	advice := "split the data into more files of similar size and start a new run"
 	if d.cfg.Order == "sequential" {
-		advice = "in a new run, shuffle the data"
+		advice = "start a new run with shuffling enabled"
 	} else if lanes := lanesToShare(world, shared); lanes > plan.Sources[worst.ID].Lanes {
-		advice = fmt.Sprintf("set Streaming.Lanes to %d for each stream, so that each document is transformed %s. With Config.AllowChanges, that works at a resume too", lanes, plural(world/lanes, "time"))
+		advice = fmt.Sprintf("set Streaming.Lanes to %d for each stream, "+
+			"so that each document is transformed %s (when resuming, also set Config.AllowChanges)",
+			lanes, plural(world/lanes, "time"))
 	}
 	cost := fmt.Sprintf("%.3g times its share", worstTimes)
 	if len(plan.Components) > 1 {
-		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
+		cost += fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*waste)
 	}
 	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
-	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. That changes no row. To avoid the cost, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
+	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s (%s), so this rank reads and transforms %s; "+
+		"the batches are not affected, but to avoid the duplicate work, %s",
+		world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
 }
 
 // mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.

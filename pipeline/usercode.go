@@ -93,7 +93,8 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 		return out, nil
 	}
 	if out != nil && out.Traits.Unnumbered && step.Padded > 0 && len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples) {
-		c.Warn("Config.Transform doesn't name the samples of its rows, so the last ones count as padding: give batch.FromStructs the batch's Step, and move its Samples with the rows")
+		c.Warn("Config.Transform returned rows without sample indices, so the last rows are assumed to be padding; " +
+			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
 	}
 	out, err = c.adoptBatch(out, step, "Config.Transform")
 	if err != nil {
@@ -142,7 +143,7 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	}
 	b, err := b.Move(alloc) // this also copies a batch that serves several steps
 	if err != nil {
-		return nil, fmt.Errorf("pipeline: the batch from %s: %w", from, err)
+		return nil, fmt.Errorf("pipeline: cannot use the batch from %s: %w", from, err)
 	}
 	if err := view.CheckNulls(b, from); err != nil {
 		b.Release()
@@ -157,9 +158,11 @@ func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
 	switch ok := b.Place(step); {
 	case ok:
 	case b.Traits.Unnumbered:
-		c.Warn(from + " has changed the number of rows without naming their samples, so padding may count as data: give batch.FromStructs a step with their Samples")
+		c.Warn(fmt.Sprintf("%s changed the number of rows without providing their sample indices, "+
+			"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", from))
 	default:
-		c.Warn(from + " has moved padding among the other rows, so it counts as data: keep the last Padded rows last, or drop them")
+		c.Warn(fmt.Sprintf("%s moved padding rows away from the end of the batch, so they are treated as data; "+
+			"keep the padding rows (see Step.Padded) at the end, or drop them", from))
 	}
 }
 

@@ -13,10 +13,14 @@ import (
 func (d *openData) warnOfOrder(p *plan) {
 	c, name := d.cfg, d.cfg.orderName()
 	if buckets, sorted := d.set.Sorted(); buckets && !sorted && p.batches.Size > 1 {
-		c.Warn("a batch has buckets of very different lengths, and pads all to the longest: set Config.BatchSize to 1, and accumulate gradients")
+		c.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
+			"set Config.BatchSize to 1 and use gradient accumulation")
 	}
 	if cause := d.set.Scattered(); cause != "" && (name == "streaming" || name == "interleaved") {
-		c.Warn(fmt.Sprintf("%s ignores the shards, so each machine reads or downloads most of them despite the order %s: for data that a machine can't hold, use only ascending selections, split, concat and pack, and then mix", cause, name))
+		c.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
+			"so each machine reads or downloads most shards even with sampling order %q; "+
+			"if the dataset is too large for one machine, use only select with ascending indices, split, "+
+			"concat and pack, and call mix last", cause, name))
 		return
 	}
 	machines := 1 + (c.World-1)/c.localRanks() // an upper bound, since the number of local ranks may be unknown
@@ -31,11 +35,13 @@ func (d *openData) warnOfOrder(p *plan) {
 		}
 		remote += max(len(t.Rows()), len(t.Units()))
 		if name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
-			c.Warn(fmt.Sprintf("source %d: a file or row group is downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", i))
+			c.Warn(fmt.Sprintf("source %d: the largest file or row group exceeds one machine's share of the rows, "+
+				"but must be downloaded in full; for multi-node training, create smaller shards with shardfeed convert", i))
 		}
 	}
 	if remote > 1 && name != "streaming" {
-		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming:auto"`, name, remote))
+		c.Warn(fmt.Sprintf(`with sampling order %q, each machine downloads far more than its share of the %d shards; `+
+			`for multi-node training, use Config.Order="streaming:auto"`, name, remote))
 	}
 }
 
@@ -48,12 +54,15 @@ func (d *openData) warnOfLanes(p *plan) {
 	if chosen == 0 || d.set.Len() == 0 {
 		return
 	}
-	what := "the data"
+	what := "the dataset"
 	if !lanes.TooFew(chosen, global) {
 		what, chosen = p.runState.Starved(global)
 	}
 	if what != "" {
-		d.cfg.Warn(fmt.Sprintf("the order %s reads only %s of %s at a time, for a global batch of %d, since its shards are few or large: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, plural(chosen, "shard"), what, global))
+		d.cfg.Warn(fmt.Sprintf("sampling order %q reads only %s of %s at a time for a global batch size of %d because "+
+			"the shards are few or large; this can hurt training if the data is sorted (for example, by class); "+
+			"in that case, create smaller, shuffled shards with shardfeed convert --shuffle",
+			StreamingAuto, plural(chosen, "shard"), what, global))
 	}
 }
 

@@ -55,7 +55,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 		Join:  func(a output.Attempt, parts []output.Part) ([]byte, error) { return c.job.Plan, c.fit(ctx, a, parts) },
 		Accept: func(receipt []byte) error {
 			if err := c.plan.check(receipt, c.job.Out); err != nil {
-				return fmt.Errorf("the output exists already: %w", err)
+				return fmt.Errorf("the output already exists: %w", err)
 			}
 			return nil
 		},
@@ -79,7 +79,8 @@ func (c *conversion) write(ctx context.Context, a output.Attempt, recorded outpu
 	if n := len(recorded.Segments); n > 0 && c.plan.Typed {
 		var last output.Keys
 		if err := json.Unmarshal(recorded.Segments[n-1], &last); err != nil {
-			return fmt.Errorf("%s has damaged records: remove it, and run this part again: %w", recorded.Name, err)
+			return fmt.Errorf("the progress records in %s are corrupt: %w; "+
+				"remove that path and run this part of the conversion again", recorded.Name, err)
 		}
 		c.keys = last.Keys
 	}

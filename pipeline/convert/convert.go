@@ -44,17 +44,20 @@ type Options struct {
 func (o Options) Validate() error {
 	switch {
 	case o.Rows < 0:
-		return fault.Optionf("convert: Options.Rows is %d: give the number of rows in a shard", o.Rows)
+		return fault.Optionf("convert: invalid Options.Rows %d: the number of rows per shard cannot be negative", o.Rows)
 	case o.Size < 0:
-		return fault.Optionf("convert: Options.Size is %d: give the size of a shard in bytes", o.Size)
+		return fault.Optionf("convert: invalid Options.Size %d: the shard size cannot be negative", o.Size)
 	case o.Part < 0 || o.Part >= cmp.Or(o.Parts, 1):
-		return fault.Optionf("convert: Options.Part %d/%d: give a number and how many parts there are, from 0/8 to 7/8", o.Part, o.Parts)
+		return fault.Optionf("convert: invalid Options.Part %d/%d: "+
+			"the part index must be at least 0 and less than the number of parts (for example, 0/8 to 7/8)", o.Part, o.Parts)
 	}
 	total := 0.0
 	for _, name := range slices.Sorted(maps.Keys(o.Split)) {
 		share := o.Split[name]
 		if total += share; !(share > 0) || total >= 1 || name == "train" || !filepath.IsLocal(name) || name != filepath.Base(name) || name[0] == '.' {
-			return fault.Optionf("convert: Options.Split %s=%v: give a name and a share of the rows, as in test=0.1: train gets the others", name, share)
+			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
+				"expected a plain directory name other than \"train\" and a positive fraction, such as test=0.1; "+
+				"the fractions must add up to less than 1", name, share)
 		}
 	}
 	return nil
@@ -73,7 +76,7 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 		return j, fmt.Errorf("convert: %w", err)
 	}
 	if dir == "" {
-		return j, errors.New("convert: name the output directory")
+		return j, errors.New("convert: no output directory specified")
 	}
 	if err := opts.Validate(); err != nil {
 		return j, err
@@ -87,7 +90,7 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	j = newJob(dir, opts)
 	_, err = j.Target().Check(ctx) // other processes may have finished this conversion
 	if _, occupied := errors.AsType[output.Occupied](err); occupied && !upload.IsURL(dir) {
-		return j, fmt.Errorf("%s exists already: name another directory", given)
+		return j, fmt.Errorf("output %s already exists; specify a different directory", given)
 	}
 	return j, err
 }

@@ -77,7 +77,8 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, notes strin
 	dir := target.Name()
 	if !upload.IsURL(dir) {
 		if exists(filepath.Join(dir, planName)) {
-			return first, "", fmt.Errorf("%s has parts that an earlier version of shardfeed wrote: finish them with that version, or remove it and run all parts again", dir)
+			return first, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
+				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)
 		}
 		notes = filepath.Join(dir, ".sums")
 	}
@@ -90,10 +91,11 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, notes strin
 // parseIdentity parses a plan that is stored in dir.
 func parseIdentity(text []byte, dir string) (id identity, err error) {
 	if len(text) > 0 && !json.Valid(text) { // only an earlier release's receipt isn't JSON
-		return id, fmt.Errorf("%s is complete, but an earlier version of shardfeed wrote it without a record of its files and options: use it as it is, or name another directory", dir)
+		return id, fmt.Errorf("output %s is complete, but cannot be verified because it was written by an earlier "+
+			"version of shardfeed; use the existing output, or specify a different directory", dir)
 	}
 	if json.Unmarshal(text, &id) != nil || id.Layout == "" {
-		return id, fmt.Errorf("%s has parts that convert didn't write: name another output", dir)
+		return id, fmt.Errorf("directory %s contains data that was not written by convert; specify a different output", dir)
 	}
 	return id, nil
 }
@@ -108,13 +110,14 @@ func (id identity) check(stored []byte, dir string) error {
 	if changes == nil {
 		return nil
 	}
-	return fmt.Errorf("%s has parts of another conversion: %s: give all parts the same source and options, or %s", dir, changes[0], job.StartAgain(dir))
+	return fmt.Errorf("directory %s contains output from a different conversion: %s; "+
+		"run all parts with the same source and options, or %s", dir, changes[0], job.StartAgain(dir))
 }
 
 func (id identity) fingerprint() job.Fingerprint {
 	return job.Fingerprint{
-		Plan:   map[string]string{"the list of options": id.Options, "whether Arrow's types are kept": strconv.FormatBool(id.Typed)},
-		Checks: map[string]string{"one of the source's files": id.Files, "the data, the size of shards or the number of parts": id.Layout},
+		Plan:   map[string]string{"the list of options": id.Options, "the setting that preserves Arrow types": strconv.FormatBool(id.Typed)},
+		Checks: map[string]string{"one of the source files": id.Files, "the data, the shard size or the number of parts": id.Layout},
 	}
 }
 

@@ -46,7 +46,8 @@ func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]s
 	splits = append(splits, split{"train", train.Len(), train.Epoch(seed, 0)})
 	for _, s := range splits {
 		if s.rows == 0 {
-			return nil, fault.Optionf("convert: Options.Split: %s gets none of the %d rows: give it a larger share", s.name, n)
+			return nil, fault.Optionf("convert: invalid Options.Split: "+
+				"split %q would be empty because the dataset has only %d rows; increase its fraction", s.name, n)
 		}
 	}
 	return splits, nil

@@ -25,17 +25,18 @@ type Bucketing struct {
 func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	switch {
 	case s.sampleKind() != "rows":
-		return nil, s.errorf("bucket needs rows, and the data has %s: pack or bucket only once", s.sampleKind())
+		return nil, s.errorf("cannot bucket a dataset that already consists of %s; call pack or bucket only once", s.sampleKind())
 	case s.Len() == 0:
-		return nil, s.errorf("there are no rows to put into buckets")
+		return nil, s.errorf("cannot bucket an empty dataset")
 	case !(b.Size > 0) || math.IsInf(b.Size, 1):
-		return nil, s.errorf("a bucket has room for %v tokens or other units: use a finite number above 0", b.Size)
+		return nil, s.errorf("invalid bucket size %v: must be a finite number greater than 0", b.Size)
 	case b.Lengths != nil && b.Column != "":
-		return nil, s.errorf("bucket has both lengths and the column %q: leave out one", b.Column)
+		return nil, s.errorf("cannot bucket by both an array of lengths and column %q; specify only one of them", b.Column)
 	case b.Lengths != nil && s.draw != nil:
-		return nil, s.errorf("weighted and mix draw their rows, so an array of lengths doesn't fit them: name a column of lengths, or bucket first")
+		return nil, s.errorf("cannot bucket a weighted or mixed dataset by an array of lengths; " +
+			"specify a length column, or call bucket first")
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
-		return nil, s.errorf("there are %d lengths for %d rows: give one for each", len(b.Lengths), s.Len())
+		return nil, s.errorf("expected one length per row, but got %d lengths for %d rows", len(b.Lengths), s.Len())
 	case s.children != nil && s.draw != nil:
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
 	}
@@ -63,11 +64,12 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	for _, t := range s.tables() {
 		if err := t.openLengths(b.Column); err != nil {
-			return nil, fmt.Errorf("%w; bucket also takes a column or an array with the length of each row", err)
+			return nil, fmt.Errorf("%w; alternatively, pass bucket a column or an array that contains the length of each row", err)
 		}
 	}
 	if b.Size != math.Floor(b.Size) || b.Size > groups.MaxSize {
-		return nil, s.errorf("a bucket has room for %s tokens: allow 1 to %d, as a whole number", strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
+		return nil, s.errorf("invalid bucket size %s: the number of tokens must be an integer between 1 and %d",
+			strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
 	}
 	tokens := int(b.Size)
 	fixed := s.fixedFor("bucket")

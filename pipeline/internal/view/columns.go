@@ -47,13 +47,13 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 	tables := r.typedTables()
 	head := tables[0]
 	differ := func(a *table, has string, b *table, other string) error {
-		advice := "choose the same with Options.Columns, or convert one"
+		advice := "select matching columns with Options.Columns, or convert one of the sources"
 		if r.set.packing != nil {
 			advice += "; " + keep.FillAdvice
 		} else if columnIndex(head.offered(), inputIDs) >= 0 {
-			advice += "; if they are to be packed, pack each source first"
+			advice += "; if you intend to pack the sources, pack each one before combining them"
 		}
-		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: "+advice, a.number, a.name, has, b.number, b.name, other)
+		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "+advice, a.number, a.name, has, b.number, b.name, other)
 	}
 	labelled := map[string]*table{} // the first table with classes, by column
 	headPaths := head.Paths()
@@ -71,7 +71,8 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 			}
 			i, ok := others[want.Name]
 			if !ok {
-				return columnMismatch{differ(t, fmt.Sprintf("no column %q among %q", want.Name, columnNames(t.offered())), head, "one"), want.Name}
+				missing := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.offered()))
+				return columnMismatch{differ(t, missing, head, "that column"), want.Name}
 			}
 			c, at := t.offered()[i], len(t.columns)
 			if r.set.packing != nil {
@@ -96,11 +97,13 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 			} else if c.Classes != nil {
 				classes := first.offered()[first.columns[at]].Classes
 				if conflict(c.Classes, classes) {
-					return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
+					got := fmt.Sprintf("the classes %q in column %q", c.Classes[:min(20, len(c.Classes))], c.Name)
+					return differ(t, got, first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
 				}
 			}
 			if r.whole && r.set.packing == nil && conflict(paths[c.Name], headPaths[c.Name]) { // rows would get the head's structs
-				return columnMismatch{differ(t, fmt.Sprintf("%s at %q", c.Name, paths[c.Name]), head, fmt.Sprintf("it at %q", headPaths[c.Name])), c.Name}
+				got := fmt.Sprintf("column %q at field path %q", c.Name, paths[c.Name])
+				return columnMismatch{differ(t, got, head, fmt.Sprintf("that column at field path %q", headPaths[c.Name])), c.Name}
 			}
 			delete(others, want.Name)
 		}
@@ -109,7 +112,8 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 			return columnMismatch{differ(t, fmt.Sprintf("the columns %q", extra), head, "none of them"), extra[0]}
 		}
 		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
-			return fault.Optionf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
+			return fault.Optionf("pipeline: source %d (%s) and source 0 (%s) have different categories; "+
+				"pass the same category list for both in Options.Types", t.number, t.name, head.name)
 		}
 	}
 	return nil
@@ -157,7 +161,8 @@ func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) 
 				name = inputIDs
 			}
 			if other, ok := given[name]; ok && math.Float64bits(other) != math.Float64bits(v) {
-				return fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, and another with %v: use the same", t.number, t.name, name, v, other)
+				return fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, but an earlier source uses %v; "+
+					"use the same padding value for all sources", t.number, t.name, name, v, other)
 			}
 			given[name], pad[name] = v, v
 		}
@@ -166,10 +171,12 @@ func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) 
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
 		i := columnIndex(r.Columns, name)
 		if i < 0 || !fits(r.Columns[i]) {
-			return fault.Optionf("pipeline: Options.Pad names column %q, which is no column of lists in the batches: leave it out", name)
+			return fault.Optionf("pipeline: invalid Options.Pad: "+
+				"column %q does not exist in the batches or is not a list column", name)
 		}
 		if r.pads[i] = value.Of(r.Columns[i].Type, pad[name]); r.pads[i] == nil {
-			return fault.Optionf("pipeline: Options.Pad: column %q can't have the value %v: its type is %v", name, pad[name], r.Columns[i].Type)
+			return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v",
+				name, pad[name], r.Columns[i].Type)
 		}
 	}
 	return nil

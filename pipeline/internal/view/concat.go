@@ -15,7 +15,7 @@ func Concat(children []*Set) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.RefuseStreams("concat", "use mix, or one pattern for all files"); err != nil {
+	if err := s.RefuseStreams("concat", "use mix, or create one stream with a glob pattern that matches all files"); err != nil {
 		return nil, err
 	}
 	for _, child := range children {
@@ -24,7 +24,7 @@ func Concat(children []*Set) (*Set, error) {
 	}
 	s.tokens /= float64(max(1, s.length))
 	if slices.ContainsFunc(children, func(child *Set) bool { return child.draw != nil }) {
-		s.draw, s.scattered = s.newConcatOrder, "concat after weighted or mix"
+		s.draw, s.scattered = s.newConcatOrder, "calling concat after weighted or mix"
 	}
 	return s, nil
 }
@@ -32,7 +32,7 @@ func Concat(children []*Set) (*Set, error) {
 // join returns a set that numbers the samples of several sets end to end. Concat and Mix build on it.
 func join(children []*Set) (*Set, error) {
 	if len(children) == 0 {
-		return nil, errors.New("pipeline: the list of data sets is empty: give at least one")
+		return nil, errors.New("pipeline: at least one dataset is required")
 	}
 	head := children[0]
 	s := &Set{children: children, traits: traits{name: head.name, packing: head.packing, buckets: head.buckets}}
@@ -41,7 +41,9 @@ func join(children []*Set) (*Set, error) {
 	}
 	for i, child := range children {
 		if child.sampleKind() != head.sampleKind() {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, child.name, child.sampleKind(), head.name, head.sampleKind())
+			return nil, fmt.Errorf("pipeline: source %d (%s) consists of %s, but source 0 (%s) consists of %s; "+
+				"use the same packing or bucketing for all sources",
+				i, child.name, child.sampleKind(), head.name, head.sampleKind())
 		}
 		s.childStarts, s.n = append(s.childStarts, s.n), s.n+child.n
 		s.sizes = Sizes{append(s.sizes.Shards, child.sizes.Shards...), append(s.sizes.Units, child.sizes.Units...)}

@@ -45,18 +45,20 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 	sorted := func(names string) []string { return slices.Sorted(strings.SplitSeq(names, ", ")) }
 	switch {
 	case thenNames != nowNames && slices.Equal(sorted(thenNames), sorted(nowNames)):
-		then, now = "the sources "+thenNames, "them in the order "+nowNames
+		then, now = "the sources "+thenNames, "the same sources in the order "+nowNames
 	case then != now:
 		if then, now = factsMissingFrom(then, now), factsMissingFrom(now, then); thenNames != nowNames && thenNames != "" && nowNames != "" {
 			then, now = then+namesFact+thenNames, now+namesFact+nowNames
 		}
 	case thenNames != nowNames:
-		warn(fmt.Sprintf("the position was saved with the sources %s, and goes on with %s, which have the same sizes", thenNames, nowNames))
+		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+
+			"resuming anyway because their sizes match", thenNames, nowNames))
 		return nil
 	default:
 		return nil
 	}
-	return fmt.Errorf("sampler: the cursor is from another data set: that had [%s], and this one has [%s]: make it as before, or start a new run", then, now)
+	return fmt.Errorf("sampler: the saved state is from a different dataset: expected [%s], but got [%s]; "+
+		"use the original dataset, or start a new run", then, now)
 }
 
 // factsMissingFrom returns the facts that other lacks, or all if it lacks none.

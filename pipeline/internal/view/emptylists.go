@@ -70,7 +70,8 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 		}
 		for _, p := range g.refs {
 			if p.table == t.number && !isEmptyList(&from[p.table], t.offered()[t.columns[i]], p.row) {
-				return g.errorAt(&p, "column %q has a list of another type than the other sources: convert one, or leave the column out with Options.Columns", r.Columns[i].Name)
+				return g.errorAt(&p, "the list type of column %q differs between sources; "+
+					"convert one of the sources, or exclude the column with Options.Columns", r.Columns[i].Name)
 			}
 		}
 		from[t.number] = emptyLists(r.Columns[i], len(g.rows[t.number]))

@@ -20,7 +20,8 @@ const givenLengths = "*"
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	s = s.fixedFor("bucket")
 	if s.n > math.MaxInt32 {
-		return nil, s.errorf("there are %d rows, and bucket takes up to %d: bucket parts of them, and mix these", s.n, math.MaxInt32)
+		return nil, s.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
+			s.n, math.MaxInt32)
 	}
 	tables := s.tables()
 	opts := tables[0].opts
@@ -70,11 +71,14 @@ func (t *table) openNumbers(column string) (Table, error) {
 	case err != nil:
 		return nil, err
 	case len(flat.Columns()) != 1 || !isNumber(flat.Columns()[0]):
-		err = fmt.Errorf("pipeline: %s has no column %q with a number for each row", t.name, column)
+		err = fmt.Errorf("pipeline: dataset %s has no scalar numeric column named %q", t.name, column)
 	case flat.Columns()[0].Type == batch.Float16 || flat.Columns()[0].Type == batch.BFloat16:
-		err = fmt.Errorf("pipeline: %s has %v, whose type is too coarse for lengths: give them as an array", t.name, flat.Columns()[0].Field)
+		err = fmt.Errorf("pipeline: %s: cannot use column %v for row lengths because 16-bit floats are not precise "+
+			"enough; pass the lengths as an array", t.name, flat.Columns()[0].Field)
 	case flat.Len() != t.Len():
-		err = fmt.Errorf("pipeline: %s has %d rows, and column %q alone has %d, since other rows are bad: give the lengths as an array", t.name, t.Len(), column, flat.Len())
+		err = fmt.Errorf("pipeline: dataset %s has %d rows, "+
+			"but reading only column %q yields %d rows because different bad rows are skipped; pass the lengths as an array",
+			t.name, t.Len(), column, flat.Len())
 	default:
 		return flat, nil
 	}
@@ -85,7 +89,9 @@ func (t *table) openNumbers(column string) (Table, error) {
 // readLengths returns the values of a column of numbers. A null without a fill value becomes NaN.
 func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error) {
 	if slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
-		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once, to find the lengths of %d rows: for formats whose columns are fetched together, such as tar, give the lengths as an array", s.name, column, s.n))
+		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; "+
+			"if the file format cannot fetch a single column (such as tar), pass the lengths as an array",
+			s.name, column, s.n))
 	}
 	flat := map[*table]Table{}
 	for _, t := range s.tables() {
@@ -136,7 +142,7 @@ func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []fl
 	}
 	b, err := flat.Read(ctx, batch.Step{Samples: rows})
 	if err != nil {
-		return fmt.Errorf("pipeline: %s: read the lengths: %w", t.name, err)
+		return fmt.Errorf("pipeline: %s: failed to read the row lengths: %w", t.name, err)
 	}
 	defer b.Release()
 	t.numbersOf(b, to)

@@ -74,15 +74,16 @@ func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
 func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
 	const many, large = 1 << 27, 1 << 17
 	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
-	advice := "to avoid that, pack first and select afterwards, or write the selected rows once"
+	advice := "to avoid the download, call pack before select, or write the selected rows to a new dataset"
 	if strategy == groups.Buckets {
-		advice = "pack can avoid that, and bucket can't"
+		advice = "bucketing always requires this download, but packing can avoid it"
 	} else if s.table != nil && (remote || s.n > many || s.n < large*len(s.sizes.Shards)) {
 		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
-		advice = fmt.Sprintf("to avoid that, read an index from shardfeed index --lengths %q", t.tokens)
+		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokens)
 	}
 	if counts == nil && err == nil && remote {
-		t.opts.Warn(fmt.Sprintf("%s: each machine downloads all of column %q once, to find the lengths of %d rows: %s", s.name, t.tokens, s.n, advice))
+		t.opts.Warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; %s",
+			s.name, t.tokens, s.n, advice))
 	}
 	return counts, err
 }
@@ -165,11 +166,12 @@ func (t *table) chooseTokens(name string, columns []shards.Column, fits func(sha
 	switch t.tokens = name; {
 	case slices.Contains(lists, name):
 	case slices.Contains(all, cmp.Or(name, inputIDs)+" binary"):
-		return fmt.Errorf("pipeline: %s has bytes in column %q, which is how shards store lists of uint8: store tokens as uint16 or wider", t.name, cmp.Or(name, inputIDs))
+		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
+			"bytes); store tokens as uint16 or wider", t.name, cmp.Or(name, inputIDs))
 	case t.hasTensors(cmp.Or(name, inputIDs)):
-		return fmt.Errorf("pipeline: %s has arrays of many shapes in column %q: "+shapeAdvice, t.name, cmp.Or(name, inputIDs))
+		return fmt.Errorf("pipeline: %s: column %q contains arrays with inconsistent shapes; "+shapeAdvice, t.name, cmp.Or(name, inputIDs))
 	case name != "":
-		return fmt.Errorf("pipeline: %s has no column %q with lists of tokens: its columns are %q", t.name, name, all)
+		return fmt.Errorf("pipeline: dataset %s has no token list column named %q; available columns: %q", t.name, name, all)
 	case slices.Contains(lists, inputIDs):
 		t.tokens = inputIDs
 	case slices.Contains(lists, "tokens"):
@@ -177,9 +179,11 @@ func (t *table) chooseTokens(name string, columns []shards.Column, fits func(sha
 	case len(likely) == 1:
 		t.tokens = likely[0]
 	case len(lists) == 0:
-		return fmt.Errorf("pipeline: %s has no column with lists of tokens, only %q: tokenize it first", t.name, all)
+		return fmt.Errorf("pipeline: dataset %s has no column that contains token lists (available columns: %q); "+
+			"tokenize the data first", t.name, all)
 	default:
-		return fmt.Errorf("pipeline: %s has lists in the columns %q: name the column with the tokens", t.name, lists)
+		return fmt.Errorf("pipeline: cannot determine the token column of dataset %s; specify one of the list columns %q",
+			t.name, lists)
 	}
 	return nil
 }

@@ -21,11 +21,14 @@ type lossMask struct {
 func (t *table) checkLossMask(name string, columns []shards.Column) error {
 	i := columnIndex(columns, name)
 	if i < 0 {
-		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, columnNames(columns))
+		return fault.Optionf("pipeline: Packing.LossMask column %q was not found in dataset %s; available columns: %q",
+			name, t.name, columnNames(columns))
 	}
 	c := asNumbers(columns[i])
 	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
-		return fault.Optionf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describeColumn(c), t.name)
+		return fault.Optionf("pipeline: invalid Packing.LossMask column %s in dataset %s: "+
+			"must be a separate list column with a 0 or 1 for each token (JSON true and false are not supported)",
+			describeColumn(c), t.name)
 	}
 	return nil
 }
@@ -103,7 +106,8 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 
 func (r *Reader) warnOfCountedTokens(t *table, column string) {
 	r.warned.Do("mask", func() {
-		t.opts.Warn(fmt.Sprintf("%s: the packed labels include tokens for which column %q is 0, so the loss counts them: to leave them out, set Packing.LossMask to %[2]q", t.name, column))
+		t.opts.Warn(fmt.Sprintf("%s: tokens for which column %q is 0 are included in the packed labels and contribute "+
+			"to the loss; to exclude them, set Packing.LossMask to %[2]q", t.name, column))
 	})
 }
 

@@ -125,11 +125,14 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
 		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
 	}
-	return nil, fmt.Errorf("%w: packing needs the lengths of its rows: restore the file (only pack before select or split can do without it, with the lengths that write, convert and index --lengths store)", err)
+	return nil, fmt.Errorf("%w: packing requires the row lengths of this file; "+
+		"restore the file (it can be skipped only if pack is called before select or split, "+
+		"and the lengths were stored by write, convert or index --lengths)", err)
 }
 
 // BucketsNeedAll is the advice for a lost file of data in buckets.
-const BucketsNeedAll = "nearly every bucket has some of its rows, so they can't be replaced: restore the file, or start a new run without it"
+const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
+	"restore the file, or start a new run without it"
 
 func isLost(err error) bool {
 	_, lost := errors.AsType[*shards.LostError](err)

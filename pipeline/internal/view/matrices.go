@@ -20,7 +20,8 @@ func (r *Reader) compareMatrices() {
 			wanted := other.fileTraits().Members[name]
 			areNamed := len(t.opts.Matrices[name]) > 0 && len(other.opts.Matrices[name]) > 0
 			if !slices.Equal(members, wanted) && (!areNamed || sameNames(members, wanted)) {
-				const text = "the matrix %q has the columns %s in source %d (%s), and %s in source %d (%s), so its features are mixed up: name them in one order in Options.Matrices"
+				const text = "matrix %q has columns %s in source %d (%s), but %s in source %d (%s), " +
+					"so the features do not line up; list the columns in the same order in Options.Matrices"
 				r.set.warn(fmt.Sprintf(text, name, printable.List(wanted), other.number, other.name, printable.List(members), t.number, t.name))
 			}
 		}

@@ -20,10 +20,13 @@ func (r *Reader) describeRows() error {
 	pad := map[string]float64{}
 	for _, t := range r.tables {
 		if (t.tokens == givenLengths) != (r.Tokens == givenLengths) {
-			return fmt.Errorf("pipeline: of source %d (%s) and source 0, one has buckets by given lengths, and one by tokens: bucket both alike", t.number, t.name)
+			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
+				"one by explicit lengths and the other by token count; use the same method for both", t.number, t.name)
 		}
 		if t.tokens != r.Tokens {
-			return fmt.Errorf("pipeline: source %d (%s) has buckets of column %q, and source 0 of %q: use the same", t.number, t.name, t.tokens, r.Tokens)
+			return fmt.Errorf("pipeline: source %d (%s) is bucketed by column %q, "+
+				"but source 0 is bucketed by column %q; use the same column for all sources",
+				t.number, t.name, t.tokens, r.Tokens)
 		}
 	}
 	for i, c := range r.Columns { // a transform or the program's own data may give them a fixed shape

@@ -13,18 +13,22 @@ import (
 // of packed sets are shares of tokens. names is nil, or has one for each child.
 func Mix(children []*Set, names []string, weights []float64, length int) (*Set, error) {
 	if len(weights) != len(children) {
-		return nil, fmt.Errorf("pipeline: the mixture has %d sources and %d weights: give a weight for each", len(children), len(weights))
+		return nil, fmt.Errorf("pipeline: mix requires one weight per source, but got %d sources and %d weights",
+			len(children), len(weights))
 	}
 	for i, name := range names {
 		if name == "" || !utf8.ValidString(name) || slices.Contains(names[:i], name) {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has the name %q: give each source a name of its own, in UTF-8", i, children[i].name, name)
+			return nil, fmt.Errorf("pipeline: source %d (%s) has invalid name %q: names must be unique, "+
+				"non-empty and valid UTF-8", i, children[i].name, name)
 		}
 	}
 	for i, w := range weights {
 		if !(w >= 0) || math.IsInf(w, 1) {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has the weight %v: use a finite weight of 0 or more", i, children[i].name, w)
+			return nil, fmt.Errorf("pipeline: source %d (%s) has invalid weight %v: must be finite and non-negative",
+				i, children[i].name, w)
 		} else if w > 0 && children[i].Len() == 0 {
-			return nil, fmt.Errorf("pipeline: source %d (%s) is empty, and has the weight %v: leave it out", i, children[i].name, w)
+			return nil, fmt.Errorf("pipeline: source %d (%s) is empty, but has weight %v; remove it from the mixture",
+				i, children[i].name, w)
 		}
 	}
 	s, err := join(children)
@@ -32,9 +36,9 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	case err != nil:
 		return nil, err
 	case slices.Max(weights) == 0:
-		return nil, s.errorf("the weights of the mixture are %v: at least one must be above 0", weights)
+		return nil, s.errorf("invalid mixture weights %v: at least one must be greater than 0", weights)
 	case length < 0:
-		return nil, s.errorf("the length of the mixture is %d: use 1 or more", length)
+		return nil, s.errorf("invalid mixture length %d: must be at least 1", length)
 	}
 	s.names = names
 	shares := normalized(weights)
@@ -80,7 +84,9 @@ func (s *Set) setShares(shares []float64) {
 	for i, share := range shares {
 		drawn := float64(s.weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {
-			s.warn(fmt.Sprintf("the weight of source %d (%s) is rounded from %.3g to %.3g of the mixture: for so small a share, mix it with a small source first, and then mix the result with the others", i, s.children[i].name, share, drawn))
+			s.warn(fmt.Sprintf("the normalized weight of source %d (%s) was rounded from %.3g to %.3g; "+
+				"for better precision, mix this source with another low-weight source first, "+
+				"and then mix the result with the remaining sources", i, s.children[i].name, share, drawn))
 			return
 		}
 	}

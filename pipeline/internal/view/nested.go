@@ -165,10 +165,11 @@ func (t *table) nestColumn(top string, flat []batch.Column, nulls map[string][]b
 			joined.Data, err = value.AppendJSON(joined.Data, v)
 		}
 		if err != nil {
-			return joined, k, fmt.Errorf("column %q can't be nested like that of the other sources: %w: if its fields were truncated or filled, read them without that", top, err)
+			return joined, k, fmt.Errorf("cannot rebuild nested column %q to match the other sources: %w; "+
+				"if truncation or fill values are set for its fields, remove those options", top, err)
 		}
 		if len(joined.Data) > math.MaxInt32 {
-			return joined, k, fmt.Errorf("column %q has more than 2 GiB in a batch: use fewer rows", top)
+			return joined, k, fmt.Errorf("column %q exceeds 2 GiB in a single batch; reduce the batch size", top)
 		}
 		joined.Offsets = append(joined.Offsets, int32(len(joined.Data)))
 	}

@@ -67,7 +67,8 @@ func (r *Reader) findFilled(ctx context.Context, t *table) error {
 			}
 		}
 		if i < 0 && !r.packs(name) {
-			return fault.Optionf("pipeline: Options.Fill names column %q, which is no token column in the first documents of %s: correct the name, or leave it out", name, t.name)
+			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns in the "+
+				"first documents of %s; correct or remove the name", name, t.name)
 		}
 	}
 	return nil
@@ -91,7 +92,9 @@ func (r *Reader) shareOptional(t *table) error {
 				continue
 			}
 			if t.hasUnpackable(c.Name) {
-				return fault.Optionf("pipeline: %s packs column %q, but in %s it isn't a list with a number for each token: store it as one, or leave it out there with Options.Columns", other.name, c.Name, t.name)
+				return fault.Optionf("pipeline: source %s has per-token column %q, "+
+					"but in source %s that column is not a list with one number per token; "+
+					"fix the column in that source, or exclude it with Options.Columns", other.name, c.Name, t.name)
 			}
 			t.addOptional(asNumbers(c))
 		}

@@ -23,7 +23,8 @@ import (
 // local file. A Reader copies its rows, and so pads and allocates their batches. It reads nothing: see Set.describeOwn.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
-		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are for files: give them to Files, and not to Config", name)
+		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
+			"datasets; pass them to Files instead of setting them in Config", name)
 	}
 	source := &ownSource{name: name, data: data, rows: rows, isPacked: use >= Packed, unmeasured: map[int]bool{}}
 	source.opened, _ = data.(*shards.Table)
@@ -49,7 +50,8 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 		wantsFill := (isNamed || fillsAll) && (c.Kind == "number" || c.Kind == "bool")
 		hasUnfilledNulls := nulls != nil && nulls[i] > 0 && !filled[c.Name] && !filled["*"]
 		if wantsFill && hasUnfilledNulls {
-			return fault.Optionf("pipeline: %s: Config.Fill can't fill the %d nulls of column %q, because the table is already open; %s", name, nulls[i], c.Name, advice)
+			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the table is "+
+				"already open; %s", name, nulls[i], c.Name, advice)
 		}
 		has := c.Kind
 		if t.Categories()[c.Name] != nil {
@@ -58,7 +60,8 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 			has = c.Type.String()
 		}
 		if wanted := opts.Types[c.Name]; wanted != "" && wanted != has {
-			return fault.Optionf("pipeline: %s: Config.Types can't change column %q from %s to %s, because the table is already open; %s", name, c.Name, has, wanted, advice)
+			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the table "+
+				"is already open; %s", name, c.Name, has, wanted, advice)
 		}
 	}
 	return nil
@@ -160,7 +163,7 @@ func (s *ownSource) findFields(opts shards.Options) error {
 		}
 		firstErr = cmp.Or(firstErr, err)
 		if i+1 >= len(rows) {
-			return fmt.Errorf("pipeline: find the columns: %w", firstErr)
+			return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 		}
 	}
 }
@@ -208,7 +211,7 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 	case err != nil && err == ctx.Err():
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("pipeline: read %s: %w", s.nameRows(step.Samples...), err)
+		return nil, fmt.Errorf("pipeline: failed to read %s: %w", s.nameRows(step.Samples...), err)
 	case b == nil:
 		return nil, fmt.Errorf("pipeline: %s: Data.Read returned no batch and no error", s.nameRows(step.Samples...))
 	}
@@ -221,10 +224,13 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 
 func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
-		return fmt.Errorf("pipeline: %s: Data.Read returned the samples %v for %v: return all of them, in their order", s.name, b.Samples, step.Samples)
+		return fmt.Errorf("pipeline: %s: Data.Read returned samples %v, but %v were requested; "+
+			"it must return all requested samples in order", s.name, b.Samples, step.Samples)
 	}
 	if s.fields != nil && !slices.EqualFunc(b.Layout.Fields(), s.fields, batch.Field.Equal) {
-		return fmt.Errorf("pipeline: %s: Data.Read returned the columns %v, and %v before: keep them the same, and use batch.Ragged for rows that differ in length", s.nameRows(step.Samples...), b.Layout.Fields(), s.fields)
+		return fmt.Errorf("pipeline: %s: Data.Read returned columns %v, but previously returned %v; "+
+			"return the same columns in every batch, and use batch.Ragged for variable-length rows",
+			s.nameRows(step.Samples...), b.Layout.Fields(), s.fields)
 	}
 	return CheckNulls(b, s.name)
 }
@@ -233,7 +239,8 @@ func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 func CheckNulls(b *batch.Batch, from string) error {
 	for column, nulls := range b.Nulls {
 		if nulls != nil && len(nulls) != len(b.Samples) {
-			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", from, len(b.Samples), len(nulls), column)
+			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls entries for column %q; "+
+				"provide one entry per sample, or use SetNull", from, len(b.Samples), len(nulls), column)
 		}
 	}
 	return nil
@@ -266,7 +273,8 @@ func (s *ownSource) open(opts shards.Options) (Table, error) {
 	for _, name := range opts.Columns {
 		i := columnIndex(all, name)
 		if i < 0 {
-			return nil, fault.Optionf("pipeline: %s has no column %q: its columns are %q", s.name, name, columnNames(all))
+			return nil, fault.Optionf("pipeline: dataset %s has no column %q; available columns: %q",
+				s.name, name, columnNames(all))
 		}
 		t.columns = append(t.columns, all[i])
 	}

@@ -87,7 +87,7 @@ func (t *ownTable) readGood(ctx context.Context, rows []int, skip func(*batch.Sa
 		}
 		bad, ok := isBadRow(err)
 		if !ok || !slices.Contains(asked, bad.Sample) {
-			return fmt.Errorf("%w (while reading the lengths)", err)
+			return fmt.Errorf("%w (while reading the row lengths)", err)
 		}
 		if err := skip(bad); err != nil {
 			return err
@@ -106,10 +106,10 @@ func (t *table) skipLength(bad *batch.SampleError) error {
 		return nil
 	}
 	if len(s.unmeasured) >= t.opts.SkipBad {
-		return fault.Optionf("pipeline: more rows can't be read than Options.SkipBad allows (%d): %w", t.opts.SkipBad, bad)
+		return fault.Optionf("pipeline: the number of bad rows exceeds Options.SkipBad (%d): %w", t.opts.SkipBad, bad)
 	}
 	s.unmeasured[bad.Sample] = true
-	t.opts.Warn(fmt.Sprintf("a bad row counts as empty, so pack leaves it out and bucket replaces it: %v", bad.Err))
+	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
 	if t.use >= Packed && t.opts.Skipped != nil { // a bucket keeps the row, so its batch reports it
 		t.opts.Skipped(bad)
 	}
@@ -120,8 +120,10 @@ func (t *table) skipLength(bad *batch.SampleError) error {
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
 		if t.isOwn() && len(t.ownSource().unmeasured) > 0 {
-			t.opts.Warn(fmt.Sprintf("%s: the rows that are bad on this rank (%d) must be bad on all ranks, or their plans differ, and other rows come twice or never: "+
-				"to be sure, select the good rows before pack or bucket", t.name, len(t.ownSource().unmeasured)))
+			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s); unless the same rows fail on all ranks, "+
+				"other rows may be duplicated or skipped; "+
+				"to be safe, select only the valid rows before calling pack or bucket",
+				t.name, len(t.ownSource().unmeasured)))
 		}
 	}
 }
@@ -141,8 +143,10 @@ func (r *Reader) warnOfChangedLengths(g *gather) {
 			planned := r.rows.children[child].plannedLength(p.sample - r.rows.childStarts[child])
 			if lengths[p.row] != planned {
 				r.warned.Do("length "+t.name, func() {
-					t.opts.Warn(fmt.Sprintf("row %d of %s: its length has changed from %v to %v, so buckets may exceed their size or have more padding: "+
-						"keep the lengths the same, or open the data again", g.rows[i][p.row], t.name, planned, lengths[p.row]))
+					t.opts.Warn(fmt.Sprintf("the length of row %d of %s has changed from %v to %v, "+
+						"so buckets may exceed their size limit or contain more padding; "+
+						"keep row lengths constant, or reopen the dataset",
+						g.rows[i][p.row], t.name, planned, lengths[p.row]))
 				})
 			}
 		}
@@ -176,7 +180,7 @@ func (s *Set) locateMisfit(err error, cfg groups.Config) error {
 		}
 		if !(length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size))) {
 			leaf, row := s.find(sample)
-			return fmt.Errorf("%w (row %d is row %d of %s)", err, sample, row, leaf.table.name)
+			return fmt.Errorf("%w (row %d corresponds to row %d of source %s)", err, sample, row, leaf.table.name)
 		}
 	}
 	return err

@@ -37,13 +37,13 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	strategy := cmp.Or(groups.Strategy(p.Strategy), groups.BestFit)
 	switch {
 	case s.sampleKind() != "rows":
-		return nil, s.errorf("pack needs rows, and the data has %s: pack or bucket only once", s.sampleKind())
+		return nil, s.errorf("cannot pack a dataset that already consists of %s; call pack or bucket only once", s.sampleKind())
 	case p.Length < 1 || p.Length > groups.MaxSize:
-		return nil, s.errorf("the length of packed rows is %d: use 1 to %d", p.Length, groups.MaxSize)
+		return nil, s.errorf("invalid packed length %d: must be between 1 and %d", p.Length, groups.MaxSize)
 	case strategy != groups.BestFit && strategy != groups.Concat:
-		return nil, s.errorf("the strategy of packing is %q: use %q or %q", p.Strategy, groups.BestFit, groups.Concat)
+		return nil, s.errorf("invalid packing strategy %q: must be %q or %q", p.Strategy, groups.BestFit, groups.Concat)
 	case p.TooLong != "" && p.TooLong != drop:
-		return nil, fault.Optionf("pipeline: Packing.TooLong is %q: use %q, or leave it out", p.TooLong, drop)
+		return nil, fault.Optionf("pipeline: invalid Packing.TooLong %q: must be %q or unset", p.TooLong, drop)
 	}
 	if err := s.checkKeep(p, strategy); err != nil {
 		return nil, err
@@ -64,7 +64,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		}
 		if t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
 			if p.TooLong == drop {
-				return nil, fault.Optionf("pipeline: %s: Packing.TooLong can't drop the long documents of token files, which are read in pieces: leave it out", t.name)
+				return nil, fault.Optionf("pipeline: %s: Packing.TooLong is not supported for token files because "+
+					"their long documents are split during reading; omit the option", t.name)
 			}
 			s = s.splitDocumentsAt(t, p.Length)
 		}
@@ -76,7 +77,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	if packed.n == 0 {
 		packed.plan.Close()
 		if packed.plan.TooLong > 0 {
-			return nil, s.errorf("all %d documents are longer than a row of %d tokens, and Packing.TooLong drops them: pack longer rows", packed.plan.TooLong, p.Length)
+			return nil, s.errorf("all %d documents exceed the packed length of %d tokens and were dropped by "+
+				"Packing.TooLong; increase the packed length", packed.plan.TooLong, p.Length)
 		}
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
@@ -87,7 +89,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		packed.traits = packed.withFact("%d documents longer than a row left out", packed.plan.TooLong)
 	}
 	if n := packed.plan.TooLong; n > 0 {
-		s.warn(fmt.Sprintf("%s: pack leaves out %d of %d documents, which are longer than a row of %d tokens", s.name, n, s.Len(), p.Length))
+		s.warn(fmt.Sprintf("%s: dropping %d of %d documents because they exceed the packed length of %d tokens",
+			s.name, n, s.Len(), p.Length))
 	}
 	return packed, nil
 }
@@ -123,7 +126,8 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 		return t.set()
 	}
 	t.opts.Tokens = 0
-	t.opts.Warn(fmt.Sprintf("%s: long documents are cut into rows before they are packed: set Options.Tokens to %d, also for shardfeed index", t.name, length))
+	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length before they are packed; "+
+		"to split them at the packed length, set Options.Tokens to %d (also when running shardfeed index)", t.name, length))
 	return s
 }
 
@@ -185,15 +189,15 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 		case c.Kind == "image":
 			t.leftOutImages = append(t.leftOutImages, c.Name)
 		case c.Kind == "json" && (c.Name == labels || t.isOptional(c.Name) || t.hasTensors(c.Name)):
-			t.warnOfMask(c.Name, "is JSON: use only numbers, and "+shapeAdvice)
+			t.warnOfMask(c.Name, "the column contains JSON instead of numeric lists; use only numbers, and "+shapeAdvice)
 		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
-			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
+			t.warnOfMask(c.Name, "the column contains JSON instead of numeric lists; store 0 and 1 instead of true and false")
 		}
 	}
 	return packed, others, nil
 }
 
-const shapeAdvice = "store arrays that differ only in their first axis, so take [0] of those with the shape (1, n)"
+const shapeAdvice = "store arrays that differ only in their first dimension (for example, squeeze arrays of shape (1, n) with [0])"
 
 // hasTensors is shards.Table.HasTensors. Other tables have no such columns.
 func (t *table) hasTensors(column string) bool {
@@ -204,14 +208,14 @@ func (t *table) hasTensors(column string) bool {
 // warnOfLengths is warnOfMask for lists that don't have a value for each token.
 func (t *table) warnOfLengths(column string) {
 	if column == labels || strings.Contains(column, "mask") {
-		t.warnOfMask(column, "has other lengths than the tokens: store a value for each")
+		t.warnOfMask(column, "the list lengths do not match the number of tokens; store one value per token")
 	}
 }
 
 // warnOfMask warns that packing leaves out a column that probably says which tokens count for the loss.
 func (t *table) warnOfMask(column, why string) {
 	t.warnedOf = append(t.warnedOf, column)
-	t.opts.Warn(fmt.Sprintf("%s: pack leaves out column %q, which %s", t.name, column, why))
+	t.opts.Warn(fmt.Sprintf("%s: column %q is omitted from packed batches: %s", t.name, column, why))
 }
 
 // reopenWith replaces the table by one that has only these columns.

@@ -59,7 +59,8 @@ func (r *Reader) describePacked(ctx context.Context) error {
 		}
 		given := columnIndex(t.Columns(), labels)
 		if given >= 0 && !hasTokens(t.Columns()[given]) {
-			return fault.Optionf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describeColumn(t.Columns()[given]))
+			return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
+				"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[given]))
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
@@ -79,7 +80,8 @@ func (r *Reader) describePacked(ctx context.Context) error {
 	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignoredLabel
 	for _, s := range r.set.collect(isPacked) {
 		if s.packing.Pad != r.set.packing.Pad {
-			return s.errorf("its rows are padded with %d, and those of source 0 with %d: use the same", s.packing.Pad, r.set.packing.Pad)
+			return s.errorf("this source uses padding token %d, but source 0 uses %d; "+
+				"use the same padding token for all sources", s.packing.Pad, r.set.packing.Pad)
 		}
 	}
 	if err := r.setPads(pad, isList); err != nil {
@@ -116,7 +118,8 @@ type segment struct {
 // readPacked returns a batch of packed rows.
 func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	if tokens := len(step.Samples) * r.set.packing.Length; tokens > math.MaxInt32 {
-		return nil, fmt.Errorf("pipeline: a batch has %d tokens, and cu_seq_lens_q has 32 bits: use a smaller batch", tokens)
+		return nil, fmt.Errorf("pipeline: a batch of %d tokens overflows the 32-bit offsets in cu_seq_lens_q; "+
+			"reduce the batch size", tokens)
 	}
 	g := r.newGather(32 * len(step.Samples))
 	defer g.release()
@@ -205,7 +208,8 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	for _, then := range planned {
 		p := &g.refs[then.ref]
 		if _, n := tokens[p.table].row(p.row); n != then.length {
-			return nil, g.errorAt(p, "its length has changed from %d to %d since it was packed: keep the lengths the same, or open the data again", then.length, n)
+			return nil, g.errorAt(p, "the row length has changed from %d to %d since the dataset was packed; "+
+				"keep row lengths constant, or reopen the dataset", then.length, n)
 		}
 	}
 	for _, end := range ends {
@@ -215,7 +219,7 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 			_, n := tokens[p.table].row(p.row)
 			s := segment{p, offsets[i], min(free, n-offsets[i]), n}
 			if s.length <= 0 {
-				return nil, g.errorAt(p, "its length has changed since it was packed: open the data again")
+				return nil, g.errorAt(p, "the row length has changed since the dataset was packed; reopen the dataset")
 			}
 			if s.length < n {
 				g.tables[p.table].warnOfSplit()
@@ -270,12 +274,14 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
 		fill := value.Of(c.Type, t.fills[c.Name])
 		if fill == nil {
-			return nil, fault.Optionf("pipeline: Options.Fill: column %q can't have the value %v: its type is %v", c.Name, t.fills[c.Name], c.Type)
+			return nil, fault.Optionf("pipeline: invalid Options.Fill for column %q: value %v cannot be represented as %v",
+				c.Name, t.fills[c.Name], c.Type)
 		}
 		return bytes.Repeat(fill, s.length*c.item/len(fill)), nil
 	}
 	if n != s.documentLength {
-		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns; "+keep.FillAdvice, c.Name, n, s.documentLength)
+		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens; "+
+			"fix the row, or exclude the column with Options.Columns; "+keep.FillAdvice, c.Name, n, s.documentLength)
 	}
 	return values[s.offset*c.item:][:s.length*c.item], nil
 }

@@ -11,16 +11,21 @@ import (
 
 // warnOfLeftOut warns that a table's column of arrays isn't in the batches.
 func (t *table) warnOfLeftOut(column string) {
-	message := "pack leaves out column %q, which doesn't have a value for each token: if the model needs it, name it in Packing.Keep, or else remove it; " + keep.FillAdvice
+	message := "column %q is omitted from packed batches because it does not have one value per token; " +
+		"add it to Packing.Keep if the model requires it, or remove it; " + keep.FillAdvice
 	switch {
 	case slices.Contains([]string{inputIDs, attentionMask}, column) || slices.Contains(t.warnedOf, column):
 		return
 	case slices.Contains(t.leftOutImages, column):
-		message = "pack leaves out the images of column %q: if the model needs them, let a Stream's transform make arrays for Packing.Keep, or else remove the column"
+		message = "image column %q is omitted from packed batches; " +
+			"if the model requires the images, convert them to arrays in a Stream transform and add those to " +
+			"Packing.Keep, or else remove the column"
 	case slices.Contains(keep.TokenTypes, column):
-		message = "pack leaves out column %q, in which the first documents don't have a value for each token: give them one, or no values at all; " + keep.FillAdvice
+		message = "column %q is omitted from packed batches because it does not have one value per token in the first " +
+			"documents; provide either one value per token or an empty list; " + keep.FillAdvice
 	case column == positionIDs:
-		message = "pack replaces column %q by positions that count from 0 in each document: if the model needs its own, name it in Packing.Keep, or else remove it"
+		message = "packing replaces column %q with positions that start at 0 in each document; " +
+			"add the column to Packing.Keep to preserve its values, or remove it"
 	}
 	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(message, column)) })
 }
@@ -37,8 +42,8 @@ func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []
 				return
 			}
 		}
-		r.tables[0].opts.Warn(fmt.Sprintf("Packing.Keep flattens column %q, which has a value for each token, so it doesn't line up with input_ids: "+
-			"take it out of Packing.Keep; "+keep.FillAdvice, column))
+		r.tables[0].opts.Warn(fmt.Sprintf("per-token column %q is flattened by Packing.Keep and will not line up with input_ids; "+
+			"remove it from Packing.Keep; "+keep.FillAdvice, column))
 	})
 }
 
@@ -48,7 +53,9 @@ func (t *table) warnOfSplit() {
 		return
 	}
 	t.warned.Do("split", func() {
-		t.opts.Warn(fmt.Sprintf(`%s: pack splits a document that has the loss mask %q, so an answer may train without its prompt: `+
-			`with the strategy "best_fit", pack longer rows, or set Packing.TooLong to "drop"`, t.name, t.lossMask))
+		t.opts.Warn(fmt.Sprintf(`%s: packing split a document with loss mask %q across rows, `+
+			`so the model may be trained on a completion without its prompt; `+
+			`use strategy "best_fit", and either increase the packed length or set Packing.TooLong to "drop"`,
+			t.name, t.lossMask))
 	})
 }

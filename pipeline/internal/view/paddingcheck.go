@@ -22,7 +22,8 @@ type paddingCheck struct {
 
 const maxPaddingTokens = 8
 
-const paddingAdvice = `as the zeros in their attention_mask show, and pack takes the padding for tokens: tokenize without padding, or keep it out of the labels by setting Packing.LossMask to "attention_mask"`
+const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +
+	`"attention_mask"`
 
 // newPaddingCheck returns nil if the table has no attention mask.
 func newPaddingCheck(t *table) *paddingCheck {
@@ -53,7 +54,8 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 			continue
 		}
 		r.warned.Do("padding", func() {
-			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, %s", t.name, row, paddingAdvice))
+			t.opts.Warn(fmt.Sprintf("%s: some rows, such as row %d, are padded (attention_mask contains zeros), "+
+				"and packing treats the padding as tokens; %s", t.name, row, paddingAdvice))
 		})
 		return
 	}

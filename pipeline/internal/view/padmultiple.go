@@ -14,15 +14,18 @@ func (r *Reader) checkPadMultiple() error {
 	pads := r.set.buckets || r.set.packing != nil || r.whole // the caller pads whole rows
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
-			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), and %d for source 0: use the same", t.opts.PadMultiple, t.number, t.name, multiple)
+			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+
+				"use the same value for all sources", t.opts.PadMultiple, t.number, t.name, multiple)
 		}
 		pads = pads || len(t.opts.Pad) > 0
 	}
 	if multiple > 0 && !pads {
-		return fault.Optionf("pipeline: Options.PadMultiple has no effect, since no column is padded: give one a value in Options.Pad")
+		return fault.Optionf("pipeline: Options.PadMultiple has no effect because no column is padded; " +
+			"set a padding value in Options.Pad")
 	}
 	if p := r.set.packing; p != nil && padding.Length(p.Length, multiple) != p.Length {
-		return fault.Optionf("pipeline: Options.PadMultiple is %d, and packed rows always have %d tokens: leave it out, or pack to a multiple", multiple, p.Length)
+		return fault.Optionf("pipeline: Options.PadMultiple %d does not divide the packed length %d; "+
+			"omit the option, or change the packed length", multiple, p.Length)
 	}
 	return padding.Check(multiple)
 }
@@ -31,7 +34,8 @@ func (r *Reader) checkPadMultiple() error {
 func (r *Reader) checkMasked(tokens string) error {
 	i := columnIndex(r.Columns, tokens)
 	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {
-		return fault.Optionf("pipeline: Options.PadMultiple is set, and column %q has a fixed shape: name it in Options.Pad, with the other columns that have a value for each token", tokens)
+		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape; "+
+			"add this column and all other per-token columns to Options.Pad", tokens)
 	}
 	return nil
 }

@@ -120,7 +120,8 @@ func (r *Reader) ValueFile(column string, sample int) string {
 func (s *Set) check(samples []int) error {
 	for _, sample := range samples {
 		if sample < 0 || sample >= s.n {
-			return &batch.SampleError{Sample: sample, Err: fmt.Errorf("out of range: there are %d %s", s.n, s.sampleKind())}
+			return &batch.SampleError{Sample: sample, Err: fmt.Errorf("index is out of range: the dataset has %d %s",
+				s.n, s.sampleKind())}
 		}
 	}
 	return nil
@@ -189,7 +190,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 		case samples != nil:
 			step.Samples, step.Padded = samples, b.Padded
 		case len(b.Samples) != len(step.Samples):
-			return nil, fmt.Errorf("pipeline: Data.Read has returned the samples %v for %v: return only samples of the step", b.Samples, g.rows[0])
+			return nil, fmt.Errorf("pipeline: Data.Read returned samples %v, but %v were requested; "+
+				"it must return only requested samples", b.Samples, g.rows[0])
 		}
 	}
 	b.Step, g.batches = step, nil

@@ -47,7 +47,8 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 		}
 		other, ok := firstOf(candidates(sample))
 		if !ok {
-			return step, lost.reader.rows.sourceOf(sample).errorf("all of its rows that this run reads are lost, so none can replace them: restore the files")
+			return step, lost.reader.rows.sourceOf(sample).errorf("no replacement rows are available because all " +
+				"selected rows of this source are in missing or corrupt files; restore the files")
 		}
 		if !limited {
 			samples[k] = other

@@ -11,10 +11,10 @@ import (
 // Select returns the samples with these numbers, in this order. The caller must not change rows.
 func (s *Set) Select(rows []int) (*Set, error) {
 	if len(rows) == 0 {
-		return nil, s.errorf("the selection is empty: select at least one of the %d %s", s.Len(), s.sampleKind())
+		return nil, s.errorf("the selection is empty; select at least one of the %d %s", s.Len(), s.sampleKind())
 	}
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
-		return nil, s.errorf("index %d of the selection is out of range: there are %d %s", rows[i], s.Len(), s.sampleKind())
+		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
 	some := s.fixedFor("select").Pick(rows)
 	some.traits = some.withFact("a selection of %d (%s)", len(rows), digest(rows))
@@ -28,7 +28,7 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
 	some := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
-		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "a selection that isn't ascending"
+		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "selecting rows in non-ascending order"
 		return some
 	}
 	some.sizes = s.sizes.picked(func(end int) int {
@@ -59,7 +59,7 @@ func (s *Set) Fixed() *Set {
 	}
 	order, _ := s.draw(sequential) // it can't fail, since the operation has succeeded
 	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
-	fixed.scattered = "an operation after weighted or mix"
+	fixed.scattered = "applying an operation after weighted or mix"
 	return fixed
 }
 
@@ -68,7 +68,8 @@ func sequential(s *Set) (sampler.Order, error) { return sampler.Sequential(s.n),
 // fixedFor is Fixed, but warns that the named operation sees only one draw.
 func (s *Set) fixedFor(operation string) *Set {
 	if s.draw != nil {
-		s.warn(fmt.Sprintf("%s: %s after weighted or mix sees one draw, which may repeat some rows and lack others in every epoch: call %[2]s first to avoid that", s.name, operation))
+		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+
+			"so the same rows may be repeated or omitted in every epoch; call %[2]s first to avoid this", s.name, operation))
 	}
 	return s.Fixed()
 }

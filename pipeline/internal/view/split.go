@@ -20,9 +20,11 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	case err != nil:
 		return nil, err
 	case want == 0 || want == n:
-		return nil, s.errorf("the fraction %v of %d %s leaves one side of the split empty: use another", fraction, n, s.sampleKind())
+		return nil, s.errorf("split fraction %v produces an empty split for a dataset of %d %s; use a different fraction",
+			fraction, n, s.sampleKind())
 	case classes != nil && len(classes) != n:
-		return nil, s.errorf("the split is stratified by %d values, and there are %d %s: give one for each", len(classes), n, s.sampleKind())
+		return nil, s.errorf("a stratified split requires one class label per sample, but got %d labels for %d %s",
+			len(classes), n, s.sampleKind())
 	}
 	split := splitRows[int]
 	if n <= math.MaxInt32 { // to save memory
@@ -102,7 +104,7 @@ func (s *Set) checkFraction(fraction float64) error {
 	if fraction > 0 && fraction < 1 {
 		return nil
 	}
-	return s.errorf("the fraction of the split is %v: use a number between 0 and 1", fraction)
+	return s.errorf("invalid split fraction %v: must be greater than 0 and less than 1", fraction)
 }
 
 // warnOfLostClasses warns if the rows of one side of a split lack some classes.
@@ -125,7 +127,9 @@ func (s *Set) warnOfLostClasses(classes []int, chosen []bool, rest bool) {
 		side = "second"
 	}
 	if len(lost) > 0 {
-		s.warn(fmt.Sprintf("%s: the %s part of the stratified split has no row of %d of the %d classes, such as the class of row %d, and other seeds lack the same: make that part larger, join rare classes, or split without stratifying", s.name, side, len(lost), len(lost)+len(present), example))
+		s.warn(fmt.Sprintf("%s: the %s part of the stratified split is missing %d of the %d classes (such as the class "+
+			"of row %d), regardless of the seed; make that part larger, merge rare classes, or split without stratifying",
+			s.name, side, len(lost), len(lost)+len(present), example))
 	}
 }
 

@@ -17,7 +17,7 @@ func (s *Set) Units() ([]int, error) {
 		cause = "weighted or mix"
 	}
 	if cause != "" {
-		return nil, s.errorf("there are no shards to split by, because of %s: split first", cause)
+		return nil, s.errorf("cannot split by shard because %s does not preserve shard boundaries; split the dataset first", cause)
 	}
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
 }
@@ -33,7 +33,9 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 	want := max(1, int(math.Round(share*float64(n))))
 	held, got := holdOut(units, want, seed)
 	if 4*distance(got, want) > want {
-		s.warn(fmt.Sprintf("%s: the smaller part of the split has %.3g %% of the %s instead of %.3g %%, since it takes whole shards of the %d: split by rows, or make smaller shards with shardfeed convert", s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
+		s.warn(fmt.Sprintf("%s: the smaller split contains %.3g%% of the %s instead of %.3g%% because the %d shards "+
+			"are kept whole; split by row, or create smaller shards with shardfeed convert",
+			s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
 	}
 	wantsHeld := rest == (fraction > 0.5)
 	var firsts, counts []int // of the runs of samples on this side
@@ -56,13 +58,15 @@ func (s *Set) checkShardSplit(fraction float64, units []int) error {
 		return err
 	}
 	if i := slices.IndexFunc(units, func(n int) bool { return n < 1 || n > s.Len() }); i >= 0 {
-		return s.errorf("shard %d of the split has the size %d: use 1 to %d", i, units[i], s.Len())
+		return s.errorf("cannot split by shard: shard %d has invalid size %d: must be between 1 and %d", i, units[i], s.Len())
 	}
 	if sum := starts(units)[len(units)]; sum != s.Len() {
-		return s.errorf("the shards of the split have %d %s, and the data has %d: split the data as it is read now", sum, s.sampleKind(), s.Len())
+		return s.errorf("cannot split by shard: the shard sizes add up to %d %s, but the dataset has %d; "+
+			"recreate the split from the current dataset", sum, s.sampleKind(), s.Len())
 	}
 	if len(units) < 2 {
-		return s.errorf("a split by shards needs at least 2, and the data has %d: split by rows, or make smaller shards with shardfeed convert", len(units))
+		return s.errorf("splitting by shard requires at least 2 shards, but the dataset has %d; "+
+			"split by row, or create smaller shards with shardfeed convert", len(units))
 	}
 	return nil
 }
@@ -155,6 +159,11 @@ func (s *Set) warnOfDownloads(side *Set) {
 		small = min(small, limit)
 	}
 	if remote > small {
-		s.warn(fmt.Sprintf(`%s: the smaller part of the split has %.2g %% of the %s, and reading it downloads %.0f %% of the data, which has about %s: hold out whole shards with by="shard" (SplitShards in Go)`, s.name, 100*float64(side.n)/float64(s.n), s.sampleKind(), 100*float64(touched)/float64(s.n), disk.FormatSize(remote)))
+		sampleShare := float64(100*side.n) / float64(s.n)
+		downloadShare := float64(100*touched) / float64(s.n)
+		s.warn(fmt.Sprintf(`%s: the smaller split contains %.2g%% of the %s, `+
+			`but reading it downloads %.0f%% of the dataset (total size: about %s); `+
+			`hold out whole shards with by="shard" (SplitShards in Go)`,
+			s.name, sampleShare, s.sampleKind(), downloadShare, disk.FormatSize(remote)))
 	}
 }

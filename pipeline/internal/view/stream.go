@@ -60,7 +60,7 @@ func Head(s *stream.Stream) *Set { return Borrowed(s.Head(), s.Path, s.Options) 
 // Borrowed returns a set with the rows of an open table. It needn't be closed.
 func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
 	refuse := func(shards.Options) (Table, error) {
-		return nil, errors.New("pipeline: a borrowed table can't be opened with other columns: use Files")
+		return nil, errors.New("pipeline: a table passed to Borrowed cannot be reopened with different columns; use Files instead")
 	}
 	return (&table{Table: t, open: refuse, name: redact.Path(path), opts: opts, borrowed: true}).set()
 }
@@ -94,18 +94,20 @@ func (s *Set) RefuseStreams(operation, instead string) error {
 	if !s.streams {
 		return nil
 	}
-	return fault.Optionf("pipeline: %s: %s needs counted rows, which a stream doesn't have: %s", s.name, operation, instead)
+	return fault.Optionf("pipeline: %s: %s is not supported for streams because their number of rows is unknown; %s",
+		s.name, operation, instead)
 }
 
 // mixStreams completes a mixture that has streams. Its order comes from package streamstate.
 func (s *Set) mixStreams(shares []float64, length int) error {
 	if most := math.MaxInt / bookmark.Samples; len(s.children) >= most {
-		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.children), most)
+		return s.errorf("too many sources (%d): a mixture that contains streams must have fewer than %d", len(s.children), most)
 	}
 	sum := 0
 	for i, child := range s.children {
 		if child.streams && child.children != nil {
-			return s.errorf("source %d is a mixture with streams: give all their sources to one mixture", i)
+			return s.errorf("source %d is a mixture that contains streams, which cannot be nested; "+
+				"pass all sources to a single mixture", i)
 		}
 		sum = min(sum+child.Len(), sampler.LaneRows)
 	}
@@ -118,7 +120,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	t := s.table
 	if t == nil {
-		return nil, s.errorf("the documents of streams can't be mixed before they are packed: pack each source, and then mix them")
+		return nil, s.errorf("cannot pack a mixture that contains streams; pack each source first, and then mix them")
 	}
 	t.setPacking(p)
 	t.stream.Pack(stream.Packing{
@@ -165,7 +167,8 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 		}
 	}
 	if i := columnIndex(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
-		t.opts.Warn(fmt.Sprintf("%s: its rows are padded, %s", t.name, paddingAdvice))
+		t.opts.Warn(fmt.Sprintf("%s: the rows are padded (attention_mask contains zeros), "+
+			"and packing treats the padding as tokens; %s", t.name, paddingAdvice))
 	}
 	return packed, nil
 }
@@ -203,7 +206,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 		return nil
 	}
 	if slices.Contains(samples, -1) {
-		return fault.Optionf("pipeline: the step is before the last change of the run: read it with a cursor that was saved before that")
+		return fault.Optionf("pipeline: cannot read a step from before the most recent change to the run's data or " +
+			"settings; resume from a state saved before that change")
 	}
 	if err := r.set.check(samples); err != nil {
 		return err

@@ -37,9 +37,14 @@ func (r *Reader) matchTimes() error {
 			switch {
 			case unit == to || !t.reads(name):
 			case unit <= 0:
-				r.set.warn(fmt.Sprintf("column %q has times in units of %v in source %d (%s), and plain numbers in source %d (%s), which stay as they are: if these have another unit, convert them", name, to, fine.number, fine.name, t.number, t.name))
+				r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
+					"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
+					name, to, fine.number, fine.name, t.number, t.name))
 			case !t.canScale(name):
-				return fault.Optionf("pipeline: column %q has times in units of %v in source %d (%s), and of %v in source %d (%s), which can't be converted in a matrix or as floats: write both in one unit, or leave the column out with Options.Columns", name, unit, t.number, t.name, to, fine.number, fine.name)
+				return fault.Optionf("pipeline: column %q has time unit %v in source %d (%s), "+
+					"but %v in source %d (%s), and matrix or float columns cannot be rescaled; "+
+					"store both in the same unit, or exclude the column with Options.Columns",
+					name, unit, t.number, t.name, to, fine.number, fine.name)
 			default:
 				t.scales[name] = int64(unit / to)
 			}
@@ -93,10 +98,12 @@ func (t *table) scale(c batch.Column) (_ batch.Column, row int, err error) {
 		times = batch.Append(times, c.Row(k))
 		for i := first; i < len(times); i++ {
 			if times[i] > math.MaxInt64/factor || times[i] < math.MinInt64/factor {
-				return c, k, fmt.Errorf("column %q has a time that is out of range in the finer unit of another source: write all in one unit", c.Name)
+				return c, k, fmt.Errorf("a time in column %q is out of range when converted to the finest time unit "+
+					"among the sources; store all sources in the same unit", c.Name)
 			}
 			if fill != 0 && float64(times[i]) == fill {
-				return c, k, fmt.Errorf("column %q has the fill value %v, which can't be told from a time that needs the finer unit of another source: fill it with 0", c.Name, fill)
+				return c, k, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v is "+
+					"indistinguishable from a real time; use 0 as the fill value", c.Name, fill)
 			}
 			times[i] *= factor
 		}

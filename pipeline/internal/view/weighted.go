@@ -10,10 +10,10 @@ import (
 // Weighted returns a set that draws length samples by weight in each epoch.
 func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	if len(weights) != s.Len() {
-		return nil, s.errorf("there are %d weights for %d %s: give one for each", len(weights), s.Len(), s.sampleKind())
+		return nil, s.errorf("expected one weight per sample, but got %d weights for %d %s", len(weights), s.Len(), s.sampleKind())
 	}
 	if length = cmp.Or(length, s.Len()); length < 0 || length > math.MaxInt32 {
-		return nil, s.errorf("the length of weighted is %d: use 1 to %d", length, math.MaxInt32)
+		return nil, s.errorf("invalid length %d for weighted sampling: must be between 1 and %d", length, math.MaxInt32)
 	}
 	order, err := sampler.Weighted(weights, length)
 	if err != nil {
