@@ -66,32 +66,32 @@ const (
 )
 
 var measures = []measure{
-	{"load/gather", "copying rows from the shards to page-locked memory in one thread, beside memcpy of the same bytes", everyWorkload, measureLoad("load/gather", fromShards)},
-	{"load/loader", "the same, with the loader's workers", everyWorkload, measureLoad("load/loader", fromLoader)},
-	{"load/device", "the same, and copying the batches to a simulated device", everyWorkload, measureLoad("load/device", fromDevice)},
-	{"wait", "the share of time that a device waits for data, if its steps are slower than loading", everyWorkload, onChain(measureWait)},
+	{"load/gather", "single-threaded copying of rows from shards to page-locked memory, compared with memcpy of the same bytes", everyWorkload, measureLoad("load/gather", fromShards)},
+	{"load/loader", "like load/gather, but using the loader's workers", everyWorkload, measureLoad("load/loader", fromLoader)},
+	{"load/device", "like load/loader, but also copying the batches to a simulated device", everyWorkload, measureLoad("load/device", fromDevice)},
+	{"wait", "the fraction of time that a device waits for data when a training step is slower than loading", everyWorkload, onChain(measureWait)},
 	{"start/open", "the time to open the shards and get the first batch", everyWorkload, measureOpen},
-	{"start/launch", "the same for two processes, including the launcher", "mnist", measureLaunch},
-	{"ddp", "training an MLP (784-512-10) on 1 and 2 ranks, beside the same steps on one fixed batch", "mnist", measureDDP},
-	{"loop", "the loader's own cost for a batch, with a fetch that does nothing", noWorkload, measureLoop},
-	{"order/epoch", "the time until the first sample of a new epoch, among a million", noWorkload, measureEpoch},
+	{"start/launch", "like start/open, but for two processes, including the time to launch them", "mnist", measureLaunch},
+	{"ddp", "training an MLP (784-512-10) on 1 and 2 ranks, compared with training on one fixed batch", "mnist", measureDDP},
+	{"loop", "the loader's overhead per batch, with a no-op fetch function", noWorkload, measureLoop},
+	{"order/epoch", "the time to the first sample of a new epoch, for a dataset of a million samples", noWorkload, measureEpoch},
 	{"order/index", "the time to compute each sample's index, over whole epochs", noWorkload, measureIndex},
-	{"allreduce", "an all-reduce of float32 on two ranks, as goroutines and as processes, beside memcpy", noWorkload, measureAllReduce},
+	{"allreduce", "a float32 all-reduce on two ranks, run as goroutines and as processes, compared with memcpy", noWorkload, measureAllReduce},
 	{"scale/order", "order/epoch and order/index, for a thousand to a billion samples", noWorkload, measureScaleOrder},
 	{"scale/shards", "opening and gathering the same rows, in one file or in many", "mnist", measureScaleShards},
 	{"scale/ranks", "loading and all-reduce on 1 to 16 ranks", "mnist", measureScaleRanks},
-	{"scale/cold", "an epoch of data that is not in memory, beside reading the files in order", "image", measureScaleCold},
+	{"scale/cold", "reading an epoch with a cold page cache, compared with reading the files sequentially", "image", measureScaleCold},
 }
 
 // largeMeasures run only if Config.Measures names them.
 var largeMeasures = []measure{
-	{"shares", "the share of 1,024 indexed shards of 2 MB that one of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
-	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
-	{"remote/start", "what one of 8 ranks downloads before its first batch of 256, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},
-	{"remote/epoch", "what one machine downloads in an epoch with that batch, from 1,024 shards of 2 MiB (only if named)", noWorkload, measureRemoteEpoch},
-	{"remote/sources", "first batch, idle cores and downloads of 8 processes that mix 100 sources (only if named)", noWorkload, measureRemoteSources},
-	{"soak", "memory, descriptors and cache in 30 minutes of training with validation, forks and kills; needs the Python package (only if named)", noWorkload, measureSoak},
-	{"growth", "what ten times the rows, columns, keys or files cost in JSON lines, CSV and Parquet; needs python3 with pyarrow (only if named)", noWorkload, measureGrowth},
+	{"shares", "the fraction of 1,024 indexed 2 MB shards that each of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
+	{"many-shards", "the time to the first batch on one of 1,000 ranks, for 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
+	{"remote/start", "the bytes that one of 8 ranks downloads before its first batch of 256 rows, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},
+	{"remote/epoch", "the fraction of 1,024 shards of 2 MiB that one machine downloads per epoch, with batches of 256 rows (only if named)", noWorkload, measureRemoteEpoch},
+	{"remote/sources", "time to the first batch, idle CPU usage and downloads for 8 processes that mix 100 sources (only if named)", noWorkload, measureRemoteSources},
+	{"soak", "memory, file descriptor and cache usage over 30 minutes of training with validation, forks and kills; requires the Python package (only if named)", noWorkload, measureSoak},
+	{"growth", "the cost of ten times as many rows, columns, keys or files in JSON Lines, CSV and Parquet; requires python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 
 // Entry describes a workload, a measure or another system. It is a line of a list, and not an entry of
@@ -172,7 +172,7 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 	}
 }
 
-var errStopped = errors.New("the loop over the results was stopped")
+var errStopped = errors.New("the caller stopped iterating over the results")
 
 // job is a measure on a workload. data is nil if the measure needs no workload.
 type job struct {
@@ -195,13 +195,13 @@ func (c Config) plan() (work []job, err error) {
 	known, _ := List()
 	for _, name := range c.Workloads {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {
-			return nil, fmt.Errorf("bench: no workload is called %q: there are %s", name, names(known))
+			return nil, fmt.Errorf("bench: unknown workload %q; valid workloads are %s", name, names(known))
 		}
 	}
 	_, known = List()
 	for _, name := range c.Measures {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return inGroup(e.Name, name) }) {
-			return nil, fmt.Errorf("bench: no measure is called %q: there are %s", name, names(known))
+			return nil, fmt.Errorf("bench: unknown measure %q; valid measures are %s", name, names(known))
 		}
 	}
 	var wanted []measure
@@ -240,7 +240,7 @@ func (c Config) plan() (work []job, err error) {
 		}
 	}
 	if work == nil {
-		return nil, errors.New("bench: nothing to measure: the selected measures do not support the selected workloads: see shardfeed bench --list")
+		return nil, errors.New("bench: none of the selected measures supports the selected workloads; see shardfeed bench --list")
 	}
 	return work, nil
 }

@@ -12,7 +12,7 @@ import (
 // needProc fails on systems on which a family can't be measured.
 func needProc() error {
 	if _, err := os.Stat("/proc/self/smaps_rollup"); err != nil {
-		return fmt.Errorf("this measure needs Linux: %w", err)
+		return fmt.Errorf("this benchmark requires Linux: %w", err)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (f *family) awaitEnd(patience time.Duration) error {
 			return nil
 		}
 		if time.Since(began) > patience {
-			return fmt.Errorf("%d processes have outlived their rank by %v, such as process %d", len(left), patience, left[0].pid)
+			return fmt.Errorf("%d processes are still running %v after their rank exited, including process %d", len(left), patience, left[0].pid)
 		}
 	}
 }

@@ -145,7 +145,7 @@ func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 		}
 	}
 	if i := slices.IndexFunc(seen, func(times int) bool { return times != 1 }); i >= 0 {
-		return fmt.Errorf("workload %s: sample %d arrived %d times in an epoch, want once", d.Name, i, seen[i])
+		return fmt.Errorf("workload %s: sample %d was returned %d times in one epoch, expected exactly once", d.Name, i, seen[i])
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 				w, last = startWatch(), taken+n
 			}
 		}
-		return cost{}, errors.New("bench: an endless source has ended")
+		return cost{}, errors.New("bench: infinite batch iterator ended unexpectedly")
 	}
 }
 

@@ -80,14 +80,14 @@ type Speed struct {
 // Measure returns two seconds later, and their pipeline is closed when they return.
 func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error), cfg pipeline.Config, opts Options) (Report, error) {
 	if opts.Time < 0 {
-		return Report{}, fmt.Errorf("bench: Options.Time is %v: give a duration such as 30s", opts.Time)
+		return Report{}, fmt.Errorf("bench: invalid Options.Time %v: must be a positive duration, such as 30s", opts.Time)
 	}
 	opts.Time = cmp.Or(opts.Time, 50*time.Second)
 	if opts.StepTime < 0 || opts.StepTime >= opts.Time {
-		return Report{}, fmt.Errorf("bench: Options.StepTime is %v: give a duration such as 50ms, below the %v of Options.Time", opts.StepTime, opts.Time)
+		return Report{}, fmt.Errorf("bench: invalid Options.StepTime %v: must be non-negative and less than Options.Time (%v)", opts.StepTime, opts.Time)
 	}
 	if opts.MaxWorkers < 0 {
-		return Report{}, fmt.Errorf("bench: Options.MaxWorkers is %d: give a positive number, or 0 for no limit", opts.MaxWorkers)
+		return Report{}, fmt.Errorf("bench: invalid Options.MaxWorkers %d: must be positive, or 0 for no limit", opts.MaxWorkers)
 	}
 	cfg.AutoWorkers = cfg.AutoWorkers && opts.MaxWorkers == 0
 	opts.MaxWorkers = cmp.Or(opts.MaxWorkers, math.MaxInt)
@@ -134,12 +134,16 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 
 // The values of Report.Note.
 const (
-	shortOfTime = "There was no time to compare all settings: raise Options.Time."
-	downloading = "The settings weren't compared, since the loop waited for the download until the time was up. To measure later epochs, raise Options.Time."
-	warmingUp   = "The settings weren't compared, since the speed still rose as the caches filled: measure again, or raise Options.Time."
+	shortOfTime = "There was not enough time to compare all settings. Increase Options.Time."
+	downloading = "The settings were not compared because the data was still downloading when the time ran out. " +
+		"To measure later epochs, increase Options.Time."
+	warmingUp = "The settings were not compared because throughput was still rising as the caches warmed up. " +
+		"Run the benchmark again, or increase Options.Time."
 
-	noTimeForWorkers = "More workers may be faster still, but there was no time to try them: raise Options.Time, or start with a higher Config.Workers."
-	noRoomForWorkers = "More workers may be faster still, but they would read more than 4,096 batches or 2 GiB ahead. To try them, raise Config.Workers."
+	noTimeForWorkers = "More workers may be faster, but there was not enough time to try them. " +
+		"Increase Options.Time, or start with a higher Config.Workers."
+	noRoomForWorkers = "More workers may be faster, but they would prefetch more than 4,096 batches or 2 GiB. " +
+		"To try them, increase Config.Workers."
 )
 
 // lackOfTime returns the note for settings that are missing. The caller holds m.mu.
@@ -154,11 +158,13 @@ func (m *measurement) lackOfTime() string {
 	if !m.streams || needed <= m.Time {
 		return shortOfTime
 	}
-	return fmt.Sprintf("There was no time to compare all settings, since each turn starts the stream again, and its first batch takes %v: raise Options.Time to %v, or %s.", m.report.FirstBatch.Round(time.Millisecond), needed, startSooner)
+	return fmt.Sprintf("There was not enough time to compare all settings, because each trial restarts the stream "+
+		"and waits %v for the first batch. Increase Options.Time to %v, or %s.",
+		m.report.FirstBatch.Round(time.Millisecond), needed, startSooner)
 }
 
 // startSooner is the advice for a stream whose first batch is late.
-const startSooner = "lower Streaming.Lanes or Streaming.Window"
+const startSooner = "reduce Streaming.Lanes or Streaming.Window"
 
 // Options.Time divided by these gives the durations.
 const (
@@ -208,9 +214,9 @@ func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 		return
 	}
 	m.update(func(r *Report) {
-		r.Note = fmt.Sprintf("An error ended the measurement at %d workers.", setting.Workers)
+		r.Note = fmt.Sprintf("The measurement failed while running with %d workers.", setting.Workers)
 		if ctx.Err() == nil && setting.Workers > r.Best.Workers {
-			r.Note += " If the source can't serve that many at once, set Options.MaxWorkers."
+			r.Note += " If the data source cannot handle that many concurrent reads, set Options.MaxWorkers."
 		}
 	})
 }
@@ -219,19 +225,21 @@ func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 func (m *measurement) noBatch() error {
 	first := m.report.FirstPass
 	if first.Workers == 0 {
-		return fmt.Errorf("bench: opening the data took more than %v: raise Options.Time, or run shardfeed index or shardfeed convert once", m.Time)
+		return fmt.Errorf("bench: timed out after %v while opening the dataset; "+
+			"increase Options.Time, or run shardfeed index or shardfeed convert first", m.Time)
 	}
-	sooner := "lower Config.BatchSize"
+	sooner := "reduce Config.BatchSize"
 	if m.streams {
 		sooner = startSooner
 	}
-	message := fmt.Sprintf("bench: the data was opened, but no batch came within %v: raise Options.Time, or %s", m.Time, sooner)
+	message := fmt.Sprintf("bench: timed out after %v while waiting for the first batch; increase Options.Time, or %s", m.Time, sooner)
 	if first.Stats.Wait > 0 {
 		_, advice := first.Stats.Bottleneck()
 		message += ". " + advice
 	}
 	if !m.streams && m.cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order) && first.Stats.Transform == 0 {
-		message += ` A shuffled batch needs most files: set Config.Order to "interleaved" or "streaming" to start with a few`
+		message += ` A fully shuffled batch reads from most of the files; ` +
+			`set Config.Order to "interleaved" or "streaming" to start with only a few`
 	}
 	return errors.New(message)
 }
@@ -300,7 +308,7 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 	n := len(all)
 	for k := 0; k < 2*n; k++ {
 		i := min(k, 2*n-1-k)
-		m.Progress(fmt.Sprintf("turn %d of %d: workers %d, prefetch %d", k+1, 2*n, all[i].Workers, all[i].Prefetch))
+		m.Progress(fmt.Sprintf("trial %d of %d: workers %d, prefetch %d", k+1, 2*n, all[i].Workers, all[i].Prefetch))
 		began := time.Now()
 		t, err := m.turn(ctx, all[i])
 		if err != nil {

@@ -89,7 +89,7 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 // firstEpochLoop is the loop of readFirstEpoch.
 func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
 	if p.Steps() == 0 {
-		return errors.New("bench: an epoch has no batches: the data has no samples, or too few for a step")
+		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")
 	}
 	var end time.Time
 	var started pipeline.Stats
@@ -139,7 +139,7 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 	defer func() { err = errors.Join(err, p.Close()) }()
 	t.setting = p.Prefetch()
 	if t.setting != setting {
-		return t, errors.New("bench: open has changed or ignored Config.Workers or Config.Prefetch: pass on the Config that it gets")
+		return t, errors.New("bench: the open function changed or ignored Config.Workers or Config.Prefetch; it must use the Config passed to it")
 	}
 	if m.streams {
 		err = m.readStream(ctx, p, &t)
@@ -149,7 +149,7 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 	return t, err
 }
 
-var errNoMoreBatches = errors.New("bench: an epoch has no batches any more: open must return the same data each time")
+var errNoMoreBatches = errors.New("bench: the reopened dataset has no batches; the open function must return the same data on every call")
 
 // read is the loop of a turn. Its clock starts when the workers have settled, and the batches that
 // they read ahead meanwhile are used up. Workers tend to finish together, so the clock starts and

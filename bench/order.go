@@ -60,7 +60,7 @@ func measureIndex(_ context.Context, c Config, _ *workload.Data, compare func(co
 
 // errNegative is returned if a sample is negative. Checking that keeps the
 // compiler from removing the measured code.
-var errNegative = errors.New("bench: the order returned a negative sample")
+var errNegative = errors.New("bench: the sampler returned a negative sample index")
 
 func orders(n int) []sampler.Order {
 	shards := slices.Repeat([]int{n / 1000}, 1000)

@@ -115,15 +115,15 @@ func (p *peer) readAnswer() (a answer, err error) {
 	timer := time.AfterFunc(p.timeout, p.stop)
 	line, err := p.lines.ReadSlice('\n')
 	if !timer.Stop() {
-		return a, fmt.Errorf("no answer within %v", p.timeout)
+		return a, fmt.Errorf("the benchmark subprocess did not respond within %v", p.timeout)
 	}
 	if err == io.EOF {
 		status := p.process.wait()
-		return a, fmt.Errorf("the process ended (%v); its last error line is %q", status, p.stderr.lastLine())
+		return a, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
 	}
 	if json.Unmarshal(line, &a) != nil || a.Error == "" && a.Seconds <= 0 {
 		p.stop()
-		return a, fmt.Errorf("invalid answer %.80q: want a JSON object with seconds", line)
+		return a, fmt.Errorf("invalid response %.80q: expected a JSON object with a positive \"seconds\" field", line)
 	}
 	if a.Error != "" {
 		return a, errors.New(a.Error)
@@ -152,7 +152,7 @@ func (t *tail) lastLine() []byte {
 func (p *peer) op(n int) (cost, error) {
 	if _, err := fmt.Fprintln(p.process.stdin, n); err != nil {
 		p.stop()
-		return cost{}, peerError{fmt.Errorf("the process ended (%v)", p.process.wait())}
+		return cost{}, peerError{fmt.Errorf("the benchmark subprocess exited (%v)", p.process.wait())}
 	}
 	a, err := p.readAnswer()
 	if err != nil {

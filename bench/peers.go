@@ -30,17 +30,17 @@ var peerMeasures = []measure{
 // Systems returns the systems that Peers can select.
 func Systems() []Entry {
 	return []Entry{
-		{"np.take", "NumPy without a loader: one thread, which reuses the memory of its batches"},
+		{"np.take", "NumPy without a loader: single-threaded, with reused batch buffers"},
 		{"torch", "PyTorch: DataLoader with single samples, DistributedDataParallel, and randperm"},
 		{"torch batched", "PyTorch's DataLoader with __getitems__"},
-		{"pillow", "Pillow in a pool of threads, for photos"},
+		{"pillow", "Pillow in a thread pool, for images"},
 		{"spdl", "SPDL"},
 		{"grain", "Google Grain with single samples"},
 		{"grain batched", "Google Grain with whole batches as elements"},
 		{"streaming", "MosaicML Streaming"},
 		{"dali", "NVIDIA DALI on the CPU"},
-		{"gloo", "all-reduce by torch.distributed"},
-		{"openmpi", "all-reduce by OpenMPI"},
+		{"gloo", "all-reduce with torch.distributed"},
+		{"openmpi", "all-reduce with OpenMPI"},
 	}
 }
 
@@ -60,16 +60,16 @@ func (p *Peers) prepare() error {
 	if p.Python == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {
-			return fmt.Errorf("bench: no default directory for other systems: %w", err)
+			return fmt.Errorf("bench: cannot determine where the baseline systems are installed: %w", err)
 		}
 		p.Python = filepath.Join(cache, "shardfeed", "peers", "bin", "python")
 	}
 	if _, err := os.Stat(p.Python); err != nil {
-		return fmt.Errorf("bench: other systems are not installed: run bench/peers/setup in a clone of shardfeed: %w", err)
+		return fmt.Errorf("bench: the baseline systems are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
 	}
 	for _, name := range p.Names {
 		if known := Systems(); !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {
-			return fmt.Errorf("bench: no other system is called %q: there are %s", name, names(known))
+			return fmt.Errorf("bench: unknown baseline system %q; valid systems are %s", name, names(known))
 		}
 	}
 	return nil
@@ -88,7 +88,7 @@ func (p *Peers) compareWith(ctx context.Context, one comparison, compare func(co
 			one.against, one.baseline = other.String(), other.op
 			err = compare(one)
 		} else {
-			err = peerError{fmt.Errorf("it delivered the wrong samples, or in the wrong order: their CRC-32 is %q, want %q", other.Digest, digest)}
+			err = peerError{fmt.Errorf("the baseline system returned incorrect or reordered samples: CRC-32 is %q, expected %q", other.Digest, digest)}
 		}
 		other.close()
 	}

@@ -81,7 +81,7 @@ func Rank(ctx context.Context) error {
 	started := time.Now()
 	var t task
 	if err := json.Unmarshal([]byte(os.Getenv(taskVariable)), &t); err != nil {
-		return fmt.Errorf("bench: no valid task in %s: %w: only a benchmark can start this command", taskVariable, err)
+		return fmt.Errorf("bench: invalid task in environment variable %s: %w; this command is for internal use by benchmarks", taskVariable, err)
 	}
 	if t.First != nil {
 		return t.First.run(ctx, t.Seed)

@@ -144,7 +144,7 @@ func (p *rankPool) failure() error {
 	if p.err != nil {
 		return p.err
 	}
-	return errors.New("the ranks ended during the measurement")
+	return errors.New("the ranks exited unexpectedly during the measurement")
 }
 
 // stop ends the ranks and returns their error. It must be called once.

@@ -98,13 +98,13 @@ func (r *soakRank) start(ctx context.Context) error {
 	process := &child{args: r.args, env: r.env, stdout: r, family: r.processes}
 	process.waitDelay = time.Second // its forks have the pipe too
 	if err := process.start(ctx); err != nil {
-		return fmt.Errorf("%w: name a Python that has the package shardfeed with --python", err)
+		return fmt.Errorf("%w; set --python to an interpreter that has the shardfeed package installed", err)
 	}
 	r.process = process
 	go func() {
 		<-process.ended
 		if !process.stopped { // it never ends by itself, so any status is a failure
-			r.fail(fmt.Errorf("rank %d has ended (%v): see its messages above", r.number, process.state))
+			r.fail(fmt.Errorf("rank %d exited unexpectedly (%v); see its output above", r.number, process.state))
 		}
 	}()
 	return nil
@@ -149,7 +149,7 @@ func (r *soakRank) Write(text []byte) (int, error) {
 func (r *soakRank) check(line string) error {
 	var step, sum uint32
 	if _, err := fmt.Sscanln(line, &step, &sum); err != nil {
-		return fmt.Errorf("it printed %q instead of a step", line)
+		return fmt.Errorf("unexpected output %q: expected a step number and a checksum", line)
 	}
 	for int(step) >= len(r.expected) {
 		for planned := range r.unbroken.Plan().Epoch(r.epochs, 0) {
@@ -162,7 +162,7 @@ func (r *soakRank) check(line string) error {
 		r.epochs++
 	}
 	if sum != r.expected[step] {
-		return fmt.Errorf("step %d has other samples than in an unbroken run", step)
+		return fmt.Errorf("the samples at step %d do not match those of an uninterrupted run", step)
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (r *soakRank) awaitSteps(ctx context.Context, n int) error {
 		select {
 		case <-r.stepped:
 		case <-time.After(soakPatience):
-			return fmt.Errorf("rank %d has taken no step for %v", r.number, soakPatience)
+			return fmt.Errorf("rank %d has made no progress for %v", r.number, soakPatience)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

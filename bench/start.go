@@ -97,7 +97,7 @@ func launchTime(ctx context.Context, program []string, t task) (seconds float64,
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		at, err := clock.Parse(lines.Text())
 		if err != nil {
-			return 0, fmt.Errorf("a rank printed %q instead of a time: %w", lines.Text(), err)
+			return 0, fmt.Errorf("cannot parse rank output %q as a timestamp: %w", lines.Text(), err)
 		}
 		seconds = max(seconds, at.Sub(begin).Seconds())
 	}

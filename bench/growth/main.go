@@ -21,9 +21,9 @@ const maxRatio = 12
 
 func main() {
 	var g bench.Growth
-	flag.StringVar(&g.Only, "only", "", "run the cases whose name has this text, such as csv/ or /keys")
-	flag.IntVar(&g.Runs, "runs", 5, "how often to read each table; the lowest cost counts")
-	flag.StringVar(&g.Python, "python", "python3", "a Python with pyarrow, which writes the Parquet files")
+	flag.StringVar(&g.Only, "only", "", "run only the cases whose name contains this text, such as csv/ or /keys")
+	flag.IntVar(&g.Runs, "runs", 5, "number of times to read each table; the lowest cost is reported")
+	flag.StringVar(&g.Python, "python", "python3", "Python interpreter used to write the Parquet files; requires pyarrow")
 	child := flag.Bool("child", false, "internal: read one table")
 	flag.Parse()
 	var err error
@@ -39,7 +39,7 @@ func main() {
 }
 
 func check(g bench.Growth) (failed error) {
-	none := errors.New("no case was run: check -only and -runs")
+	none := errors.New("no benchmark cases were run; check the -only and -runs flags")
 	if g.Runs < 1 {
 		return none
 	}
@@ -60,7 +60,7 @@ func check(g bench.Growth) (failed error) {
 		fmt.Printf("%-16s CPU time %6.3f s → %6.3f s %5.1f ×    memory %4.0f MB → %4.0f MB %5.1f ×\n",
 			r.Workload, cpu.AgainstValue, cpu.Value, 1/cpu.Ratio, r.AgainstValue, r.Value, 1/r.Ratio)
 		if max(1/cpu.Ratio, 1/r.Ratio) > maxRatio {
-			failed = errors.Join(failed, fmt.Errorf("%s costs more than %d times as much", r.Workload, maxRatio))
+			failed = errors.Join(failed, fmt.Errorf("case %s: the large table uses more than %d times the CPU time or memory of the small table", r.Workload, maxRatio))
 		}
 	}
 	if cpu.Unit == "" {

@@ -53,7 +53,7 @@ func runClient(s *storage, mountpoint, client string) error {
 		"gcsfuse-gke":       gcsfuseArguments(url, bucket, "/dev/fd/3"), // see mountAsOnGKE
 	}[client]
 	if !ok {
-		return fmt.Errorf("-client %s: use sshfs, rclone, rclone-no-modtime, s3fs, gcsfuse, gcsfuse-renames or gcsfuse-gke", client)
+		return fmt.Errorf("invalid -client %s: must be sshfs, rclone, rclone-no-modtime, s3fs, gcsfuse, gcsfuse-renames or gcsfuse-gke", client)
 	}
 	l := &link{storage: s, isSFTP: client == "sshfs"}
 	if !l.isSFTP {
@@ -98,7 +98,7 @@ func checkOnlyLoopback() error {
 	interfaces, err := net.Interfaces()
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
-			return fmt.Errorf("the network interface %s is up, but a real client may have only loopback; unset %s", i.Name, isolated)
+			return fmt.Errorf("network interface %s is up, but -client requires a loopback-only network; unset %s", i.Name, isolated)
 		}
 	}
 	return err
@@ -118,12 +118,12 @@ func start(cmd *exec.Cmd, isReady func() bool) error {
 	var said strings.Builder
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("no FUSE mount: %w", err)
+		return fmt.Errorf("cannot create FUSE mount: %w", err)
 	}
 	for began := time.Now(); !isReady(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > 30*time.Second {
 			_ = kill(cmd)
-			return fmt.Errorf("%s didn't start: %s", cmd.Path, &said)
+			return fmt.Errorf("%s failed to start: %s", cmd.Path, &said)
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ func gcsServer(folder string) *exec.Cmd {
 func mountAsOnGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
 	fd, err := syscall.Open("/dev/fuse", syscall.O_RDWR|syscall.O_CLOEXEC, 0) // os.Open would make it non-blocking
 	if err != nil {
-		return fmt.Errorf("no FUSE mount: %w", err)
+		return fmt.Errorf("cannot create FUSE mount: %w", err)
 	}
 	device := os.NewFile(uintptr(fd), "/dev/fuse")
 	options := fmt.Sprintf("fd=%d,allow_other,default_permissions,rootmode=40000,user_id=0,group_id=0", fd)
@@ -42,10 +42,10 @@ func mountAsOnGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
 	}
 	device.Close() // so that requests fail if gcsfuse ends
 	if err != nil {
-		return fmt.Errorf("no FUSE mount: %w", err)
+		return fmt.Errorf("cannot create FUSE mount: %w", err)
 	}
 	if _, err := os.Stat(mountpoint); err != nil { // it waits until gcsfuse answers
-		return fmt.Errorf("gcsfuse didn't start: %w", err)
+		return fmt.Errorf("gcsfuse failed to start: %w", err)
 	}
 	return nil
 }

@@ -3,8 +3,8 @@
 // Slowfs mounts a read-only view of a folder that answers as late as a network
 // file system, and counts the requests.
 //
-//	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] [-queue 12] FOLDER MOUNTPOINT
-//	slowfs [-latency 5ms] -client sshfs|rclone|s3fs|gcsfuse FOLDER MOUNTPOINT
+//	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] [-queue 12] DIR MOUNTPOINT
+//	slowfs [-latency 5ms] -client sshfs|rclone|s3fs|gcsfuse DIR MOUNTPOINT
 //
 // The first form simulates the file system. The second starts a real client with
 // its defaults, and a real server, and delays the link between them.
@@ -38,15 +38,15 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	latency := flag.Duration("latency", 5*time.Millisecond, "the time for each request")
-	limit := flag.Uint("limit", 0, "how many requests are served at once; 0 means all")
-	readAhead := flag.Int("readahead", 0, "the most bytes that the kernel reads ahead; 0 means its default")
-	queue := flag.Int("queue", 4096, "how many reads ahead the kernel sends at once; most FUSE programs leave it at 12")
+	latency := flag.Duration("latency", 5*time.Millisecond, "latency of each request")
+	limit := flag.Uint("limit", 0, "maximum number of concurrent requests; 0 means no limit")
+	readAhead := flag.Int("readahead", 0, "maximum kernel read-ahead in bytes; 0 means the kernel's default")
+	queue := flag.Int("queue", 4096, "maximum number of concurrent read-ahead requests; most FUSE file systems use 12")
 	client := flag.String("client", "", "a real client to use: sshfs, rclone, rclone-no-modtime, s3fs, gcsfuse, gcsfuse-renames or gcsfuse-gke")
-	name := flag.String("name", "slowfs", "the FUSE program that the simulated mount claims to be")
+	name := flag.String("name", "slowfs", "FUSE file system name that the simulated mount reports")
 	flag.Parse()
 	if flag.NArg() != 2 {
-		log.Fatal("usage: slowfs [FLAGS] FOLDER MOUNTPOINT; -help lists the flags")
+		log.Fatal("usage: slowfs [FLAGS] DIR MOUNTPOINT; use -help to list the flags")
 	}
 	s := &storage{folder: flag.Arg(0), latency: *latency, slots: make(chan struct{}, *limit)}
 	var err error
@@ -73,7 +73,7 @@ func simulate(s *storage, mountpoint, name string, readAhead, queue int) error {
 		ExplicitDataCacheControl: true, // so a read needs no stat
 	})
 	if err != nil {
-		return fmt.Errorf("no FUSE mount: it needs root and /dev/fuse: %w", err)
+		return fmt.Errorf("cannot create FUSE mount (requires root and /dev/fuse): %w", err)
 	}
 	defer syscall.Unmount(mountpoint, syscall.MNT_DETACH) // a reader may still have files open
 	go server.Serve()

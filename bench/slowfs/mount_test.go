@@ -84,7 +84,7 @@ func mount(t *testing.T, folder string, latency time.Duration, flags ...string) 
 	v := view{dir, json.NewEncoder(stdin), json.NewDecoder(stdout)}
 	if err := v.answers.Decode(new(counts)); err != nil {
 		cmd.Wait()
-		if strings.HasPrefix(stderr.String(), "no FUSE mount") {
+		if strings.HasPrefix(stderr.String(), "cannot create FUSE mount") {
 			t.Skip(&stderr)
 		}
 		t.Fatalf("the server didn't start: %v\n%s", err, &stderr)

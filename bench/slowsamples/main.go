@@ -51,11 +51,11 @@ func train(ranks []rank, steps int) float64 {
 			b, err, ok := next()
 			waited += time.Since(asked)
 			if !ok || err != nil {
-				log.Fatalf("no batch: %v", err)
+				log.Fatalf("failed to read the next batch: %v", err)
 			}
 			got := b.Column("number").Data
 			if len(b.Samples) != batchSize || slices.IsSorted(b.Samples) || !slices.Equal(got, batch.Values("", b.Samples).Data) {
-				log.Fatal("not the same work: the rows are wrong, or not shuffled")
+				log.Fatal("batch verification failed: the rows are incorrect or not shuffled")
 			}
 		}
 		time.Sleep(pause)
@@ -66,9 +66,9 @@ func train(ranks []rank, steps int) float64 {
 func main() {
 	cfg := pipeline.Config{BatchSize: batchSize, Workers: 16}
 	flag.IntVar(&cfg.World, "ranks", 1, "the number of ranks")
-	flag.IntVar(&cfg.Prefetch, "prefetch", 0, "a fixed depth, or 0 for the default")
-	warm := flag.Int("warm", 300, "the number of first steps that don't count")
-	steps := flag.Int("steps", 400, "the number of steps that count")
+	flag.IntVar(&cfg.Prefetch, "prefetch", 0, "fixed prefetch depth, or 0 for the default")
+	warm := flag.Int("warm", 300, "the number of warm-up steps, which are not measured")
+	steps := flag.Int("steps", 400, "the number of steps to measure")
 	flag.Parse()
 
 	var ranks []rank

@@ -34,7 +34,7 @@ type Data struct {
 func Dir() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("workload: no directory for the data: %w: name one", err)
+		return "", fmt.Errorf("workload: cannot determine the default data directory: %w; specify a directory", err)
 	}
 	return filepath.Join(cache, "shardfeed", "bench"), nil
 }
@@ -81,10 +81,12 @@ func (w Workload) checkSpace(dir string, size int, written bool) error {
 	const spare = 256 << 20
 	need, at := int64(size+size/10+spare), existingParent(dir)
 	if free, ok := freeDisk(at); ok && !written && free < need {
-		return fmt.Errorf("workload %s: its shards need %d MB of disk, and %s has %d MB free: name another directory, or another workload", w.Name, need/1e6, at, free/1e6)
+		return fmt.Errorf("workload %s requires %d MB of disk space, but %s has only %d MB free; "+
+			"use a different directory or a smaller workload", w.Name, need/1e6, at, free/1e6)
 	}
 	if free, ok := freeMemory(); ok && free < need+int64(size) {
-		return fmt.Errorf("workload %s: it needs %d MB of memory, and %d MB are free: take another workload", w.Name, (need+int64(size))/1e6, free/1e6)
+		return fmt.Errorf("workload %s requires %d MB of memory, but only %d MB is available; use a smaller workload",
+			w.Name, (need+int64(size))/1e6, free/1e6)
 	}
 	return nil
 }
@@ -123,7 +125,7 @@ func (d *Data) generate(ctx context.Context, seed uint64) error {
 				}
 			}
 			if d.size > 0 && len(part) != (end-first)*d.size {
-				panic(fmt.Sprintf("workload %s: %d samples have %d bytes, expected %d for each", d.Name, end-first, len(part), d.size))
+				panic(fmt.Sprintf("workload %s: generated %d samples totaling %d bytes, expected %d bytes per sample", d.Name, end-first, len(part), d.size))
 			}
 			parts[k] = part
 			return nil
@@ -255,7 +257,8 @@ func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) er
 				want = d.images[sample%photos]
 			}
 			if got := columns[i].Row(k).Data; !bytes.Equal(got, want) {
-				return fmt.Errorf("workload %s: step %d of epoch %d: column %s of sample %d, row %d of the batch, is not what was written: it has %d bytes and begins with % x, want %d and % x",
+				return fmt.Errorf("workload %s: step %d of epoch %d: data mismatch in column %s of sample %d (batch row %d): "+
+					"got %d bytes starting with % x, want %d bytes starting with % x",
 					d.Name, step.Index, step.Epoch, f.Name, sample, k, len(got), got[:min(8, len(got))], len(want), want[:min(8, len(want))])
 			}
 		}

@@ -46,7 +46,7 @@ func All() []Workload {
 			samples: tokens(func(*rand.Rand) int { return longest }),
 		},
 		{
-			Name: "ragged", About: "16 to 2048 int32, half of them fewer than 245", Rows: 50_000, Batch: 32,
+			Name: "ragged", About: "16 to 2048 int32, with a median length of 245", Rows: 50_000, Batch: 32,
 			Fields:  []batch.Field{{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}},
 			samples: tokens(func(r *rand.Rand) int { return min(max(16, int(math.Exp(5.5+r.NormFloat64()))), longest) }),
 			mean:    4 * 390,
@@ -57,12 +57,12 @@ func All() []Workload {
 			samples: pixels(28*28, func(row []byte, class uint32) []byte { return append(row, byte(class%10)) }),
 		},
 		{
-			Name: "table", About: "a label, 13 float32 and 26 int32 in 40 columns, as in Criteo's logs of clicks", Rows: 500_000, Batch: 2048,
+			Name: "table", About: "a label, 13 float32 and 26 int32 in 40 columns, as in the Criteo click logs", Rows: 500_000, Batch: 2048,
 			Fields:  clickFields(),
 			samples: clicks,
 		},
 		{
-			Name: "grouped", About: "the samples of table with their numbers in 3 columns", Rows: 500_000, Batch: 2048,
+			Name: "grouped", About: "the same samples as the table workload, grouped into 3 columns", Rows: 500_000, Batch: 2048,
 			Fields: []batch.Field{
 				{Name: "label", Type: batch.Int32},
 				{Name: "i", Type: batch.Float32, Shape: []int{len(missingNumbers)}},
@@ -71,7 +71,7 @@ func All() []Workload {
 			samples: clicks,
 		},
 		{
-			Name: "jpeg", About: "files of 500×375 pixels, about 110 KB, of which the middle becomes 224×224×3 uint8", Rows: 2048, Batch: 16,
+			Name: "jpeg", About: "500×375 JPEG files of about 110 KB, center-cropped to 224×224×3 uint8", Rows: 2048, Batch: 16,
 			Fields:  []batch.Field{{Name: "label", Type: batch.Int32}, {Name: "image", Type: batch.Uint8, Shape: []int{-1}}},
 			Decoder: &images.Decoder{Column: "image", Height: 224, Width: 224, Crop: images.Center(256)},
 			samples: files,

@@ -30,7 +30,7 @@ const (
 )
 
 func main() {
-	stop := flag.Int("stop", 0, "end after this many steps of the run, as if it was killed")
+	stop := flag.Int("stop", 0, "stop after this many total steps, to simulate a killed run")
 	gpu := flag.Bool("gpu", backend.DefaultGPU, "train on GPUs")
 	flag.Parse()
 	ctx := context.Background()

@@ -26,8 +26,8 @@ import (
 )
 
 var (
-	size   = flag.Int("size", 224, "height and width of the net's input")
-	epochs = flag.Int("epochs", 2, "epochs of each stage")
+	size   = flag.Int("size", 224, "height and width of the model's input")
+	epochs = flag.Int("epochs", 2, "number of epochs per stage")
 	out    = flag.String("out", "finetuned", "directory for checkpoints")
 )
 
@@ -43,7 +43,7 @@ func main() {
 
 func run(ctx context.Context, weightsFile, dir string) error {
 	if _, err := os.Stat(*out); err == nil {
-		return fmt.Errorf("%s exists: name a new directory with -out", *out)
+		return fmt.Errorf("%s already exists; specify a new directory with -out", *out)
 	}
 	weights, err := checkpoint.ReadFile(weightsFile)
 	if err != nil {

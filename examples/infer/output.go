@@ -92,7 +92,7 @@ func (o *output) rollBack() error {
 	}
 	for rank := len(o.saved.Sizes); rank < o.group.Size(); rank++ {
 		if _, err := os.Stat(rankFile(o.dir, rank)); err == nil {
-			return fmt.Errorf("%s exists, but %s doesn't list it; use an empty output directory", rankFile(o.dir, rank), checkpointName)
+			return fmt.Errorf("file %s exists but is not listed in %s; use an empty output directory", rankFile(o.dir, rank), checkpointName)
 		}
 		o.saved.Sizes = append(o.saved.Sizes, 0)
 	}

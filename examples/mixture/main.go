@@ -77,7 +77,7 @@ func run(j job, steps int) (all step, err error) {
 	for i := range steps * j.World {
 		var s step
 		if err := ranks[i%j.World].Decode(&s); err == io.EOF {
-			return all, errors.New("a rank has ended early")
+			return all, errors.New("a rank exited unexpectedly")
 		} else if err != nil {
 			return all, err
 		}
@@ -117,7 +117,7 @@ func compare() error {
 		return err
 	}
 	if !slices.Equal(slices.Concat(killed.Tokens, resumed.Tokens), whole.Tokens) {
-		return errors.New("the resumed run has read other tokens")
+		return errors.New("the tokens of the resumed run do not match those of the uninterrupted run")
 	}
 	fmt.Printf("killed 2 ranks after step %d, resumed on 3: all %d tokens are the same\n", killed.Cursor.Step, len(whole.Tokens))
 	return nil

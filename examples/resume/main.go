@@ -71,7 +71,7 @@ func show() error {
 		case r.kill == "":
 			fmt.Printf("on %d: to the end\n", r.ranks)
 		case err == nil:
-			return fmt.Errorf("the run on %d ranks survived the kill of %s", r.ranks, r.kill)
+			return fmt.Errorf("the run on %d ranks succeeded, but should have been killed at rank:epoch:step %s", r.ranks, r.kill)
 		default:
 			who, at, _ := strings.Cut(r.kill, ":")
 			fmt.Printf("on %d: rank %s killed with SIGKILL at epoch:step %s\n", r.ranks, who, at)
@@ -87,11 +87,11 @@ func show() error {
 	}
 	for step, samples := range want {
 		if !slices.Equal(got[step], samples) {
-			return fmt.Errorf("epoch:step %s: the killed run read %v, the other %v", step, got[step], samples)
+			return fmt.Errorf("epoch:step %s: the resumed run read samples %v, but the uninterrupted run read %v", step, got[step], samples)
 		}
 	}
 	if len(got) != len(want) {
-		return fmt.Errorf("the killed run made %d steps, the other %d", len(got), len(want))
+		return fmt.Errorf("the resumed run has %d steps, but the uninterrupted run has %d", len(got), len(want))
 	}
 	fmt.Printf("compared %d samples in %d global steps: all equal (%d steps were done again after a kill)\n", epochs*rows, len(want), again)
 	return nil

@@ -43,7 +43,7 @@ func load(dir string) (sampler.Cursor, error) {
 	for _, checkpoint := range slices.Backward(checkpoints) {
 		var step, world int
 		if _, err := fmt.Sscanf(checkpoint.Name(), checkpointName, &step, &world); err != nil {
-			return sampler.Cursor{}, fmt.Errorf("%s is no checkpoint: %w", checkpoint.Name(), err)
+			return sampler.Cursor{}, fmt.Errorf("invalid checkpoint name %s: %w", checkpoint.Name(), err)
 		}
 		cursor, err := join(filepath.Join(dir, checkpoint.Name()), world)
 		if !errors.Is(err, fs.ErrNotExist) {

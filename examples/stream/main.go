@@ -79,7 +79,7 @@ func compare(paths []string) error {
 	for _, part := range []map[int][]int64{killed, resumed} {
 		for index, tokens := range part {
 			if !slices.Equal(tokens, whole[index]) {
-				return fmt.Errorf("step %d has other tokens", index)
+				return fmt.Errorf("the tokens at step %d do not match those of the uninterrupted run", index)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func run(j job, dir string, world, killAt int) (map[int][]int64, error) {
 		ranks.Go(cmd.Run)
 	}
 	if err := ranks.Wait(); err != nil && killAt == 0 {
-		return nil, fmt.Errorf("a rank has failed: %w", err)
+		return nil, fmt.Errorf("a rank failed: %w", err)
 	}
 	tokens := map[int][]int64{}
 	for rank := range printed {

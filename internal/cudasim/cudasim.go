@@ -130,7 +130,7 @@ func Detector(name string, on bool) (restore func()) {
 	}
 	was := set(on)
 	if was < 0 {
-		panic("cudasim: there is no detector " + name)
+		panic("cudasim: unknown detector " + name)
 	}
 	return func() { set(was == 1) }
 }
@@ -140,11 +140,11 @@ func Detector(name string, on bool) (restore func()) {
 func Main(m *testing.M) int {
 	code := m.Run()
 	for _, v := range Violations() {
-		os.Stderr.WriteString("cudasim: unexpected: " + v + "\n")
+		os.Stderr.WriteString("cudasim: unexpected violation: " + v + "\n")
 		code = 1
 	}
 	if live := Now().Live(); live != "" {
-		os.Stderr.WriteString("cudasim: left behind: " + live + "\n")
+		os.Stderr.WriteString("cudasim: leaked resources: " + live + "\n")
 		code = 1
 	}
 	return code

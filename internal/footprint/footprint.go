@@ -27,7 +27,7 @@ type Chunk struct {
 }
 
 // Slow is the problem of a cache that evicts chunks before they are read to their end.
-const Slow = "reading is slow, since the cache has no room for the shards that this machine reads at the same time"
+const Slow = "reading is slow because the cache is too small for the shards that this machine reads concurrently"
 
 // Refusal is the error of a table whose first steps don't fit into the cache.
 type Refusal struct{ Problem, Advice string }

@@ -3,6 +3,7 @@ package torchrand
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 )
 
 // The size of what torch.Generator.get_state returns, and the offsets of its fields.
@@ -18,11 +19,11 @@ const (
 // SetState makes the generator go on from a result of torch.Generator.get_state. Drawn starts at 0.
 func (m *MT19937) SetState(state []byte) error {
 	if len(state) != stateSize {
-		return errors.New("torchrand: the state of the generator has an unknown size")
+		return fmt.Errorf("torchrand: invalid random number generator state: expected %d bytes, but got %d", stateSize, len(state))
 	}
 	left := int(binary.NativeEndian.Uint32(state[leftOffset:])) - 1
 	if left < 0 || left > words {
-		return errors.New("torchrand: the state of the generator has no valid position")
+		return errors.New("torchrand: invalid random number generator state: the position is out of range")
 	}
 	for k := range words {
 		word := uint32(binary.NativeEndian.Uint64(state[wordsOffset+k*bytesOfStateWord:]))

@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	errLengths = errors.New("the fields of its structs have lists of different lengths")
-	errShapes  = errors.New("one of its fields has both a value and fields")
+	errLengths = errors.New("cannot assemble a list of structs: the fields have different lengths")
+	errShapes  = errors.New("cannot assemble a struct: a field has both a value and nested fields")
 )
 
 // Joined is a nested value that is put together from the flat columns of its fields.

@@ -20,7 +20,7 @@ func (b *Buffer) Parse(text []byte) error {
 func (p *parser) all() error {
 	size := len(p.text)
 	if !p.value(0) || len(bytes.TrimSpace(p.text)) > 0 {
-		return fmt.Errorf("the text isn't JSON at byte %d", size-len(p.text))
+		return fmt.Errorf("invalid JSON at byte %d", size-len(p.text))
 	}
 	return nil
 }

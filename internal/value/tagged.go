@@ -38,7 +38,7 @@ func (b *Buffer) ParseTagged(text []byte, fields Fields) {
 	p := parser{to: b, text: text, tagged: true, fields: fields}
 	if err := p.all(); err != nil {
 		*b = (*b)[:begin]
-		b.Add(Bad, []byte(err.Error()+", or refers to a column that the file lacks"))
+		b.Add(Bad, []byte(err.Error()+", or the value refers to a column that is missing from the file"))
 	}
 }
 

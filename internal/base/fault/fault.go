@@ -27,10 +27,10 @@ const (
 )
 
 // ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
-var ErrWarned = errors.New("it has a warning")
+var ErrWarned = errors.New("error was already reported as a warning")
 
 // ErrIncomplete is matched by the error for a sample of an archive that lacks a file.
-var ErrIncomplete = errors.New("the sample has no value")
+var ErrIncomplete = errors.New("the sample is missing a value")
 
 // Error is an error with a kind. It has the text of Err.
 type Error struct {
@@ -84,4 +84,4 @@ func KindOf(err error) Kind {
 }
 
 // ErrShortened marks a saved position that lies beyond the end of its file.
-var ErrShortened = errors.New("the file or the options have changed")
+var ErrShortened = errors.New("the file or the read options have changed since the state was saved")

@@ -42,7 +42,7 @@ func (s *Reader) Object(member func(name string) error) error {
 		}
 		name, _ := t.(string)
 		if seen[name] {
-			return fmt.Errorf("malformed: an object has the name %q twice", name)
+			return fmt.Errorf("malformed JSON: duplicate object key %q", name)
 		}
 		seen[name] = true
 		return member(name)
@@ -57,7 +57,7 @@ func (s *Reader) each(open json.Delim, kind string, next func() error) error {
 	case err != nil:
 		return err
 	case t != open:
-		return fmt.Errorf("malformed: not a JSON %s, but %v", kind, t)
+		return fmt.Errorf("malformed JSON: expected a JSON %s, but got %v", kind, t)
 	}
 	for {
 		s.in.N = maxValue
@@ -101,7 +101,7 @@ func (s *Reader) End() error {
 	case err != nil:
 		return s.explain(err)
 	default:
-		return fmt.Errorf("malformed: %v after the end", t)
+		return fmt.Errorf("malformed JSON: unexpected %v after the top-level value", t)
 	}
 }
 
@@ -112,8 +112,8 @@ func (s *Reader) token() (json.Token, error) {
 }
 
 var (
-	errShort = errors.New("malformed: it is truncated")
-	errLong  = fmt.Errorf("malformed: a value of more than %d bytes", maxValue)
+	errShort = errors.New("malformed JSON: the input is truncated")
+	errLong  = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValue)
 )
 
 // explain returns a clear error for an error of the decoder.
@@ -123,7 +123,7 @@ func (s *Reader) explain(err error) error {
 	case err == nil || reading:
 		return err
 	case !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("malformed: %w", err)
+		return fmt.Errorf("malformed JSON: %w", err)
 	case s.in.N == 0:
 		return errLong
 	}

@@ -58,7 +58,7 @@ func New(target string) (*Dir, error) {
 		}
 		d.unlock()
 	}
-	return nil, fmt.Errorf("%s: other processes keep removing the temporary directory", target)
+	return nil, fmt.Errorf("cannot create %s: its temporary directory was repeatedly removed by other processes", target)
 }
 
 // removeAbandoned removes directories that New created with the prefix and that no
@@ -114,7 +114,8 @@ func (d *Dir) move(target string) error {
 		return err
 	}
 	if d.Volatile { // other processes take a directory of the cache for complete
-		return fmt.Errorf("the file system of %s can't rename a directory (%v), like many mounts of buckets: set SHARDFEED_CACHE to a directory on a local disk", target, cause(err))
+		return fmt.Errorf("cannot create %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
+			"set SHARDFEED_CACHE to a directory on a local disk", target, cause(err))
 	}
 	_ = d.unlock() // a mount may keep an open file that was removed under a hidden name
 	err = Move(d.Name, target)

@@ -21,7 +21,7 @@ const lockName = ".lock"
 // keeps its locks until its memory is freed. Tests change it.
 var lockTimeout = 2 * time.Second
 
-var errReplaced = errors.New("another process has replaced the lock file")
+var errReplaced = errors.New("the lock file was replaced by another process")
 
 // locks contains the lock files of this process. Its mutex isn't held during a call to a file system,
 // since one mount that hangs would block the locks on all others.
@@ -130,7 +130,7 @@ func isAt(f *os.File, path string) bool {
 // it.
 func acquire(path string) (*os.File, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file: remove it", path)
+		return nil, fmt.Errorf("lock file %s is not a regular file; remove it", path)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666) // NFS only locks files that are open for writing
 	if errors.Is(err, fs.ErrPermission) {
@@ -175,7 +175,7 @@ func replace(f *os.File, path string) error {
 }
 
 func unwritable(path string, err error) error {
-	return fmt.Errorf("%s cannot be written: %w: use another directory", filepath.Dir(path), err)
+	return fmt.Errorf("cannot write to directory %s: %w; use a different directory", filepath.Dir(path), err)
 }
 
 // claim locks f, the open file at path.
@@ -187,9 +187,9 @@ func claim(f *os.File, path string) error {
 		text := make([]byte, 200)
 		n, _ := f.ReadAt(text, 0)
 		who := cmp.Or(strings.TrimSpace(string(text[:n])), "unknown")
-		return fmt.Errorf("%s is in use: %w (%q): wait until it ends, or use another directory", dir, ErrBusy, who)
+		return fmt.Errorf("directory %s is in use: %w (%q); wait for that process to exit, or use a different directory", dir, ErrBusy, who)
 	case err != nil:
-		return fmt.Errorf("%s is on a file system without locks: %w", dir, err)
+		return fmt.Errorf("%s is on a file system that does not support locking: %w", dir, err)
 	case !isAt(f, path):
 		return errReplaced
 	}

@@ -38,10 +38,11 @@ func Check(target string) error {
 	// Linux compares the mounts before it looks for the file, so this changes nothing.
 	err = rename(filepath.Join(d.Name, "none"), filepath.Join(target, "none"))
 	if info, _ := os.Lstat(target); info != nil && info.IsDir() && errors.Is(err, syscall.EXDEV) {
-		return fmt.Errorf("can't write to %s, since the output would replace this mount point: name a new directory inside it", target)
+		return fmt.Errorf("cannot write to %s: the output would replace a mount point; specify a new directory inside it", target)
 	}
 	if err := d.tryRename(1); cannotRename(err) {
-		return fmt.Errorf("can't write to %s, since its file system can't rename a directory (%v), like many mounts of buckets: write to a local disk, and copy or upload the result; for gcsfuse, you can also set --rename-dir-limit", target, cause(err))
+		return fmt.Errorf("cannot write to %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
+			"write to a local disk and copy or upload the result, or mount gcsfuse with --rename-dir-limit", target, cause(err))
 	}
 	return nil
 }
@@ -72,7 +73,7 @@ func RenameInside(from, to string) error {
 }
 
 func refusal(dir string, err error) error {
-	return fmt.Errorf("the file system of %s can't rename a directory (%v), like many mounts of buckets; "+
+	return fmt.Errorf("%s is on a file system that cannot rename directories (%v), which is common for mounted buckets; "+
 		"use a local disk or a network file system such as NFS, or mount gcsfuse with --rename-dir-limit=1000", dir, cause(err))
 }
 
@@ -95,7 +96,7 @@ func cause(err error) string {
 	if link, ok := errors.AsType[*os.LinkError](err); ok {
 		err = link.Err
 	}
-	return fmt.Sprintf("it answers %q", err)
+	return fmt.Sprintf("failed with %q", err)
 }
 
 // Move renames a directory. If the file system refuses, Move moves each file, which isn't atomic.
@@ -108,7 +109,8 @@ func Move(from, to string) error {
 		return err
 	}
 	if err := moveFiles(from, to); err != nil {
-		return fmt.Errorf("the file system of %s can't rename a directory or its files (%v): %w in %s: move them yourself, and write to a local disk next time", to, cause(err), ErrKept, from)
+		return fmt.Errorf("cannot create %s: the file system cannot rename directories or files (%v): %w in %s; "+
+			"move the files manually, and write to a local disk next time", to, cause(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // it has only empty directories
 	return nil

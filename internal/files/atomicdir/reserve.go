@@ -26,7 +26,7 @@ func Reserve(dir string) (release func() error, err error) {
 	locks.Lock()
 	if slices.ContainsFunc(reserved, same) {
 		locks.Unlock()
-		return nil, fmt.Errorf("%s is in use by another run in this process: wait until it ends, or use another directory", dir)
+		return nil, fmt.Errorf("directory %s is in use by another run in this process; wait for that run to finish, or use a different directory", dir)
 	}
 	reserved = append(reserved, info)
 	locks.Unlock()

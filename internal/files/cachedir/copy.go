@@ -44,7 +44,8 @@ func (c Copy) Store(ctx context.Context, save func(dir string) error) (data stri
 		defer Pin(data)()
 		warn := func(message string) { warnings = append(warnings, message) }
 		if errors.Is(useErr, ErrDamaged) {
-			warn(fmt.Sprintf("the cached file %v, so the dataset is copied again: if the machine hasn't crashed, check that disk", useErr))
+			warn(fmt.Sprintf("copying the dataset again because the cache failed verification: %v; "+
+				"unless the machine crashed recently, check the disk for errors", useErr))
 		}
 		return c.build(data, save, warn)
 	})
@@ -67,7 +68,9 @@ func (c Copy) build(data string, save func(dir string) error, warn func(string))
 		if room.Bytes >= c.Bytes { // the copy would fit, but other data is in use
 			room.Bytes = c.Bytes - excess
 		}
-		warn(fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), account.ledger.root, room))
+		warn(fmt.Sprintf("copying the dataset requires about %s, but the space available in cache %s is %s; "+
+			"increase SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a directory on a larger disk",
+			disk.FormatSize(c.Bytes), account.ledger.root, room))
 	}
 	return writeCopy(data, save)
 }

@@ -46,7 +46,8 @@ func explain(entry string, err error) error {
 	inEntry := func(name string) bool { return strings.HasPrefix(Absolute(name), Absolute(entry)) }
 	if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && e.Err == syscall.EACCES {
 		if info, missing := os.Stat(entry); missing == nil {
-			return fmt.Errorf("%w: ask user %d, who owns this part of the cache, to run `chmod -R g+rwX %s` and to use umask 002, or set SHARDFEED_CACHE to another directory", err, owner(info), entry)
+			return fmt.Errorf("%w; ask user %d, who owns this cache entry, to run `chmod -R g+rwX %s` and to use umask 002, "+
+				"or set SHARDFEED_CACHE to a different directory", err, owner(info), entry)
 		}
 	}
 	var operation string
@@ -57,7 +58,8 @@ func explain(entry string, err error) error {
 	} else {
 		return err
 	}
-	return fmt.Errorf("the file system of the cache %s refuses the operation %s, as mounted buckets do: set SHARDFEED_CACHE to a directory on a local disk: %w", filepath.Dir(entry), operation, err)
+	return fmt.Errorf("cache %s is on a file system that does not support the %s operation, which is common for mounted buckets: %w; "+
+		"set SHARDFEED_CACHE to a directory on a local disk", filepath.Dir(entry), operation, err)
 }
 
 // BuildLock is the name of the lock for building a whole entry.
@@ -148,7 +150,8 @@ func (l Lock) tryOnce() (unlock func(), err error) {
 		return nil, err
 	}
 	if noLocks && runtime.GOOS == "linux" {
-		l.warn(fmt.Sprintf("the cache %s is on a file system without locks, so each process fetches the shards by itself: set SHARDFEED_CACHE to a directory on a local disk", l.root()))
+		l.warn(fmt.Sprintf("cache %s is on a file system that does not support locking, so each process fetches the shards separately; "+
+			"set SHARDFEED_CACHE to a directory on a local disk", l.root()))
 	}
 	return func() {
 		atomicdir.RemoveLocked(l.Dir)

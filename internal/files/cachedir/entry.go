@@ -64,7 +64,7 @@ type Entry struct {
 func List(root string) (entries []Entry, err error) {
 	all, err := os.ReadDir(root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("shards: can't read the cache: %w", err)
+		return nil, fmt.Errorf("shards: cannot read the cache directory: %w", err)
 	}
 	for _, d := range all {
 		if e, ok := entryAt(filepath.Join(root, d.Name())); ok {
@@ -146,7 +146,7 @@ func (e Entry) Remove() error {
 		release, busy := tryFlock(filepath.Join(e.Dir, tagName), false)
 		defer release()
 		if busy {
-			return fmt.Errorf("%s is in use: remove it when its Loader is closed", e.Dir)
+			return fmt.Errorf("cannot remove %s while it is in use; close the Loader that reads it first", e.Dir)
 		}
 	}
 	c := e.list(e.Dir)
@@ -206,7 +206,7 @@ func ChunkFiles(dir string) []string { return chunkLayout.List(dir).Files }
 // RemoveChunk removes a decoded chunk, so that it can be decoded again.
 func RemoveChunk(dir string) error {
 	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
-		return fmt.Errorf("%s is a link or a file that shardfeed didn't make: move it out of the cache", filepath.Dir(dir))
+		return fmt.Errorf("%s is a link or file that was not created by shardfeed; move it out of the cache directory", filepath.Dir(dir))
 	}
 	return chunkLayout.Vacate(dir)
 }

@@ -59,7 +59,7 @@ func (h *lockHolder) check(busy error) error {
 	}
 	why := busy.Error()
 	if h.pid != 0 {
-		why = fmt.Sprintf("process %d, which is stopped and blocks a part of the cache %s", h.pid, h.lock.root())
+		why = fmt.Sprintf("process %d, which is suspended and holds a lock in cache %s", h.pid, h.lock.root())
 	}
 	if h.lock.Waiting != nil {
 		h.lock.Waiting(why)
@@ -69,13 +69,13 @@ func (h *lockHolder) check(busy error) error {
 		return nil
 	}
 	h.stalled.For(why)
-	advice := fmt.Sprintf("continue it with kill -CONT %d, or end it", h.pid)
+	advice := fmt.Sprintf("resume the process with kill -CONT %d, or terminate it", h.pid)
 	if timeout := cmp.Or(h.lock.Timeout, stoppedTimeout); h.stoppedFor >= timeout {
-		return fmt.Errorf("gave up after waiting %v for %s: %s, or raise Options.Timeout", timeout, why, advice)
+		return fmt.Errorf("timed out after %v waiting for %s; %s, or increase Options.Timeout", timeout, why, advice)
 	}
 	if h.stoppedFor >= stoppedWarning && !h.warned {
 		h.warned = true
-		h.lock.warn(fmt.Sprintf("waiting for %s: %s", why, advice))
+		h.lock.warn(fmt.Sprintf("waiting for %s; %s", why, advice))
 	}
 	return nil
 }

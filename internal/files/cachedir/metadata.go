@@ -51,7 +51,7 @@ func readFile(name string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() || info.Size() > 256<<20 {
-		return nil, fmt.Errorf("%s is not a file of the cache", name)
+		return nil, fmt.Errorf("invalid cache file %s: must be a regular file of at most 256 MiB", name)
 	}
 	return os.ReadFile(name)
 }

@@ -21,13 +21,13 @@ var (
 func Root(option string) (string, error) {
 	if dir := disk.WithHome(cmp.Or(option, os.Getenv("SHARDFEED_CACHE"))); dir != "" {
 		if err := disk.CheckOutput(dir); err != nil {
-			return "", fmt.Errorf("shards: the directory of the cache, as in SHARDFEED_CACHE: %w", err)
+			return "", fmt.Errorf("shards: invalid cache directory (from SHARDFEED_CACHE or the cache option): %w", err)
 		}
 		return dir, nil
 	}
 	user, err := disk.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("shards: no cache directory for decoded data: %w: set SHARDFEED_CACHE", err)
+		return "", fmt.Errorf("shards: cannot determine the default cache directory: %w; set SHARDFEED_CACHE", err)
 	}
 	if !onNetwork(user) { // reading random rows over a network is slow
 		return filepath.Join(user, "shardfeed", "data"), nil
@@ -77,11 +77,11 @@ func CheckWritable(root string) error {
 }
 
 func unwritable(root string, err error) error {
-	advice := "set SHARDFEED_CACHE to another directory"
+	advice := "set SHARDFEED_CACHE to a different directory"
 	if info, missing := os.Stat(root); missing == nil && errors.Is(err, fs.ErrPermission) && info.Mode().Perm() == 0o700 && root != fallback() {
-		advice += fmt.Sprintf(", or ask its owner, user %d, to share it with chmod", owner(info))
+		advice += fmt.Sprintf(", or ask the cache's owner (user %d) to grant you access with chmod", owner(info))
 	}
-	return fmt.Errorf("can't write the cache %s: %w: %s", root, err, advice)
+	return fmt.Errorf("cannot write to cache directory %s: %w; %s", root, err, advice)
 }
 
 // makePrivate checks that a directory belongs to the user, and closes it to others.
@@ -92,10 +92,10 @@ func makePrivate(dir string, uid int) error {
 		return err
 	}
 	if !info.IsDir() {
-		return errors.New("it is a symbolic link")
+		return errors.New("the directory is a symbolic link")
 	}
 	if owner(info) != uid {
-		return fmt.Errorf("it belongs to user %d", owner(info))
+		return fmt.Errorf("the directory is owned by a different user (uid %d)", owner(info))
 	}
 	if info.Mode().Perm() != 0o700 {
 		if err := os.Chmod(dir, 0o700); err != nil {
@@ -105,7 +105,7 @@ func makePrivate(dir string, uid int) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && owner(info) != uid {
-			return fmt.Errorf("%q in it belongs to user %d", e.Name(), owner(info))
+			return fmt.Errorf("directory entry %q is owned by a different user (uid %d)", e.Name(), owner(info))
 		}
 	}
 	return err
@@ -119,7 +119,7 @@ func Limit(option int64) (int64, error) {
 	}
 	limit, err := disk.ParseSize(text)
 	if err != nil {
-		return 0, fmt.Errorf("shards: the size of the cache: %w", err)
+		return 0, fmt.Errorf("shards: cannot parse SHARDFEED_CACHE_SIZE: %w", err)
 	}
 	return limit, nil
 }

@@ -27,7 +27,7 @@ var (
 	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
 )
 
-var errNoRoom = errors.New("the cache has no room for a row-wise copy")
+var errNoRoom = errors.New("not enough cache space for a row-major copy of the data")
 
 // Rows describes a row-wise copy of local Arrow files. Readers can do without it, so it never
 // exceeds the budget, and evicts only other row-wise copies.

@@ -32,7 +32,7 @@ const (
 )
 
 // ErrDamaged is the error for a file of the cache that differs from what was written.
-var ErrDamaged = errors.New("is damaged")
+var ErrDamaged = errors.New("is corrupt")
 
 // Tests replace these.
 var (

@@ -64,7 +64,7 @@ func (b Budget) String() string {
 	if b.Reserve == 0 {
 		return text
 	}
-	return fmt.Sprintf("%s (it leaves a reserve of %s free on its disk)", text, disk.FormatSize(b.Reserve))
+	return fmt.Sprintf("%s (after reserving %s of free disk space)", text, disk.FormatSize(b.Reserve))
 }
 
 // HasRoomFor reports whether some bytes fit into the budget, with a margin for estimates and for other data.

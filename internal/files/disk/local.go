@@ -20,7 +20,8 @@ var (
 	joinedURL = lazy.Regexp(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
 )
 
-const lostSlash = "it has lost a slash, or become part of a local path: give it as text, and not through a path library"
+const lostSlash = "the URL is missing a slash or was joined to a local path, " +
+	"so pass it as a plain string instead of using a path library"
 
 // commonSchemes returns all spellings of the schemes that can be read, and a few that can't.
 func commonSchemes() []string {
@@ -35,13 +36,13 @@ func commonSchemes() []string {
 // CheckOutput returns an error if the name of a file or directory to write is a URL. The system
 // would take s3://bucket for a local directory called "s3:".
 func CheckOutput(name string) error {
-	return checkLocal(name, "name a local path or a mounted file system, and upload the result afterwards")
+	return checkLocal(name, "specify a path on a local or mounted file system, and upload the result afterwards")
 }
 
 // CheckTarget is CheckOutput for tables and indexes, which can also be written to an object store.
 func CheckTarget(name string) error {
 	if scheme.IsStore(name) && strings.HasSuffix(name, "://") { // without its last slash, it would be a local path
-		return checkLocal(name, "name a bucket, and a prefix in it")
+		return checkLocal(name, "specify a bucket and a prefix")
 	}
 	if scheme.IsStore(name) {
 		return nil
@@ -53,7 +54,7 @@ func CheckTarget(name string) error {
 	if s, _ := scheme.Of(url); s.Form != "" {
 		return checkLocal(name, s.Advice(redact.Path(url)))
 	}
-	return checkLocal(name, "name a local path, or a URL that begins with s3://, gs:// or az://")
+	return checkLocal(name, "specify a local path, or a URL that starts with s3://, gs:// or az://")
 }
 
 // ExplainMissing returns err, which is about a missing local path. If that path was made from a URL,
@@ -63,7 +64,7 @@ func ExplainMissing(name string, err error) error {
 	if url == "" {
 		return err
 	}
-	return fmt.Errorf("the URL %s was read as a local path: %w: %s", redact.Path(url), fs.ErrNotExist, lostSlash)
+	return fmt.Errorf("URL %s was interpreted as a local path: %w; %s", redact.Path(url), fs.ErrNotExist, lostSlash)
 }
 
 func checkLocal(name, advice string) error {
@@ -72,9 +73,9 @@ func checkLocal(name, advice string) error {
 		return nil
 	}
 	if strings.HasPrefix(strings.ToLower(url), "file:") {
-		advice = "give the path without file://"
+		advice = "specify the path without file://"
 	}
-	return fmt.Errorf("can't write to the URL %s: %s", redact.Path(url), advice)
+	return fmt.Errorf("cannot write to URL %s; %s", redact.Path(url), advice)
 }
 
 // urlIn returns the URL that a name is or was made from, or "".

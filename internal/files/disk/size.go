@@ -13,7 +13,7 @@ func ParseSize(text string) (int64, error) {
 	n, err := strconv.ParseFloat(digits, 64)
 	unit, known := map[string]float64{"": 1, "B": 1, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12}[strings.TrimSpace(text[len(digits):])]
 	if err != nil || !known || !(n*unit >= 1) || n*unit > math.MaxInt64/2 {
-		return 0, fmt.Errorf("%q is not a size: give a number with a unit, such as 500MB or 1.5TB", text)
+		return 0, fmt.Errorf("invalid size %q: must be a positive number with a unit, such as 500MB or 1.5TB", text)
 	}
 	return int64(n * unit), nil
 }

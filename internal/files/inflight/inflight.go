@@ -67,7 +67,7 @@ func New(processes int) (*Limiter, error) {
 	if text := os.Getenv(variable); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return nil, fault.Optionf("%s is %q: use a number from 1 to %d", variable, text, maxRequests)
+			return nil, fault.Optionf("invalid %s value %q: must be an integer from 1 to %d", variable, text, maxRequests)
 		}
 		bound = min(bound, n)
 	}

@@ -67,7 +67,7 @@ func (f Fingerprint) Changes(stored Fingerprint, unset string) (changes []string
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
 		if stored.Plan[key] != f.Plan[key] {
-			changes = append(changes, fmt.Sprintf("%s was %s, and is %s now", key, cmp.Or(stored.Plan[key], unset), cmp.Or(f.Plan[key], unset)))
+			changes = append(changes, fmt.Sprintf("%s changed from %s to %s", key, cmp.Or(stored.Plan[key], unset), cmp.Or(f.Plan[key], unset)))
 		}
 	}
 	if changes != nil { // which also change the hashes
@@ -87,5 +87,5 @@ func StartAgain(dir string) string {
 	if strings.HasPrefix(filepath.Base(dir), ".") {
 		return "remove " + dir + " to start again"
 	}
-	return "name another output"
+	return "specify a different output path"
 }

@@ -47,11 +47,11 @@ func Map(f *os.File) (*File, error) {
 	case size == 0:
 		return &File{version: disk.VersionOf(info)}, nil
 	case size > math.MaxInt:
-		return nil, fmt.Errorf("mmap: %s is too large: it has %d bytes", f.Name(), size)
+		return nil, fmt.Errorf("mmap: file %s is too large to map (%d bytes)", f.Name(), size)
 	default:
 		b, err := mapFile(f, int(size))
 		if err != nil {
-			return nil, fmt.Errorf("mmap: %s, %d bytes: %w", f.Name(), size, explain(err))
+			return nil, fmt.Errorf("mmap: failed to map %s (%d bytes): %w", f.Name(), size, explain(err))
 		}
 		return &File{bytes: b, version: disk.VersionOf(info)}, nil
 	}
@@ -100,7 +100,7 @@ func (m *File) Close() error {
 		return nil
 	}
 	if err := unmapFile(b); err != nil {
-		return fmt.Errorf("mmap: unmap %d bytes: %w", len(b), err)
+		return fmt.Errorf("mmap: failed to unmap %d bytes: %w", len(b), err)
 	}
 	return nil
 }
@@ -155,11 +155,11 @@ func ReadAhead(b []byte, on bool) {
 // about fifty times faster. All pages are present when Anonymous returns.
 func Anonymous(n int) ([]byte, error) {
 	if n < 1 {
-		return nil, fmt.Errorf("mmap: can't allocate %d bytes", n)
+		return nil, fmt.Errorf("mmap: invalid allocation size %d: must be positive", n)
 	}
 	b, err := anonymous(n)
 	if err != nil {
-		return nil, fmt.Errorf("mmap: allocate %d bytes: %w", n, err)
+		return nil, fmt.Errorf("mmap: failed to allocate %d bytes: %w", n, err)
 	}
 	return b, nil
 }
@@ -168,7 +168,7 @@ func Anonymous(n int) ([]byte, error) {
 // fails if the system or its limits don't allow that.
 func Lock(b []byte) error {
 	if err := lock(b); err != nil {
-		return fmt.Errorf("mmap: lock %d bytes: %w", len(b), err)
+		return fmt.Errorf("mmap: failed to lock %d bytes: %w", len(b), err)
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func Lock(b []byte) error {
 // Free frees memory from Anonymous. b must be the whole slice.
 func Free(b []byte) error {
 	if err := free(b); err != nil {
-		return fmt.Errorf("mmap: free %d bytes: %w", len(b), err)
+		return fmt.Errorf("mmap: failed to free %d bytes: %w", len(b), err)
 	}
 	return nil
 }

@@ -27,7 +27,8 @@ func shareOrNot(mmap func(sharing int) error) error {
 		err = mmap(unix.MAP_PRIVATE)
 	}
 	if err == unix.ENODEV {
-		return fmt.Errorf("%w: its file system can't map files into memory: copy the data to a local disk, or open a bucket by its URL; for a file of the cache, set SHARDFEED_CACHE to a local disk", err)
+		return fmt.Errorf("%w: the file system does not support memory mapping; copy the data to a local disk, "+
+			"or open the bucket by its URL; if the file is in the cache, set SHARDFEED_CACHE to a directory on a local disk", err)
 	}
 	return err
 }
@@ -108,7 +109,8 @@ func lock(b []byte) error {
 	var limit unix.Rlimit
 	if errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EAGAIN) {
 		if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) == nil {
-			return fmt.Errorf("%w: RLIMIT_MEMLOCK allows %d bytes: raise it with ulimit -l or LimitMEMLOCK, or grant CAP_IPC_LOCK", err, limit.Cur)
+			return fmt.Errorf("%w: RLIMIT_MEMLOCK is %d bytes; "+
+				"increase it with ulimit -l or LimitMEMLOCK, or grant CAP_IPC_LOCK", err, limit.Cur)
 		}
 	}
 	return err

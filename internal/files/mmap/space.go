@@ -28,9 +28,9 @@ type Space struct {
 
 var (
 	// ErrFull is the error of Load if too many files are mapped.
-	ErrFull = errors.New("too many files are in use at once: take fewer rows at once, or raise vm.max_map_count")
+	ErrFull = errors.New("too many files are memory-mapped; read fewer rows at a time, or increase vm.max_map_count")
 	// ErrChanged is the error of Load if the file was changed.
-	ErrChanged = errors.New("the file was cut short or replaced after it was opened")
+	ErrChanged = errors.New("the file was truncated or replaced after it was opened")
 )
 
 // NewSpace reserves addresses for the files. It maps at most limit() of them at
@@ -46,7 +46,7 @@ func NewSpace(files []string, limit func() int) (*Space, error) {
 	}
 	all, err := reserve(max(size, 1))
 	if err != nil {
-		return nil, fmt.Errorf("mmap: %d bytes of addresses for %d files: %w", size, len(files), err)
+		return nil, fmt.Errorf("mmap: failed to reserve %d bytes of address space for %d files: %w", size, len(files), err)
 	}
 	return &Space{limit: limit, all: all}, nil
 }

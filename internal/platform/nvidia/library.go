@@ -32,7 +32,7 @@ func Open(path string, functions ...string) (*Library, error) {
 	l := &Library{Path: path, handle: handle}
 	for _, name := range functions {
 		if l.Address(name) == 0 {
-			return nil, fmt.Errorf("%s: it has no function %s: it is too old, or another library", path, name)
+			return nil, fmt.Errorf("%s: function %s not found; the library is too old or is not the expected library", path, name)
 		}
 	}
 	return l, nil

@@ -7,7 +7,7 @@ import "errors"
 // Supported reports whether this build can load libraries.
 const Supported = false
 
-var errUnsupported = errors.New("GPUs need Linux on amd64 or arm64, and a build without the tag static or noopenblas")
+var errUnsupported = errors.New("GPU support requires Linux on amd64 or arm64, and a build without the static and noopenblas tags")
 
 func dlopen(string) (uintptr, error) { return 0, errUnsupported }
 

@@ -28,7 +28,7 @@ var All = []Scheme{
 		Patterns:    true,
 		Form:        "s3://bucket/prefix/",
 		Endpoint:    "AWS_ENDPOINT_URL",
-		Credentials: "the variables of AWS",
+		Credentials: "the AWS environment variables",
 	},
 	{
 		Name:        "gs",
@@ -83,11 +83,11 @@ func (s Scheme) NamesAccount(url string) bool {
 
 // Advice says how to write a URL that means the scheme. The URL must have no secrets.
 func (s Scheme) Advice(url string) string {
-	advice := "write " + cmp.Or(s.Form, s.Name+"://")
+	advice := "use " + cmp.Or(s.Form, s.Name+"://")
 	if !s.NamesAccount(url) {
 		return advice
 	}
 	m := containerAtAccount().FindStringSubmatch(url)
 	container, account, path := m[1], m[2], m[3]
-	return fmt.Sprintf("%s without @account, and set %s: here az://%s%s and %s=%s", advice, s.Endpoint, container, path, s.Endpoint, account)
+	return fmt.Sprintf("%s without @account, and set %s (in this case, az://%s%s and %s=%s)", advice, s.Endpoint, container, path, s.Endpoint, account)
 }

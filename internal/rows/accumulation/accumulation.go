@@ -36,12 +36,12 @@ func Parse(order string) (s Shape, optimizer string, err error) {
 		return Shape{Batches: 1}, order, nil
 	}
 	if !strings.HasPrefix(order, name+"1(") {
-		return s, "", fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.16q, which this one doesn't know: upgrade shardfeed", order)
+		return s, "", fmt.Errorf("sampler: the saved state has unsupported format %.16q, written by a newer version of shardfeed; upgrade shardfeed", order)
 	}
 	_, _ = fmt.Sscanf(order, format, &s.Batches, &s.Ranks, &s.Epoch) // the next line checks the result
 	optimizer, ok := strings.CutPrefix(order, s.Order(""))
 	if !ok || s.Batches < 2 || s.Ranks < 1 || s.Epoch < 0 {
-		return Shape{}, "", fmt.Errorf("sampler: the cursor is damaged: its order begins with %.60q", order)
+		return Shape{}, "", fmt.Errorf("sampler: the saved state is corrupt: invalid sampling order %.60q", order)
 	}
 	return s, optimizer, nil
 }

@@ -9,7 +9,7 @@ const maxMultiple = 1 << 24
 // Check fails if a multiple is out of range.
 func Check(multiple int) error {
 	if multiple < 0 || multiple > maxMultiple {
-		return fault.Optionf("shards: Options.PadMultiple is %d: use 1 to %d, or leave it out", multiple, maxMultiple)
+		return fault.Optionf("shards: invalid Options.PadMultiple %d: must be between 1 and %d, or omitted", multiple, maxMultiple)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func Port(t testing.TB) int {
 			return port
 		}
 	}
-	t.Fatal("no port is free")
+	t.Fatal("no free port available")
 	return 0
 }
 

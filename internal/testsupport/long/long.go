@@ -46,6 +46,6 @@ func pick[T any](t *testing.T, variable string, all, some T) T {
 func skipWithout(t testing.TB, variable string) {
 	t.Helper()
 	if os.Getenv(variable) != "1" {
-		t.Skipf("it needs %s=1", variable)
+		t.Skipf("this test requires %s=1", variable)
 	}
 }

@@ -32,7 +32,7 @@ func Private(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(childVariable) != "" {
 		if err := startLoopback(); err != nil {
-			t.Skip("it listens on all interfaces, and its network namespace gets no loopback:", err)
+			t.Skip("this test listens on all interfaces, and loopback cannot be enabled in its network namespace:", err)
 		}
 		return true
 	}
@@ -46,7 +46,7 @@ func Private(t *testing.T) bool {
 	cmd.Stdout = &out
 	cmd.Stderr = &out
 	if err := startInNamespace(cmd); err != nil {
-		t.Skip("it listens on all interfaces, and gets no network namespace:", err)
+		t.Skip("this test listens on all interfaces, and a private network namespace cannot be created:", err)
 	}
 	err := cmd.Wait()
 	// Without the prefix, go test -json would take these lines for its own.
@@ -57,7 +57,7 @@ func Private(t *testing.T) bool {
 	case err == nil && bytes.Contains(log, []byte("| --- SKIP: "+t.Name()+" (")):
 		t.Skipf("%s", log)
 	default:
-		t.Errorf("in its network namespace: %v%s", err, log)
+		t.Errorf("the test failed in its network namespace: %v%s", err, log)
 	}
 	return false
 }

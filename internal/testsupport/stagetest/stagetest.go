@@ -85,27 +85,27 @@ func ending[T any](t *testing.T, how string, at, items int, newStage func(t *tes
 	switch how {
 	case "end":
 		if n != items || last != nil {
-			t.Errorf("%d items and the error %v, want %d and none", n, last, items)
+			t.Errorf("got %d items and error %v, want %d items and no error", n, last, items)
 		}
 	case "break", "panic", "goexit":
 		if n != at || last != nil {
-			t.Errorf("%d items and the error %v before the %s, want %d and none", n, last, how, at)
+			t.Errorf("got %d items and error %v before the %s, want %d items and no error", n, last, how, at)
 		}
 	case "cancel":
 		// If the last body cancels, the loop may already be complete.
 		if !errors.Is(last, context.Canceled) && !(last == nil && at == items-1) {
-			t.Errorf("the error is %v, want %v", last, context.Canceled)
+			t.Errorf("got error %v, want %v", last, context.Canceled)
 		}
 		if n != at+1 {
-			t.Errorf("%d items although the context was cancelled at item %d", n, at)
+			t.Errorf("got %d items, but the context was canceled at item %d", n, at)
 		}
 	case "error":
 		if n != at || !errors.Is(last, ErrInjected) {
-			t.Errorf("%d items and the error %v, want %d and %v", n, last, at, ErrInjected)
+			t.Errorf("got %d items and error %v, want %d items and error %v", n, last, at, ErrInjected)
 		}
 	case "panic below":
 		if n != at || last == nil {
-			t.Errorf("%d items and the error %v, want %d and the panic as an error", n, last, at)
+			t.Errorf("got %d items and error %v, want %d items and the panic reported as an error", n, last, at)
 		}
 	}
 	if stage.Close != nil {
@@ -114,7 +114,7 @@ func ending[T any](t *testing.T, how string, at, items int, newStage func(t *tes
 		}
 	}
 	if left := stage.Left(); left != "" {
-		t.Errorf("left: %s", left)
+		t.Errorf("leaked resources: %s", left)
 	}
 }
 
@@ -127,16 +127,16 @@ func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last 
 		defer close(done)
 		defer func() {
 			if p := recover(); p != nil && (how != "panic" || p != errBody) {
-				t.Errorf("the loop panics: %v", p)
+				t.Errorf("unexpected panic during iteration: %v", p)
 			}
 		}()
 		for v, err := range stage.Epoch(ctx, 0, 0) {
 			if last != nil {
-				t.Errorf("the loop got item %d after the error %v", n, last)
+				t.Errorf("the iterator yielded item %d after error %v", n, last)
 			}
 			if last = err; err != nil {
 				if !reflect.ValueOf(&v).Elem().IsZero() {
-					t.Errorf("the loop got the value %v with the error %v", v, err)
+					t.Errorf("the iterator yielded non-zero value %v together with error %v", v, err)
 				}
 				continue
 			}
@@ -160,4 +160,4 @@ func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last 
 }
 
 // errBody is the value with which the body panics.
-var errBody = errors.New("the body's panic")
+var errBody = errors.New("injected panic in the loop body")

@@ -81,7 +81,7 @@ var azurite = sync.OnceValues(func() (string, error) {
 	}
 	azuriteInput.Close()
 	cmd.Wait()
-	return "", fmt.Errorf("azurite-blob has ended:\n%s", strings.Join(printed, "\n"))
+	return "", fmt.Errorf("azurite-blob exited unexpectedly:\n%s", strings.Join(printed, "\n"))
 })
 
 // AzureSAS returns a SAS token for all containers of AzureAccount. Permissions are letters, such

@@ -41,7 +41,7 @@ func StartVersityGWIn(t testing.TB, root string) (bucket, dir string) {
 func lookPath(t testing.TB, program, install string) string {
 	path, err := exec.LookPath(program)
 	if err != nil {
-		t.Skipf("needs %s: %s", program, install)
+		t.Skipf("this test requires %s; install it with: %s", program, install)
 	}
 	return path
 }
@@ -69,7 +69,7 @@ func runServer(t testing.TB, cmd *exec.Cmd, addr string) {
 		}
 		select {
 		case <-ended:
-			t.Fatalf("%s has ended: %s", cmd.Path, &output)
+			t.Fatalf("%s exited unexpectedly: %s", cmd.Path, &output)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}

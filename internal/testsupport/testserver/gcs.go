@@ -25,7 +25,7 @@ func StartGCS(t testing.TB) string {
 	}
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		t.Fatalf("fake-gcs-server makes no bucket: %s", resp.Status)
+		t.Fatalf("fake-gcs-server failed to create the bucket: %s", resp.Status)
 	}
 	t.Setenv("STORAGE_EMULATOR_HOST", "http://"+addr)
 	return "gs://" + name

@@ -55,7 +55,8 @@ func Widen(old, now Type) (Type, error) {
 	case both.Kind == Tagged || both.Has(Tensor) && items.Kind != Number && items.Kind != Bool && items.Has(Seen):
 		return old, clash(old, now)
 	case items.overflows() && items.Number == batch.Float64:
-		return old, fmt.Errorf("column %q has floats, and the integer %s, which float64 would round: use only integers, or convert it with float()", old.Name, items.Large)
+		return old, fmt.Errorf("column %q mixes floats with the integer %s, which float64 cannot represent exactly; "+
+			"use only integers, or convert the value with float()", old.Name, items.Large)
 	case (items.overflows() || items.Kind == Integer) && items.Has(Sized):
 		return old, clash(old, now)
 	}
@@ -100,10 +101,11 @@ func clash(old, now Type) error {
 	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
 	hasShapes := old.Kind == now.Kind || old.Has(Tensor) || now.Has(Tensor)
 	if hasShapes && isNumeric(a) && isNumeric(b) && len(old.shape()) != len(now.shape()) {
-		const text = "column %q has the shape %v, and %v before: give all rows the same number of axes, as with value[..., None]"
+		const text = "column %q has shape %v, but earlier rows have shape %v; " +
+			"all rows must have the same number of dimensions (add one with value[..., None])"
 		return fmt.Errorf(text, old.Name, now.shape(), old.shape())
 	}
-	return fmt.Errorf("column %q is %s, and %s before: convert one of them", old.Name, now.describe(), old.describe())
+	return fmt.Errorf("column %q is %s, but was %s in earlier rows; convert the values to the same type", old.Name, now.describe(), old.describe())
 }
 
 // shape returns the length of the lists on each level.
@@ -116,7 +118,7 @@ func (t *Type) shape() []int {
 }
 
 var descriptions = map[Kind]string{
-	Bool: "bool", Integer: "an integer beyond 64 bits", Text: "text", Bytes: "bytes", Image: "an image", JSON: "JSON", Tagged: "JSON",
+	Bool: "bool", Integer: "an integer wider than 64 bits", Text: "text", Bytes: "bytes", Image: "an image", JSON: "JSON", Tagged: "JSON",
 	Decimal: "a Decimal", Timestamp: "a datetime", Date: "a date", Time: "a time", Duration: "a timedelta",
 	List: "a list", Map: "a list", Struct: "a dict",
 }

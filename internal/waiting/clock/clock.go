@@ -23,7 +23,7 @@ func Parse(text string) (time.Time, error) {
 	}
 	ago := sinceBoot() - time.Duration(at)
 	if ago < 0 {
-		return time.Time{}, fmt.Errorf("clock: %s is in the future", text)
+		return time.Time{}, fmt.Errorf("clock: timestamp %s is in the future", text)
 	}
 	return time.Now().Add(-ago), nil
 }
