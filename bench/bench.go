@@ -17,12 +17,12 @@ import (
 // Config selects what to measure. The zero Config measures everything except
 // large sizes, separate processes and other systems.
 type Config struct {
-	// Workloads and Measures are names from List. nil means all but the
-	// measures that List marks "only if named". The name scale selects all
-	// measures that start with scale/. If Workloads is set, measures without a
-	// workload run only if Measures names them.
+	// Workloads and Measures select what to run, by the names that List returns.
+	// nil selects everything except the measures that List marks "only if named".
+	// The name "scale" selects all measures that start with "scale/". If Workloads
+	// is set, measures that use no workload run only if they are listed in Measures.
 	Workloads, Measures []string
-	// Time is about how long each comparison takes. 0 means 600 ms.
+	// Time is the approximate duration of each comparison. 0 means 600 ms.
 	Time time.Duration
 	// Seed is the seed of the data and of the sample order.
 	Seed uint64
@@ -31,19 +31,19 @@ type Config struct {
 	// Rows limits the number of samples in a workload, and makes batches
 	// smaller. 0 means no limit.
 	Rows int
-	// Long adds larger sizes to the measures that have several. They take
-	// minutes.
+	// Long adds larger sizes to the measures that run at several sizes. These
+	// runs take minutes.
 	Long bool
 	// Program is a command that calls Rank, to run ranks as processes. If it is
-	// nil, measurements with processes are left out.
+	// nil, measurements that require separate processes are skipped.
 	Program []string
 	// Peers selects other systems as baselines. nil means none.
 	Peers *Peers
-	// Order is the order of the measures remote/ and soak. "" means streaming:auto.
+	// Order is the sampling order for the "remote/" and "soak" measures. "" means "streaming:auto".
 	Order string
-	// Soak has the options of the measure soak.
+	// Soak configures the "soak" measure.
 	Soak Soak
-	// Growth has the options of the measure growth.
+	// Growth configures the "growth" measure.
 	Growth Growth
 	// Progress is called before each measure on each workload. nil means no
 	// progress reports.
@@ -94,8 +94,8 @@ var largeMeasures = []measure{
 	{"growth", "the cost of ten times as many rows, columns, keys or files in JSON Lines, CSV and Parquet; requires python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 
-// Entry describes a workload, a measure or another system. It is a line of a list, and not an entry of
-// the cache.
+// Entry is the name and description of a workload, a measure or a baseline system, as returned by
+// [List] and [Systems]. It is unrelated to cache entries.
 type Entry struct{ Name, About string }
 
 // List returns the workloads and the measures.
@@ -116,8 +116,8 @@ func (c Config) Validate() error {
 	return err
 }
 
-// Run yields each result as soon as it is measured. If something fails, the
-// error comes last.
+// Run runs the selected benchmarks, and yields each result as soon as it is
+// measured. If a benchmark fails, Run yields the error and stops.
 func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 	return func(yield func(Result, error) bool) {
 		work, err := c.plan()

@@ -18,66 +18,67 @@ import (
 
 // Options configure [Measure]. The zero Options read as fast as possible.
 type Options struct {
-	// Time limits the whole measurement. 0 means 50 s. If the data is read quickly, the
-	// measurement takes about a third of that, unless more and more workers help.
+	// Time limits the duration of the whole measurement. 0 means 50 s. If the data loads quickly,
+	// the measurement takes about a third of the limit, unless adding workers keeps improving throughput.
 	Time time.Duration
-	// StepTime is how long the loop holds each batch, as a training step on an accelerator does.
+	// StepTime simulates a training step on an accelerator: each batch is held for this long.
 	StepTime time.Duration
-	// MaxWorkers is the most workers to try, such as the number of connections that a database allows. It
-	// also lowers Config.Workers, and turns Config.AutoWorkers off. 0 means no limit.
+	// MaxWorkers is the maximum number of workers to try, such as a database's connection limit. Setting
+	// it also caps Config.Workers and disables Config.AutoWorkers. 0 means no limit.
 	MaxWorkers int
-	// Progress is called with a short description of each part of the work, if it isn't nil.
+	// Progress, if not nil, is called with a short description of each phase of the measurement.
 	Progress func(doing string)
 }
 
 // Report is the result of [Measure].
 type Report struct {
-	// FirstBatch is the time from the call of open to the first batch, or 0 if none came.
+	// FirstBatch is the time from calling open to receiving the first batch, or 0 if no batch arrived.
 	FirstBatch time.Duration
-	// FirstPass is the speed of the first epoch, or of its beginning if it is long. It is not a pass of a
-	// stream's lane. It includes opening the data and filling the cache, so it can't be compared with Settings.
+	// FirstPass is the speed of the first epoch, or of its beginning if the epoch is long. It includes opening
+	// the dataset and filling the cache, so it is not comparable with Settings. It is unrelated to the
+	// passes of a stream lane.
 	FirstPass Speed
-	// Settings were measured after FirstPass. The first comes from the given Config. Some or all
-	// are missing if the time was too short.
+	// Settings contains the speed of each setting measured after FirstPass, starting with the one in the
+	// Config passed to Measure. Some or all are missing if the time ran out.
 	Settings []Speed
-	// Best is the setting to use: the first of Settings, unless another was clearly faster.
-	// Without Settings, it is FirstPass.
+	// Best is the recommended setting: Settings[0], unless a different one was clearly faster.
+	// If Settings is empty, Best is FirstPass.
 	Best Speed
-	// Note says why settings are missing and what would help, or is "".
+	// Note explains why settings are missing and what to do about it. It is empty otherwise.
 	Note string
 }
 
-// Speed describes a loop with one setting of workers and prefetch.
+// Speed describes the performance of a pipeline with one setting of workers and prefetch depth.
 type Speed struct {
 	Workers, Prefetch int // as in pipeline.Config
 
-	SamplesPerSecond float64 // without padding
-	BytesPerSecond   float64 // of the batches that the loop gets
+	SamplesPerSecond float64 // throughput in samples, excluding padding
+	BytesPerSecond   float64 // throughput in bytes of delivered batches
 	// MedianWait and P99Wait are the median and the 99th percentile of the wait for a batch.
 	MedianWait, P99Wait time.Duration
-	// Busy is the share of the time that the loop spent in Options.StepTime, from 0 to 1.
+	// Busy is the fraction of time spent in the simulated training step (Options.StepTime), from 0 to 1.
 	Busy float64
-	// PeakMemory is the most bytes that the process had in memory, without mapped files.
+	// PeakMemory is the peak memory usage of the process in bytes, excluding memory-mapped files.
 	PeakMemory int64
-	// Stats covers the measured batches. Its method Bottleneck names the stage to improve.
+	// Stats covers the measured batches. Its Bottleneck method identifies the stage to improve.
 	Stats pipeline.Stats
 }
 
-// Measure measures a pipeline with the workers and prefetch of cfg, and with a few other settings.
-// It calls open several times, with cfg and each setting, and closes the pipelines. The method Open
-// of a pipeline.Dataset is such a function.
+// Measure benchmarks a pipeline with the number of workers and the prefetch depth in cfg, and with a few
+// other settings, and reports which is best. It calls open several times, each time with cfg adjusted to
+// one setting, and closes the returned pipelines. You can pass the Open method of a pipeline.Dataset as open.
 //
-// The first epoch fills the caches. Then each setting has two turns, in opposite orders. Each turn
-// reads on from where the last one ended, and uses up the batches that were read ahead before it
-// starts its clock. Small data is read for many epochs. Over a pipeline.Stream, each turn begins
-// with the first row, and must wait for the first rows of all lanes.
+// The first epoch warms up the caches. Measure then runs one trial for each setting, and repeats the trials
+// in reverse order. Each trial continues where the previous one stopped, and consumes the prefetched batches
+// before timing starts. A small dataset is read for many epochs. With a pipeline.Stream, each trial restarts
+// from the first row, and must wait for the first rows of all stream lanes.
 //
-// If the setting with the most workers is the best, Measure doubles them for as long as that helps,
-// up to Options.MaxWorkers. If it must stop sooner, Report.Note says why.
+// If the setting with the most workers is the fastest, Measure keeps doubling the number of workers while
+// throughput improves, up to Options.MaxWorkers. If it has to stop earlier, Report.Note explains why.
 //
-// If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
-// Report of what it has measured so far. If open, Read or Transform ignore the end of their context,
-// Measure returns two seconds later, and their pipeline is closed when they return.
+// If no batch arrives in time, reading fails, or ctx is canceled, Measure returns an error and a
+// partial Report. If open, Read or Transform ignores the cancellation of its context, Measure returns
+// two seconds later, and the pipeline is closed once that call returns.
 func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error), cfg pipeline.Config, opts Options) (Report, error) {
 	if opts.Time < 0 {
 		return Report{}, fmt.Errorf("bench: invalid Options.Time %v: must be a positive duration, such as 30s", opts.Time)

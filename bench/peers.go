@@ -46,11 +46,11 @@ func Systems() []Entry {
 
 // Peers selects the systems to compare with.
 type Peers struct {
-	Names    []string      // from Systems; nil means all
-	Python   string        // an interpreter that has them; "" means the one from bench/peers/setup
-	Patience time.Duration // how long to wait for an answer; 0 means 5 minutes
-	// LeftOut is called if a comparison is left out, with the reason. The
-	// others continue. nil means no reports.
+	Names    []string      // names returned by Systems; nil means all
+	Python   string        // interpreter with the systems installed; "" means the one from bench/peers/setup
+	Patience time.Duration // timeout for each response from a system; 0 means 5 minutes
+	// LeftOut, if not nil, is called with the reason whenever a comparison is
+	// skipped. The remaining comparisons still run.
 	LeftOut func(what string, why error)
 }
 

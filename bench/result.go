@@ -15,15 +15,15 @@ type Result struct {
 	Workload     string  `json:"workload"` // name of a workload, or what else was measured
 	Measure      string  `json:"measure"`
 	Value        float64 `json:"value"`
-	Unit         string  `json:"unit"`    // of Value and AgainstValue
+	Unit         string  `json:"unit"`    // unit of Value and AgainstValue
 	Against      string  `json:"against"` // the baseline, or "" if there is none
 	AgainstValue float64 `json:"against_value"`
-	// Ratio says how good Value is, compared with AgainstValue: 2 means twice
-	// as good. If lower values are better, as with ns, that is half the value.
+	// Ratio compares Value with AgainstValue, and higher is always better: 2
+	// means twice the throughput, or half the value for a cost such as time.
 	// 0 means that there is no baseline.
 	Ratio  float64 `json:"ratio"`
-	Allocs float64 `json:"allocs"` // on the Go heap, for each batch, step or call
-	// Spread tells how much Ratio varies: half of the measured ratios lie
+	Allocs float64 `json:"allocs"` // Go heap allocations per batch, step or call
+	// Spread is the variability of Ratio: half of the measured ratios lie
 	// within Ratio·(1±Spread).
 	Spread float64 `json:"spread,omitempty"`
 }
@@ -52,9 +52,9 @@ func (r *Result) compare() {
 	}
 }
 
-// Read yields the results in r, which has a JSON object on each line. It skips
-// empty lines and lines that begin with #. If a line is invalid, the error
-// comes last.
+// Read yields the results in r, which must contain one JSON object per line. It
+// skips empty lines and lines that begin with #. At an invalid line, it yields
+// an error and stops.
 func Read(r io.Reader) iter.Seq2[Result, error] {
 	return func(yield func(Result, error) bool) {
 		lines := bufio.NewScanner(r)

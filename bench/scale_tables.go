@@ -14,12 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Growth has the options of the measure growth, which reads tables of two sizes. Each case has
+// Growth configures the "growth" measure, which reads tables of two sizes. Each case produces
 // two results: the CPU time in s, and then the peak memory in MB.
 type Growth struct {
-	Only   string // selects the cases whose name has this text, such as csv/ or /keys
-	Runs   int    // how often each table is read; the lowest cost counts. 0 means 5.
-	Python string // has pyarrow, and writes the Parquet files; "" means python3
+	Only   string // selects the cases whose name contains this text, such as csv/ or /keys
+	Runs   int    // number of times to read each table, keeping the lowest cost; 0 means 5
+	Python string // interpreter with pyarrow, used to write the Parquet files; "" means python3
 }
 
 var growthCases = []struct {

@@ -12,14 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/bench/workload"
 )
 
-// Soak has the options of the measure soak, which trains in Python on two ranks. Rank 0 lives
+// Soak configures the "soak" measure, which trains in Python on two ranks. Rank 0 runs
 // throughout, so that no restart hides a leak. Rank 1 is killed and resumes several times.
 type Soak struct {
-	// Time is how long it trains. 0 means 30 minutes. The first sixth is the warm-up.
+	// Time is the duration of training. 0 means 30 minutes. The first sixth is the warm-up.
 	Time time.Duration
-	// Python is an interpreter that has the package shardfeed. "" means python3.
+	// Python is an interpreter with the shardfeed package installed. "" means python3.
 	Python string
-	// Command is the command shardfeed for that package. "" means the package's own.
+	// Command is the shardfeed executable that the Python package runs. "" means the bundled one.
 	Command string
 }
 

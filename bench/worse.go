@@ -5,27 +5,27 @@ import (
 	"strings"
 )
 
-// Change is a result in two runs.
+// Change compares the same result in two runs.
 type Change struct {
 	Before, After Result
-	// Factor tells how good After is, compared with Before: 0.5 means half as
+	// Factor is the performance of After relative to Before: 0.5 means half as
 	// good.
 	Factor float64
 }
 
-// Worse returns the results that are worse than in earlier runs, beyond noise. compared is the
-// number of results that both sides have, without growth rates.
+// Worse returns the results that have regressed from before to after by more than the measurement noise.
+// compared is the number of results present in both, excluding growth rates.
 //
-// A result is worse only if its value is, and a slower machine doesn't explain that. So its ratio
-// must be worse too. But a baseline that is our own code can get slower together with the value.
-// Such a result is also judged by the other baselines, such as memcpy, and so is a speed without
-// a baseline. A value below a tenth of its target is never worse.
+// To rule out a slower machine, a regression requires that both the value and its ratio to the baseline
+// are worse. However, a baseline that runs shardfeed's own code can slow down together with the value.
+// For such results, and for speeds without a baseline, Worse also estimates the machine's speed from the
+// other baselines, such as memcpy. A value below a tenth of its target never counts as a regression.
 //
-// Each side may have a result several times, from several runs. The best of the later runs is then
-// ignored, since a shared machine has fast moments. All others must be worse than every earlier one,
-// and the Change has the two that are closest. They must differ by more than the noise: twice the
-// Spread of either side, or twice the spread between its runs. That is at least 10 %, or 40 % with
-// fewer than three earlier runs, since those may have been lucky.
+// before and after may each contain the same result from several runs. In that case, the best run in after
+// is ignored, because a shared machine is occasionally faster than usual. Every remaining run must be worse
+// than every run in before, and the Change contains the closest pair. That pair must differ by more than the
+// noise: twice the Spread of either side, or twice the spread between that side's runs. The threshold is
+// at least 10%, or 40% if before has fewer than three runs, since those may have been unusually fast.
 func Worse(before, after []Result) (worse []Change, compared int) {
 	earlier, later := byKey(before), byKey(after)
 	machine := machineFactor(earlier, later)

@@ -1,4 +1,4 @@
-// Command growth checks that the cost of reading a data set follows its size:
+// Command growth checks that the cost of reading a dataset grows linearly with its size:
 //
 //	go run ./bench/growth
 //

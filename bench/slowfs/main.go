@@ -1,6 +1,6 @@
 //go:build linux
 
-// Slowfs mounts a read-only view of a folder that answers as late as a network
+// Slowfs mounts a read-only view of a directory with the latency of a network
 // file system, and counts the requests.
 //
 //	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] [-queue 12] DIR MOUNTPOINT
@@ -9,7 +9,7 @@
 // The first form simulates the file system. The second starts a real client with
 // its defaults, and a real server, and delays the link between them.
 // The client gcsfuse-gke is mounted as on GKE, and gcsfuse-renames can rename
-// directories. All kinds of gcsfuse get a writable copy of the folder, in memory.
+// directories. All gcsfuse variants use a writable in-memory copy of DIR.
 //
 // It prints a line when the mount is ready. Then it answers each line of its
 // input with the counts since the last one, as JSON. That line is {}, or names a

@@ -42,8 +42,8 @@ func Dir() (string, error) {
 // version must change if the samples of a seed change.
 const version = 1
 
-// Make generates the samples in memory, and writes them to shards in a directory
-// below dir, unless it exists. It fails at once if disk or memory are too small.
+// Make generates the samples in memory, and writes them as shards to a subdirectory of dir, unless
+// that subdirectory already exists. It fails early if there is not enough disk space or memory.
 func (w Workload) Make(ctx context.Context, dir string, seed uint64) (*Data, error) {
 	d := &Data{Workload: w}
 	for _, f := range w.Fields {
@@ -231,7 +231,7 @@ func (d *Data) File(sample int) []byte {
 	return row
 }
 
-// Bytes returns the size of all samples.
+// Bytes returns the total size of all samples in bytes.
 func (d *Data) Bytes() int { return len(d.rows) }
 
 // Open opens the shards. The caller closes the table.
@@ -239,8 +239,8 @@ func (d *Data) Open(alloc batch.Allocator) (*shards.Table, error) {
 	return shards.Open(d.Dir, shards.Options{Alloc: alloc})
 }
 
-// Verify compares every byte of a batch with the samples in memory. Images must be
-// the same as if their files were decoded alone.
+// Verify compares every byte of a batch with the samples in memory. Each image must
+// match the result of decoding its file separately.
 func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) error {
 	columns := make([]batch.Column, len(d.Fields))
 	for i, f := range d.Fields {

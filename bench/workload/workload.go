@@ -15,12 +15,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Workload describes a kind of samples.
+// Workload describes a synthetic dataset.
 type Workload struct {
 	Name, About string
 	Fields      []batch.Field
 	Rows        int // number of samples
-	Batch       int // samples in a batch of one rank
+	Batch       int // batch size per rank
 	Shards      int // number of files; if 0, files have about 128 MiB
 	// Decoder decodes the images. It is nil if the samples have none.
 	Decoder *images.Decoder

@@ -1,4 +1,4 @@
-// Embed reads a data set in a shuffled order, batch by batch. A program with its own
+// Embed reads a dataset in a shuffled order, batch by batch. A program with its own
 // training loop needs no more than this.
 //
 //	go run ./examples/embed DIR

@@ -1,9 +1,9 @@
-// Finetune fits a pretrained ResNet-18 to a folder of photos in two stages, and
-// then classifies other photos from the checkpoint alone.
+// Finetune fine-tunes a pretrained ResNet-18 on a directory of images in two stages, and
+// then classifies other images using only the checkpoint.
 //
 //	go run ./examples/finetune resnet18.safetensors DIR
 //
-// DIR/train and DIR/val have a folder of photos for each class.
+// DIR/train and DIR/val contain one directory of images per class.
 package main
 
 import (

@@ -1,10 +1,10 @@
-// Infer runs a model on each image of a folder exactly once, on any number of ranks.
+// Infer runs a model on each image in a directory exactly once, on any number of ranks.
 //
 //	go build ./examples/infer
 //	shardfeed launch --nproc 4 -- ./infer IMAGES OUT
 //
 // It writes one JSON line for each image to OUT/*.jsonl, with its "path" and either a "result" or
-// an "error". Damaged images never stop it. After a kill, the same command resumes from the last
+// an "error". Corrupt images never stop it. After a kill, the same command resumes from the last
 // step that all ranks have finished, and discards later output. The number of ranks may change.
 package main
 

@@ -1,4 +1,4 @@
-// Mixture mixes and packs two data sets, kills a run on 2 ranks, resumes it on 3, and compares
+// Mixture mixes and packs two datasets, kills a run on 2 ranks, resumes it on 3, and compares
 // every token with a run that wasn't killed. Each rank is a process.
 //
 //	go run ./examples/mixture
