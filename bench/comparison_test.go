@@ -103,8 +103,8 @@ func TestRead(t *testing.T) {
 {"workload":"image"}
 `)) {
 		if err != nil {
-			if !strings.Contains(err.Error(), "line 5 is not a result") {
-				t.Errorf("error %v, want that line 5 is not a result", err)
+			if !strings.Contains(err.Error(), "invalid result on line 5") {
+				t.Errorf("error %v, want that invalid result on line 5", err)
 			}
 			continue
 		}

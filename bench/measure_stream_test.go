@@ -119,7 +119,7 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := slowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
 		r := mustMeasure(t, data.Open, forStreams, bench.Options{})
-		if !strings.Contains(r.Note, "first batch takes 8.064s: raise Options.Time to 17m0s, or lower Streaming.Lanes") {
+		if !strings.Contains(r.Note, "waits 8.064s for the first batch. Increase Options.Time to 17m0s, or reduce Streaming.Lanes") {
 			t.Fatalf("the note is %q", r.Note)
 		}
 		r, err := bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 17 * time.Minute})
@@ -129,7 +129,7 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 		checkAllSettings(t, r, 250.0/8)
 
 		r = mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: time.Millisecond})
-		if !strings.Contains(r.Note, "raise Options.Time to 27m0s") {
+		if !strings.Contains(r.Note, "Increase Options.Time to 27m0s") {
 			t.Fatalf("with steps, the note is %q", r.Note)
 		}
 		r, err = bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 27 * time.Minute, StepTime: time.Millisecond})
@@ -139,7 +139,7 @@ func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 		checkAllSettings(t, r, 250.0/8)
 
 		_, err = measure(t, data.Open, forStreams, bench.Options{Time: 5 * time.Second})
-		if err == nil || !strings.Contains(err.Error(), "no batch came within 5s: raise Options.Time, or lower Streaming.Lanes") {
+		if err == nil || !strings.Contains(err.Error(), "after 5s while waiting for the first batch; increase Options.Time, or reduce Streaming.Lanes") {
 			t.Errorf("the error is %v", err)
 		}
 	})

@@ -83,7 +83,7 @@ func TestMeasureRates(t *testing.T) {
 	for _, samples := range []int{10, 1000, huge} {
 		synctest.Test(t, func(t *testing.T) {
 			r := mustMeasure(t, costly(samples, always(300*time.Millisecond)), twoWorkers, bench.Options{})
-			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) <= 5 || r.Best.Workers <= 8 || !strings.Contains(r.Note, "More workers may be faster still, but there was no time") {
+			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) <= 5 || r.Best.Workers <= 8 || !strings.Contains(r.Note, "More workers may be faster, but there was not enough time") {
 				t.Fatalf("%d samples: %+v", samples, r)
 			}
 			for _, s := range r.Settings {
@@ -122,7 +122,7 @@ func TestMeasureSaysThatMoreWorkersDontFit(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := mustMeasure(t, costly(huge, always(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
-		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would read more than 4,096 batches") {
+		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would prefetch more than 4,096 batches") {
 			t.Errorf("the best has %d workers, and the note is %q", r.Best.Workers, r.Note)
 		}
 	})
@@ -296,16 +296,16 @@ func TestMeasureEndsInTime(t *testing.T) {
 		open opener
 		want string // in the error
 	}{
-		"endless open":  {opening(time.Hour), "opening the data took more than 50s: raise Options.Time"},
+		"endless open":  {opening(time.Hour), "after 50s while opening the dataset; increase Options.Time"},
 		"endless batch": {costly(100, always(time.Hour)), "mostly for user code"},
-		"deaf batch":    {costly(100, deaf), "no batch came within 50s"},
+		"deaf batch":    {costly(100, deaf), "after 50s while waiting for the first batch"},
 		"no samples":    {costly(0, always(0)), "no batches"},
 		"slow open":     {opening(20 * time.Second), ""},
 		"slow batch":    {costly(huge, always(20*time.Second)), ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, err := measure(t, c.open, twoWorkers, bench.Options{})
-			if c.want == "" && (err != nil || r.Best.SamplesPerSecond == 0 || !strings.Contains(r.Note, "raise Options.Time")) {
+			if c.want == "" && (err != nil || r.Best.SamplesPerSecond == 0 || !strings.Contains(r.Note, "Increase Options.Time")) {
 				t.Errorf("%s: %+v, %v", name, r, err)
 			}
 			if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
@@ -334,7 +334,7 @@ func TestMeasureRefusesIgnoredSetting(t *testing.T) {
 			return costly(100, always(100*time.Millisecond))(ctx, twoWorkers)
 		}
 		_, err := measure(t, open, twoWorkers, bench.Options{})
-		if err == nil || !strings.Contains(err.Error(), "pass on the Config") {
+		if err == nil || !strings.Contains(err.Error(), "must use the Config passed to it") {
 			t.Error(err)
 		}
 	})

@@ -133,13 +133,13 @@ func TestPeer(t *testing.T) {
 func TestPeerFails(t *testing.T) {
 	for fault, why := range map[string]string{
 		"fails":              "No module named 'torch'",
-		"dies":               `the process ended (exit status 3); its last error line is "Illegal instruction"`,
-		"dies later":         "the process ended (exit status 3)",
-		"hangs":              "no answer within 1s",
-		"hangs later":        "no answer within 1s",
-		"prints":             `invalid answer "Welcome!`,
-		"prints without end": `invalid answer "xxx`,
-		"other samples":      `their CRC-32 is "00000000", want`,
+		"dies":               `subprocess exited (exit status 3); last line of stderr: "Illegal instruction"`,
+		"dies later":         "subprocess exited (exit status 3)",
+		"hangs":              "did not respond within 1s",
+		"hangs later":        "did not respond within 1s",
+		"prints":             `invalid response "Welcome!`,
+		"prints without end": `invalid response "xxx`,
+		"other samples":      `CRC-32 is "00000000", expected`,
 	} {
 		t.Run(fault, func(t *testing.T) {
 			timeout := time.Duration(0)
@@ -170,8 +170,8 @@ func TestPeerInterrupted(t *testing.T) {
 
 func TestPeersMissing(t *testing.T) {
 	for want, peers := range map[string]*Peers{
-		"run bench/peers/setup":                  {Python: t.TempDir() + "/python"},
-		`no other system is called "tensorflow"`: {Python: os.Args[0], Names: []string{"tensorflow"}},
+		"run bench/peers/setup":                {Python: t.TempDir() + "/python"},
+		`unknown baseline system "tensorflow"`: {Python: os.Args[0], Names: []string{"tensorflow"}},
 	} {
 		if err := (Config{Peers: peers}).Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

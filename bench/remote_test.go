@@ -43,7 +43,7 @@ func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
 	if err := os.Rename(s.dir+"/1.index", s.dir+"/0.index"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.download(t.Context(), pipe.Config{}, 0, 1); err == nil || !strings.Contains(err.Error(), "has wrong data") {
+	if _, err := s.download(t.Context(), pipe.Config{}, 0, 1); err == nil || !strings.Contains(err.Error(), "does not contain the expected data") {
 		t.Errorf("error %v, want wrong data", err)
 	}
 }

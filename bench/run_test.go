@@ -101,9 +101,9 @@ func TestPlan(t *testing.T) {
 		{[]string{"mnist"}, []string{"wait", "ddp", "loop"}, "mnist: wait, mnist: ddp, loop"},
 		{nil, []string{"ddp", "loop"}, "mnist: ddp, loop"},
 		{[]string{"tokens", "image"}, []string{"load"}, "image: load/gather, image: load/loader, image: load/device, tokens: load/gather, tokens: load/loader, tokens: load/device"},
-		{[]string{"cifar"}, nil, `bench: no workload is called "cifar": there are image, `},
-		{nil, []string{"loa"}, `bench: no measure is called "loa": there are load/gather, `},
-		{[]string{"image"}, []string{"ddp"}, "bench: nothing to measure: "},
+		{[]string{"cifar"}, nil, `bench: unknown workload "cifar"; valid workloads are image, `},
+		{nil, []string{"loa"}, `bench: unknown measure "loa"; valid measures are load/gather, `},
+		{[]string{"image"}, []string{"ddp"}, "bench: none of the selected measures supports"},
 	} {
 		work, err := Config{Workloads: c.workloads, Measures: c.measures}.plan()
 		var got []string

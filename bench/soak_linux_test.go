@@ -66,8 +66,8 @@ func TestSoakFindsLeaks(t *testing.T) {
 func TestSoakFindsWrongRows(t *testing.T) {
 	long.Test(t)
 	for _, c := range []struct{ part, replacement, want string }{
-		{resumeLine, `step = 5`, "rank 1: step 5 has other samples than in an unbroken run"},
-		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "has ended (exit status 1)"},
+		{resumeLine, `step = 5`, "rank 1: the samples at step 5 do not match those of an uninterrupted run"},
+		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "exited unexpectedly (exit status 1)"},
 	} {
 		if _, err := tinySoak(t, 1e9, c.part, c.replacement); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("with %s: error %v, want %q", c.replacement, err, c.want)

@@ -129,7 +129,7 @@ func TestTooLarge(t *testing.T) {
 	}
 	w, dir := All()[0], filepath.Join(t.TempDir(), "not", "there")
 	w.Rows = 1 << 38
-	if _, err := w.Make(context.Background(), dir, 1); err == nil || !strings.Contains(err.Error(), "MB of disk, and ") {
+	if _, err := w.Make(context.Background(), dir, 1); err == nil || !strings.Contains(err.Error(), "MB of disk space, but ") {
 		t.Errorf("error %v, want how much is needed and how much there is", err)
 	}
 }

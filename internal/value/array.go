@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-var errNoArray = errors.New("the value is no array: it must have only numbers, in lists of equal length")
+var errNoArray = errors.New("cannot convert the value to an array: expected only numbers, in lists of equal length")
 
 // Array returns a tensor, or nested lists of numbers, as a column with one row. Booleans become
 // uint8, and numbers of several types float64.

@@ -34,17 +34,17 @@ func TestRead(t *testing.T) {
 		{``, `truncated`},
 		{`{"a": [1, 2`, `truncated`},
 		{`{"a": 1`, `truncated`},
-		{`{"a": 1]`, `malformed: invalid character ']'`},
-		{`{"a": 1}}`, `malformed: invalid character '}'`},
-		{`{"a": 1}{}`, `malformed: { after the end`},
-		{`{"a": 1, "\u0061": 2}`, `an object has the name "a" twice`},
-		{`[]`, `not a JSON object, but [`},
-		{`null`, `not a JSON object, but <nil>`},
+		{`{"a": 1]`, `malformed JSON: invalid character ']'`},
+		{`{"a": 1}}`, `malformed JSON: invalid character '}'`},
+		{`{"a": 1}{}`, `malformed JSON: unexpected { after the top-level value`},
+		{`{"a": 1, "\u0061": 2}`, `duplicate object key "a"`},
+		{`[]`, `expected a JSON object, but got [`},
+		{`null`, `expected a JSON object, but got <nil>`},
 		{`{"a": ` + strings.Repeat("[", 20_000), `exceeded max depth`},
-		{`{"a": "` + long + `"}`, `a value of more than 65536 bytes`},
-		{`{"` + long + `": 1}`, `a value of more than 65536 bytes`},
-		{`{` + spaces + `"a": 1}`, `a value of more than 65536 bytes`},
-		{`{"a": 1` + spaces + `}`, `a value of more than 65536 bytes`},
+		{`{"a": "` + long + `"}`, `a value exceeds the limit of 65536 bytes`},
+		{`{"` + long + `": 1}`, `a value exceeds the limit of 65536 bytes`},
+		{`{` + spaces + `"a": 1}`, `a value exceeds the limit of 65536 bytes`},
+		{`{"a": 1` + spaces + `}`, `a value exceeds the limit of 65536 bytes`},
 	} {
 		if _, err := read(c.text); c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%.50s: %v, want %q", c.text, err, c.want)
@@ -95,7 +95,7 @@ func FuzzRead(f *testing.F) {
 		got, err := read(text)
 		var want map[string]any
 		unread := json.Unmarshal([]byte(text), &want)
-		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "twice") || len(text) > maxValue {
+		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "duplicate object key") || len(text) > maxValue {
 			return
 		}
 		if want == nil && unread == nil { // null

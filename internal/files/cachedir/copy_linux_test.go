@@ -44,7 +44,7 @@ func TestCopyRespectsReservations(t *testing.T) {
 	}
 	defer Pin(kept)()
 	last, warnings := storeCopy(t, "last", func() {})
-	if !Exists(kept) || !Exists(last) || !strings.Contains(warnings, "has room for 9") {
+	if !Exists(kept) || !Exists(last) || !strings.Contains(warnings, " is 9") {
 		t.Errorf("the pinned copy exists: %v; the last one: %v; warnings: %q", Exists(kept), Exists(last), warnings)
 	}
 }

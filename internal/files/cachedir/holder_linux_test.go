@@ -58,7 +58,7 @@ func TestStoppedHolder(t *testing.T) {
 	}
 
 	must(t, other.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED, nil))
-	named := fmt.Sprintf("process %d, which is stopped", pid)
+	named := fmt.Sprintf("process %d, which is suspended", pid)
 	if err := acquire(); err == nil || !strings.Contains(err.Error(), named) || !strings.Contains(stuck, named) {
 		t.Errorf("while it is stopped: %v; stuck for %q", err, stuck)
 	}
@@ -89,7 +89,7 @@ func TestCacheOnMountedBucket(t *testing.T) {
 	unlock, err := lock.Acquire(t.Context())
 	must(t, err)
 	unlock()
-	if !strings.Contains(warning, "without locks") || !strings.Contains(warning, "set SHARDFEED_CACHE") {
+	if !strings.Contains(warning, "does not support locking") || !strings.Contains(warning, "set SHARDFEED_CACHE") {
 		t.Errorf("without locks, the warning is %q", warning)
 	}
 }

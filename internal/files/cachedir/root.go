@@ -119,7 +119,7 @@ func Limit(option int64) (int64, error) {
 	}
 	limit, err := disk.ParseSize(text)
 	if err != nil {
-		return 0, fmt.Errorf("shards: cannot parse SHARDFEED_CACHE_SIZE: %w", err)
+		return 0, fmt.Errorf("shards: cannot parse the cache size limit: %w", err)
 	}
 	return limit, nil
 }

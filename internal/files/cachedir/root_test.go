@@ -31,13 +31,13 @@ func TestFallbackIsPrivate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := makePrivate(fallback(), os.Getuid()+1); err == nil || !strings.Contains(err.Error(), "belongs to user") {
+	if err := makePrivate(fallback(), os.Getuid()+1); err == nil || !strings.Contains(err.Error(), "owned by a different user") {
 		t.Errorf("the directory of another user: %v", err)
 	}
 	if err := errors.Join(os.RemoveAll(fallback()), os.Symlink(t.TempDir(), fallback())); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link: set SHARDFEED_CACHE") {
+	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link; set SHARDFEED_CACHE") {
 		t.Errorf("a link: %v", err)
 	}
 }
@@ -61,7 +61,7 @@ func TestOnlyANewRootIsPrivate(t *testing.T) {
 			t.Errorf("%s: %v, want %v: %v", dir, info.Mode(), want, err)
 		}
 	}
-	if err := unwritable(fresh, fs.ErrPermission); !strings.Contains(err.Error(), "ask its owner") {
+	if err := unwritable(fresh, fs.ErrPermission); !strings.Contains(err.Error(), "ask the cache's owner") {
 		t.Errorf("the error for another user: %v", err)
 	}
 }

@@ -21,7 +21,7 @@ func TestDefaultBudget(t *testing.T) {
 		for ; parts < free; parts++ {
 			a := openAccount(t, root, 0, 0)
 			budget := a.Budget(size)
-			if budget.Bytes/partBytes != int64(want) || !strings.Contains(budget.String(), "a reserve of "+disk.FormatSize(budget.Reserve)) {
+			if budget.Bytes/partBytes != int64(want) || !strings.Contains(budget.String(), "after reserving "+disk.FormatSize(budget.Reserve)) {
 				t.Fatalf("with %d %% free and %d parts, the budget is %v", free, parts, budget)
 			}
 			a.Recount()

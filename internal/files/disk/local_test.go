@@ -9,14 +9,14 @@ import (
 func TestCheckOutput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, want := range map[string]string{
-		"s3://bucket/x":              "s3://bucket/x: name a local path",
-		"S3://bucket":                "S3://bucket:",
-		"s3:/bucket/x":               "s3://bucket/x:",
-		"s3:":                        "s3://:",
-		"my+store.v2:/x":             "my+store.v2://x:",
-		"simplecache::gs:/bucket":    "simplecache::gs://bucket:",
-		"/home/me/gs:/bucket/x":      "URL gs://bucket/x:",
-		"https:/me:word@host/x?s=12": "https://host/x:",
+		"s3://bucket/x":              "s3://bucket/x; specify a path on a local",
+		"S3://bucket":                "S3://bucket;",
+		"s3:/bucket/x":               "s3://bucket/x;",
+		"s3:":                        "s3://;",
+		"my+store.v2:/x":             "my+store.v2://x;",
+		"simplecache::gs:/bucket":    "simplecache::gs://bucket;",
+		"/home/me/gs:/bucket/x":      "URL gs://bucket/x;",
+		"https:/me:word@host/x?s=12": "https://host/x;",
 		"file:///tmp/x":              "without file://",
 	} {
 		err := CheckOutput(name)

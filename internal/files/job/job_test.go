@@ -56,8 +56,8 @@ func TestChanges(t *testing.T) {
 	for want, stored := range map[string]Fingerprint{
 		"":                         {now.Plan, nil},
 		"the code has changed":     {now.Plan, facts{"the code": "abd"}},
-		"seed was 2, and is 1 now": {facts{"seed": "2", "rows": "5"}, facts{"the code": "abd"}},
-		"fill was 0, and is unset now; rows was unset, and is 5 now": {facts{"seed": "1", "fill": "0"}, now.Checks},
+		"seed changed from 2 to 1": {facts{"seed": "2", "rows": "5"}, facts{"the code": "abd"}},
+		"fill changed from 0 to unset; rows changed from unset to 5": {facts{"seed": "1", "fill": "0"}, now.Checks},
 	} {
 		if got := strings.Join(now.Changes(stored, "unset"), "; "); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -35,6 +35,6 @@ func anonymous(n int) ([]byte, error) {
 	return b[skip : skip+n : skip+n], nil
 }
 
-func lock([]byte) error { return errors.New("not possible on this system") }
+func lock([]byte) error { return errors.New("memory locking is not supported on this platform") }
 
 func free([]byte) error { return nil }

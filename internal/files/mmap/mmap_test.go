@@ -75,7 +75,7 @@ func TestAnonymous(t *testing.T) {
 			b[i] = byte(i)
 		}
 		if err := Lock(b); err != nil {
-			if !strings.Contains(err.Error(), "RLIMIT_MEMLOCK") && !strings.Contains(err.Error(), "not possible") {
+			if !strings.Contains(err.Error(), "RLIMIT_MEMLOCK") && !strings.Contains(err.Error(), "not supported on this platform") {
 				t.Errorf("the error of Lock doesn't name the reason: %v", err)
 			}
 			t.Log(err)

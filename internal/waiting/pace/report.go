@@ -27,28 +27,31 @@ type Report struct {
 // Cause says why a loop waits.
 type Cause string
 
-// The causes. Each completes "The loop waited ..., because".
+// The causes. Each completes "Training waited for data ..., because".
 const (
 	None        Cause = ""
-	Gaps        Cause = "each epoch begins with an empty queue"
-	SlowSamples Cause = "slow samples hold up the queue while workers idle"
-	Waiting     Cause = "loading mostly waits, as for storage"
-	Computing   Cause = "loading is busy computing"
+	Gaps        Cause = "each epoch starts with an empty prefetch queue"
+	SlowSamples Cause = "slow samples block the prefetch queue while other workers are idle"
+	Waiting     Cause = "data loading is I/O-bound"
+	Computing   Cause = "data loading is CPU-bound"
 )
 
-// Diagnose returns the main cause of the wait, and a sentence without its end that names it.
+// Diagnose returns the main cause of the wait, and a sentence that describes it, without a final period.
 func Diagnose(r Report) (Cause, string) {
-	text := fmt.Sprintf("The loop waited for data %.0f %% of its recent time, %.0f %% between epochs, and %.1f s at the start", 100*r.Wait, 100*r.Gaps, r.Start.Seconds())
+	text := fmt.Sprintf("Training waited for data %.0f%% of the time in recent steps "+
+		"(plus %.0f%% of the total time between epochs, and %.1f s at startup)",
+		100*r.Wait, 100*r.Gaps, r.Start.Seconds())
 	cause := Computing
 	switch {
 	case r.Wait+r.Gaps < 0.05:
-		return None, text + ": loading is not the bottleneck"
+		return None, text + ": data loading is not the bottleneck"
 	case r.Gaps > r.Wait && min(r.Shortfall, r.Wait) < r.Gaps/2:
 		cause = Gaps
 	case r.Shortfall < r.Wait/2 && r.Fetch > time.Millisecond: // with quicker batches, the wait is the time to hand them over
 		cause = SlowSamples
 	case r.Computing < 0.5 && r.hidesDemand:
-		return Waiting, text + ", because of an unknown cause, since this system doesn't tell whether workers wait for storage or for a core"
+		return Waiting, text + ", because of an unknown cause " +
+			"(this system does not report whether workers are waiting for I/O or for a CPU)"
 	case r.Computing < 0.5:
 		cause = Waiting
 	}
