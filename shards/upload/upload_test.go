@@ -256,7 +256,7 @@ func TestMistypedPrefix(t *testing.T) {
 		t.Errorf("%v isn't fs.ErrNotExist", err)
 	}
 	wantRows(t, start+"*", 1)
-	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
+	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "append *") {
 		t.Errorf("a missing bucket: %v", err)
 	}
 	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url), "https:/me:secret@a.test/x.csv?sig=secret"} {
@@ -267,7 +267,7 @@ func TestMistypedPrefix(t *testing.T) {
 		}
 	}
 	s.Delete(s.Keys()[slices.IndexFunc(s.Keys(), func(key string) bool { return strings.HasSuffix(key, ".arrow") })])
-	if _, err := shards.Open(s.url+"/index.json", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
+	if _, err := shards.Open(s.url+"/index.json", shards.Options{}); err == nil || strings.Contains(err.Error(), "append *") {
 		t.Errorf("a missing shard: %v", err)
 	}
 }
