@@ -167,7 +167,7 @@ func TestJoin(t *testing.T) {
 		t.Errorf("%v are left", names)
 	}
 	other := writeRows(t, open(t, "testdata/huggingface/tensors", shards.Options{}), rows[:3], 4)
-	if err := shards.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "columns differ") {
+	if err := shards.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
 		t.Errorf("tables with different columns: %v", err)
 	}
 }
@@ -198,7 +198,7 @@ func TestOpenSeveral(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "b", "more.csv"), []byte("image,label\n1,2\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(filepath.Join(dir, "b"), shards.Options{}); err == nil || !strings.Contains(err.Error(), "more.csv (csv) can't be read together") {
+	if _, err := shards.Open(filepath.Join(dir, "b"), shards.Options{}); err == nil || !strings.Contains(err.Error(), "more.csv (csv); select the files") {
 		t.Errorf("a table in another format: %v", err)
 	}
 }

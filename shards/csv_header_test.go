@@ -63,7 +63,7 @@ func TestMissingHeader(t *testing.T) {
 		})
 	}
 	list := filepath.Join(putFiles(t, t.TempDir(), map[string]string{"list.txt": lines("wavs/#.wav|It rang # times.")}), "list.txt")
-	checkWarning(t, list, shards.Options{}, 29, "line 1: it is read as the header, but looks like a row of data: set header=none")
+	checkWarning(t, list, shards.Options{}, 29, "line 1: the first row is read as the header, but looks like a row of data; set header=none")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "none"}}, 30, "")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
 }

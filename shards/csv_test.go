@@ -9,13 +9,13 @@ import (
 
 func TestCSVHeadersAndQuotes(t *testing.T) {
 	for _, c := range []struct{ text, want, say string }{
-		{"Station,Oslo\nYear,2020\n\nday,temp\n1,2.5\n2,3.5\n", "day=[1 2] temp=float[2.5 3.5]", "starts in line 4"},
+		{"Station,Oslo\nYear,2020\n\nday,temp\n1,2.5\n2,3.5\n", "day=[1 2] temp=float[2.5 3.5]", "table from line 4"},
 		{"k,n\n\na,1\n2b,2\n", "k=string|a|2b n=[1 2]", ""},
 		{"name,,\nann,x,y\nbob,x,w\n", "name=string|ann|bob f1=string|x|x f2=string|y|w", ""},
 		{"word\ttag\n\"\tO\n\nno\tB\n\"\tO\n", `word=string|"|no|" tag=string|O|B|O`, "quotes are read as text"},
 		{"1,2\n4,5\n", "1=[4] 2=[5]", "looks like a row of data"},
 		{"0,1\n4,5\n", "0=[4] 1=[5]", ""},
-		{"a,b\nx,y,\nz,w,\n", "", "it ends with a separator"},
+		{"a,b\nx,y,\nz,w,\n", "", "the row ends with a separator"},
 	} {
 		checkJSON(t, jsonFolder(t, ".csv", c.text), shards.Options{}, c.want, c.say)
 	}
@@ -37,7 +37,7 @@ func TestCSVEncodingOfOtherColumns(t *testing.T) {
 		if got, said := jsonHead(t, dir, shards.Options{Cache: t.TempDir(), Columns: []string{"n"}}); got != "n=[1 1 1]" {
 			t.Errorf("%s: got %s (%s)", line, got, said)
 		}
-		checkJSON(t, dir, shards.Options{}, "", line+": the text isn't UTF-8")
+		checkJSON(t, dir, shards.Options{}, "", line+": the text is not valid UTF-8")
 	}
 }
 

@@ -157,7 +157,7 @@ func TestUnits(t *testing.T) {
 	if err := parquet.WriteFile(filepath.Join(dir, "2.parquet"), []millis{{1 << 60}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(dir, opts); err == nil || !strings.Contains(err.Error(), `column "when" has times in 1ms and 1µs, and some are too late`) {
+	if _, err := shards.Open(dir, opts); err == nil || !strings.Contains(err.Error(), `column "when" mixes time units 1ms and 1µs, and some values are out of range`) {
 		t.Errorf("a time that microseconds can't have: %v", err)
 	}
 }

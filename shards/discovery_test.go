@@ -268,7 +268,7 @@ func TestOldRowsOfFormats(t *testing.T) {
 	for want, dir := range map[string]string{
 		"header=0":       jsonFolder(t, ".csv", "a\n1\n"),
 		"Options.Orient": jsonFolder(t, ".json", `{"data": [{"a": 1}]}`),
-		"lie apart":      jsonFolder(t, ".tar", archive.String()),
+		"not adjacent":   jsonFolder(t, ".tar", archive.String()),
 	} {
 		table, err := shards.Open(dir, shards.Options{Cache: t.TempDir()})
 		if err != nil {

@@ -96,10 +96,10 @@ func paddedTo(archive string, size int) string {
 func TestBytesAfterTheEndOfAnArchive(t *testing.T) {
 	sorted := archiveOf(t, "0.txt", "1.txt")
 	unsorted := archiveOf(t, "0.txt", "1.txt", "0.cls", "1.cls")
-	const zeros = "rows may be missing: the tar archive ends at byte 3072 of 30720, and 27648 zero bytes follow"
+	const zeros = "rows may be missing: the tar archive ends at byte 3072 of 30720 and is followed by 27648 zero bytes"
 	cases := map[string]folderCase{
 		"zeros":        {files: filesWith(t, paddedTo(sorted, 30720), "a.tar"), rows: 2, said: zeros},
-		"a round size": {files: filesWith(t, paddedTo(sorted, 1_024_000), "a.tar"), rows: 2, said: "zero bytes follow"},
+		"a round size": {files: filesWith(t, paddedTo(sorted, 1_024_000), "a.tar"), rows: 2, said: "is followed by .* zero bytes"},
 		"compressed":   {files: filesWith(t, paddedTo(sorted, 30720), "a.tgz"), rows: 2, said: zeros},
 		"concatenated": {files: filesWith(t, sorted+sorted, "a.tar"), rows: 2, said: "byte 3072 of 6144, and the data after its end marker"},
 		"late data":    {files: filesWith(t, paddedTo(sorted, 1<<20-1)+"x", "a.tar.zst"), rows: 2, said: "the data after its end marker"},

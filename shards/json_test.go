@@ -118,7 +118,7 @@ func TestJSONMaps(t *testing.T) {
 	checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows[:60], ""), strings.Join(rows[60:120], "")), shards.Options{}, want, "")
 
 	dir = jsonFolder(t, ".jsonl", strings.Join(numberedRows(11_000, `{"id":#,"u#":1}`), "\n"))
-	checkJSON(t, dir, shards.Options{}, "", "limit for columns")
+	checkJSON(t, dir, shards.Options{}, "", "exceeds the column limit")
 	checkJSON(t, dir, shards.Options{Columns: []string{"id"}}, "id=[0 1 2]", "")
 
 	wide := `{"s":{` + strings.Join(numberedRows(1500, `"u#":#`), ",") + "}}\n"
@@ -166,7 +166,7 @@ func TestJSONLayouts(t *testing.T) {
 	const rows, want = `[{"a":1,"b":"x"},{"a":2,"b":"y"}]`, "a=[1 2] b=string|x|y"
 	for _, c := range []struct{ text, field, orient, want, say string }{
 		{`{"a":{"0":1,"7":2},"b":{"0":"x","7":"y"}}`, "", "", want, ""},
-		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "", want, `keys such as "7" are left out`},
+		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "", want, `keys such as "7" are discarded`},
 		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "index", want, ""},
 		{`{"0":{"a":1,"b":"x"},"1":{"a":2,"b":"y"}}`, "", "", want, ""},
 		{`{"data":[[1,"x"],[2,"y"]],"columns":["a","b"]}`, "", "", want, ""},
@@ -186,7 +186,7 @@ func TestJSONLayouts(t *testing.T) {
 		{`{"train":` + rows + `}`, "test", "", "", `no key "test", but ["train"]`},
 		{`{"data":[` + strings.Join(numberedRows(50_000, `{"a":#}`), ",") + `]}`, "", "", "a=[0 1 2]", ""},
 		{"// note\n" + rows, "", "", "", "line 1: not JSON"},
-		{rows, "", "sideways", "", "unknown layout"},
+		{rows, "", "sideways", "", "invalid Options.Orient"},
 	} {
 		checkJSON(t, jsonFolder(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)
 	}
@@ -206,7 +206,7 @@ func TestStrayWordInJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{"a":{"b":1}},{"a":{"b":2}},` + "\n" + `{"a":{"b":"?"}}]`: `column "a.b": "?" in line 2 `,
 		`[{"a":[1,2]},{"a":[3]},{"a":"-"}]`:                         `column "a": "-" in line 1 `,
-		`[{"a":[1,2]},{"a":[3]},{"a":[4,"N/A"]}]`:                   `column "a": "N/A" among lists of numbers`,
+		`[{"a":[1,2]},{"a":[3]},{"a":[4,"N/A"]}]`:                   `column "a": string "N/A" in a list of numbers`,
 		`[{"a":"3"},{"a":1},{"a":2}]`:                               `column "a": "3" in line 1 `,
 		`[{"a":"one"},{"a":"two"},{"a":3}]`:                         "",
 		`[{"a":[]},{"a":[]},{"a":["x"]}]`:                           "",

@@ -19,7 +19,7 @@ func TestLengths(t *testing.T) {
 		for i, f := range want.fields {
 			got, err := s.Lengths(f.Name)
 			if !f.Ragged() {
-				if err == nil || !strings.Contains(err.Error(), `there is no column "id" with rows of different lengths: the columns are [tokens int32[-1] id int64`) {
+				if err == nil || !strings.Contains(err.Error(), `variable-length column "id" not found; available columns: [tokens int32[-1] id int64`) {
 					t.Errorf("column %v: %v", f, err)
 				}
 				continue

@@ -39,7 +39,7 @@ func TestManyShards(t *testing.T) {
 	for i := range wide {
 		wide[i] = 2 * i
 	}
-	if _, err := s.Read(t.Context(), batch.Step{Samples: wide}); err == nil || !strings.Contains(err.Error(), "take fewer rows at once, or raise vm.max_map_count") {
+	if _, err := s.Read(t.Context(), batch.Step{Samples: wide}); err == nil || !strings.Contains(err.Error(), "read fewer rows at a time, or increase vm.max_map_count") {
 		t.Errorf("a step of 11 shards: %v", err)
 	}
 
@@ -56,7 +56,7 @@ func TestManyShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	for sample, name := range map[int]string{1: cut, 2: replaced, 4: gone} {
-		if _, err := s.Read(t.Context(), batch.Step{Samples: []int{sample, 119}}); err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "the file was cut short or replaced after it was opened") {
+		if _, err := s.Read(t.Context(), batch.Step{Samples: []int{sample, 119}}); err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "the file was truncated or replaced after it was opened") {
 			t.Errorf("sample %d: %v", sample, err)
 		}
 	}

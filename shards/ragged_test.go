@@ -102,10 +102,10 @@ func TestPad(t *testing.T) {
 		}
 	}
 	for want, opts := range map[string]shards.Options{
-		`"utf8", whose rows are not lists`: {Pad: map[string]float64{"utf8": 0}},
-		"can't have the value 0.5":         {Pad: map[string]float64{"list": 0.5}},
-		"which the batches don't have":     {Pad: map[string]float64{"other": 0}},
-		"MaxLength":                        {Columns: []string{"utf8"}, MaxLength: 1},
+		`"utf8", which does not contain variable-length lists`: {Pad: map[string]float64{"utf8": 0}},
+		"with 0.5: the value is not valid":                     {Pad: map[string]float64{"list": 0.5}},
+		"the batches have no such column":                      {Pad: map[string]float64{"other": 0}},
+		"MaxLength":                                            {Columns: []string{"utf8"}, MaxLength: 1},
 	} {
 		if _, err := shards.Open("testdata/ragged.arrow", opts); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %s", opts, err, want)

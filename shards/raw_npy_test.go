@@ -23,12 +23,12 @@ func TestRawTokensNamedNPY(t *testing.T) {
 		"compressed":      {files: filesWith(t, raw, "0.npy.gz 1.npy.zst"), opts: typed, rows: 4},
 		"like a table":    {files: one("a,b\nc,d\n"), opts: typed, rows: 2},
 		"like IDX":        {files: one("\x00\x00\x08\x01\x00\x00\x00\x01"), opts: typed, rows: 2},
-		"no type":         {files: dolma, opts: untyped, said: "no header.*Options.TokenType"},
-		"no option":       {files: dolma, path: "*.npy", said: "no header.*Options.TokenType"},
+		"no type":         {files: dolma, opts: untyped, said: "no .npy header.*Options.TokenType"},
+		"no option":       {files: dolma, path: "*.npy", said: "no .npy header.*Options.TokenType"},
 		"header":          {files: one(saved), opts: typed, rows: 2},
-		"damaged magic":   {files: one("x" + saved[1:]), opts: typed, said: "header of numpy.save is damaged"},
-		"zeros":           {files: one(strings.Repeat("\x00", 100) + saved[100:]), opts: typed, said: "header of numpy.save is damaged"},
-		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 34, said: "header of numpy.save, which is read as tokens"},
+		"damaged magic":   {files: one("x" + saved[1:]), opts: typed, said: ".npy header is corrupt"},
+		"zeros":           {files: one(strings.Repeat("\x00", 100) + saved[100:]), opts: typed, said: ".npy header is corrupt"},
+		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 34, said: ".npy header, which will be misread as tokens"},
 	})
 
 	table := open(t, putFiles(t, t.TempDir(), dolma)+"/*.npy", shards.Options{Tokens: 2, TokenType: batch.Uint16, Cache: t.TempDir()})

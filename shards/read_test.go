@@ -224,8 +224,8 @@ func TestOpenRefuses(t *testing.T) {
 		{filepath.Join(empty, "[*.arrow"), shards.Options{}, filepath.Join(empty, "[*.arrow") + ": syntax error"},
 		{filepath.Join(empty, "s*"), shards.Options{}, filepath.Join(empty, "s*") + ": no files"},
 		{prose, shards.Options{}, "JSON must contain objects"},
-		{good, shards.Options{Columns: []string{"imago"}}, `part-00000.arrow: it has no column "imago", but ["image" "label"]`},
-		{good, shards.Options{Columns: []string{"label", "label"}}, `column "label" is chosen twice`},
+		{good, shards.Options{Columns: []string{"imago"}}, `part-00000.arrow: the file has no column "imago"; available columns: ["image" "label"]`},
+		{good, shards.Options{Columns: []string{"label", "label"}}, `column "label" is selected more than once`},
 
 		{bare, shards.Options{Checksums: true}, "x.arrow: file has no checksum because it is not listed in an index.json"},
 	} {
@@ -284,7 +284,7 @@ func TestManifestDisagrees(t *testing.T) {
 			"part-00001.arrow", "truncated: it has "},
 		{"another shard with its name", func(dir string) error {
 			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
-		}, "part-00001.arrow", " in DIR/index.json: it was truncated or replaced"},
+		}, "part-00001.arrow", " according to DIR/index.json: it was truncated or replaced"},
 		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but expected 3 according to DIR/index.json"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
 		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
@@ -429,7 +429,7 @@ func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 			continue
 		}
 		row, part := (failed.Sample-200)%20, (failed.Sample-200)/20
-		want := fmt.Sprintf("sample %d: shards: %s: record batch %d: row %d: the file was cut short or replaced after it was opened", failed.Sample, name, part, row)
+		want := fmt.Sprintf("sample %d: shards: %s: record batch %d: row %d: the file was truncated or replaced after it was opened", failed.Sample, name, part, row)
 		if !slices.Contains(samples, failed.Sample) || failed.Sample < 200 || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("cut at %d of %d, samples %v: %v, want %s", at(size), size, samples, err, want)
 		}
@@ -451,7 +451,7 @@ func TestLargeSlab(t *testing.T) {
 	if err := os.Truncate(filepath.Join(dir, "part-00000.arrow"), 3<<20); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Read(t.Context(), batch.Step{Samples: all}); err == nil || !strings.Contains(err.Error(), "cut short") {
+	if _, err := s.Read(t.Context(), batch.Step{Samples: all}); err == nil || !strings.Contains(err.Error(), "truncated") {
 		t.Errorf("a truncated file: %v", err)
 	}
 }

@@ -81,7 +81,7 @@ func TestVerifyBad(t *testing.T) {
 	want := []string{
 		shard("0") + ": file is missing, ",
 		shard("1") + ": file is corrupt: its checksum is ",
-		shard("2") + ": record batch 1: malformed: a message with ",
+		shard("2") + ": record batch 1: malformed Arrow message: invalid metadata size ",
 		shard("4") + ": not an Arrow IPC file: ",
 	}
 	if err != nil || v.Bad != len(want) || v.Files != 5 || len(got) != len(want) {

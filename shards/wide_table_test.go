@@ -209,16 +209,16 @@ func TestMatrixOfOthers(t *testing.T) {
 		want     string
 	}{
 		{nil, map[string][]string{"a": {"b"}}, `batches have 2 columns "a"`},
-		{nil, map[string][]string{"x": nil, "y": nil}, `no columns are left for "y"`},
-		{nil, map[string][]string{"x": {"c"}}, `it has no column "c"`},
-		{[]string{"a", "x"}, map[string][]string{"x": {"a"}}, `column "a" is chosen twice`},
+		{nil, map[string][]string{"x": nil, "y": nil}, `no unused columns remain for matrix "y"`},
+		{nil, map[string][]string{"x": {"c"}}, `the file has no column "c"`},
+		{[]string{"a", "x"}, map[string][]string{"x": {"a"}}, `column "a" is selected more than once`},
 	} {
 		if _, err := shards.Open(dir, shards.Options{Columns: c.columns, Matrices: c.matrices}); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("columns %v and matrices %v: %v, want an error with %s", c.columns, c.matrices, err, c.want)
 		}
 	}
 	dir = ragged(5).write(t, 0, 0)
-	if _, err := shards.Open(dir, shards.Options{Matrices: map[string][]string{"x": nil}}); err == nil || !strings.Contains(err.Error(), `"x" can't have column tokens int32[-1]`) {
+	if _, err := shards.Open(dir, shards.Options{Matrices: map[string][]string{"x": nil}}); err == nil || !strings.Contains(err.Error(), `"x" cannot include variable-length column tokens int32[-1]`) {
 		t.Errorf("a matrix of lists: %v", err)
 	}
 }

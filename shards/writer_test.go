@@ -159,12 +159,12 @@ func TestWriteErrors(t *testing.T) {
 		return batch.Column{Field: batch.Field{Name: name, Type: typ, Shape: shape}}
 	}
 	refuse("at least one column")
-	refuse("column x has no type", of("x", 0))
-	refuse("a column has no name", of("", batch.Uint8))
-	refuse("two columns are named x", of("x", batch.Uint8), of("x", batch.Uint8))
+	refuse("column x has a missing or invalid type", of("x", 0))
+	refuse("column name must not be empty", of("", batch.Uint8))
+	refuse("duplicate column name x", of("x", batch.Uint8), of("x", batch.Uint8))
 	refuse("column x uint8[0]: dimensions must be between 1 and 2147483647", of("x", batch.Uint8, 0))
 	refuse("column x uint8[2147483648]: dimensions must be", of("x", batch.Uint8, 1<<31))
-	refuse("no memory holds a row", of("x", batch.Uint8, 1<<30, 1<<30, 1<<30))
+	refuse("a dimension is negative or too large", of("x", batch.Uint8, 1<<30, 1<<30, 1<<30))
 	refuse("is not valid UTF-8", of("\xff", batch.Uint8))
 	refuse("more than 32 dimensions", of("x", batch.Uint8, slices.Repeat([]int{1}, 33)...))
 

@@ -248,7 +248,7 @@ func TestDecodedImagesAreStoredAsNumbers(t *testing.T) {
 		}
 	}
 	b, _ := firstBatch(t, file, pipeline.Images{Height: 2, Width: 2, Type: batch.BFloat16})
-	if _, err := records.FromBatch(b, nil); err == nil || !strings.Contains(err.Error(), "Arrow has no bfloat16") {
+	if _, err := records.FromBatch(b, nil); err == nil || !strings.Contains(err.Error(), "Arrow does not support bfloat16") {
 		t.Errorf("bfloat16 gives the error %v", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestPlaces(t *testing.T) {
 		{"", "s3a://b/out", "write s3://bucket/prefix/"},
 		{"", s.url + "?X-Amz-Signature=secret", "can contain a password or a query"},
 		{"", "s3://", "bucket"},
-		{"", "s3:/" + s.Name, "lost a slash"},
+		{"", "s3:/" + s.Name, "missing a slash"},
 		{"", "hf://datasets/a/b", "s3://, gs:// or az://"},
 	} {
 		s.clear()
@@ -261,7 +261,7 @@ func TestMistypedPrefix(t *testing.T) {
 	}
 	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url), "https:/me:secret@a.test/x.csv?sig=secret"} {
 		_, err = shards.Open(cleaned, shards.Options{})
-		wantError(t, err, "it has lost a slash")
+		wantError(t, err, "the URL is missing a slash")
 		if !errors.Is(err, fs.ErrNotExist) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", cleaned, err)
 		}

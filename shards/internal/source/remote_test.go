@@ -231,8 +231,8 @@ func TestConfiguration(t *testing.T) {
 		"fsspec's Google":      {"gcs://b/x", nil, nil, nil, "write gs://bucket/prefix/"},
 		"another spelling":     {"s3a://b/x", nil, nil, nil, "write s3://bucket/prefix/"},
 		"Azure's container":    {"abfss://box@acct.dfs.test/x/", nil, nil, nil, "abfss://box@acct.dfs.test/x/: unsupported URL scheme"},
-		"Azure's account":      {"wasbs://box@acct.blob.test/x/?sv=1&sig=hush", nil, nil, nil, "here az://box/x/ and AZURE_STORAGE_ACCOUNT=acct"},
-		"Hadoop's Azure":       {"abfss://c@a.test/x", nil, nil, nil, "write az://container/prefix/"},
+		"Azure's account":      {"wasbs://box@acct.blob.test/x/?sv=1&sig=hush", nil, nil, nil, "in this case, az://box/x/ and AZURE_STORAGE_ACCOUNT=acct"},
+		"Hadoop's Azure":       {"abfss://c@a.test/x", nil, nil, nil, "use az://container/prefix/"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
