@@ -13,7 +13,7 @@ from .._workers.reach import reachable
 from . import typed_json
 from .identity import ByIdentity
 
-SHUFFLE_BUFFER = "the state_dict of a stream of datasets lacks its shuffle buffer"
+SHUFFLE_BUFFER = "the state_dict of a Hugging Face IterableDataset does not include its shuffle buffer"
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
@@ -66,7 +66,7 @@ class DatasetState:
         try:
             return self._text()
         except Exception as error:
-            self.problem = f"the state_dict of {type(self._dataset).__name__} can't be saved ({error!r}; use numbers, text, arrays and containers)"
+            self.problem = f"the state_dict of {type(self._dataset).__name__} cannot be saved ({error!r}; only numbers, strings, arrays and containers are supported)"
             return None
 
     def take_unread(self) -> str | None:

@@ -59,9 +59,10 @@ class History:
         self._has_iterated = True
         if opening in self._must_not_repeat and self._since_load < _WATCHED:
             warn(
-                "After the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones. "
-                "Don't set an earlier epoch: if the training loop calls set_epoch, save its epoch with the checkpoint, and continue "
-                f"from there. If it doesn't, the sampler has lost its count of epochs. {EPOCH_ADVICE}"
+                "After resuming, the sampler returned the same first batch as in an earlier epoch, so its next "
+                "epochs may repeat earlier ones. If the training loop calls set_epoch, save the epoch number with "
+                "the checkpoint and continue from it. Otherwise, the sampler's internal epoch counter was not "
+                f"restored. {EPOCH_ADVICE}"
             )
             self._must_not_repeat = ()
         self._since_load += 1

@@ -23,7 +23,7 @@ from .._random.states import torch_state
 from .._random.threads import owns_generators
 from .tensor_dataset import as_rows, rows_in
 
-_UNUSUAL_ROWS = "the sampler or a Subset gives unusual indices"
+_UNUSUAL_ROWS = "the indices from the sampler or a Subset are out of range or have an unsupported type"
 
 
 class _DatasetRows(NamedTuple):
@@ -125,7 +125,7 @@ class ImageArrayReader:
             if samples is not None:
                 samples[offset] = image, batch.targets[offset]
             if watches and torch_state(torch.default_generator) != before:
-                self._obstacle = "a transform in Python draws from torch's generator between the samples"
+                self._obstacle = "a Python transform uses torch's random number generator between samples"
                 self._runner.note(self._obstacle)
                 return offset + 1 - start
         return len(drawn)
@@ -146,10 +146,12 @@ class ImageArrayReader:
             sources.append((plans[-1].spec["Ops"], images))
             targets += own_targets
         if len({plan.shape for plan in plans}) > 1:
-            raise Refusal("the parts of the ConcatDataset give images of different shapes")
+            raise Refusal("the datasets in the ConcatDataset produce images of different shapes")
         draws = any(plan.is_random for plan in plans)
         if draws and not owns_generators():
-            raise Refusal("the transforms draw, and other threads may draw from the same generator meanwhile")
+            raise Refusal(
+                "the transforms use a random number generator that other threads may be using at the same time"
+            )
         order = numpy.zeros(len(rows), numpy.int64)
         for number, part in enumerate(parts):
             order[part.offsets] = number
@@ -165,9 +167,9 @@ class ImageArrayReader:
         if plan is None:
             raise Refusal("")  # the planner has noted why
         if not plan.shape.Height:
-            raise Refusal("the size of the images depends on the draws")
+            raise Refusal("the transforms produce images of random sizes")
         if plan.rest and plan.shape.Form == "picture":
-            raise Refusal("Python gets the Pillow image")
+            raise Refusal("a Python transform requires the Pillow image as its input")
         return plan
 
 

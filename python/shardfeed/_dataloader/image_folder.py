@@ -91,7 +91,9 @@ class ImageFolderReader:
         for offset, row in enumerate(rows):
             found = folders.locate(self._dataset, row)
             if found is None:
-                self._runner.note(self._refusal or "the Dataset has changed, or the sampler gives unusual indices")
+                self._runner.note(
+                    self._refusal or "the Dataset has changed, or the sampler returned unsupported indices"
+                )
                 continue
             folder, index = found
             key = id(folder.transform), id(folder.loader)
@@ -101,12 +103,14 @@ class ImageFolderReader:
             if plan is None:
                 continue
             if type(entry) not in (tuple, list) or len(entry) != 2 or type(entry[0]) not in (str, PosixPath):
-                self._runner.note("the samples of the ImageFolder aren't pairs of a path and a target")
+                self._runner.note("the entries of ImageFolder.samples are not (path, target) pairs")
                 continue
             path = os.fspath(entry[0])
             if not plan.admits(path):
                 self._planner.refuse(
-                    path, "it may have metadata, which the transforms keep or drop by chance before your code sees it"
+                    path,
+                    "the image may have metadata, which the transforms randomly keep or drop before your code "
+                    "receives it",
                 )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))

@@ -46,9 +46,10 @@ _STATE_BYTES = (
 )  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
 
 UNCHECKED = (
-    "The IterableDataset resumes from its own state, but the batch that was read again as a check differs from the saved run's, "
-    "so rows may be repeated or left out. Keep the data unchanged, seed all random generators and save them in state_dict, and "
-    "remove values that differ on each read, such as timestamps, from the samples."
+    "The IterableDataset was restored from its state_dict, but the batch that was read to verify its position does "
+    "not match the saved run, so rows may be repeated or skipped. Keep the data unchanged, seed all random number "
+    "generators and save them in state_dict, and remove nondeterministic values, such as timestamps, from the "
+    "samples."
 )
 
 

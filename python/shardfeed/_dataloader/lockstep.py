@@ -26,8 +26,9 @@ from .sampler_stack import SamplerStack, remaining_items
 
 _REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
 _RELOADED = (
-    "To keep the ranks in step during this resume, shardfeed started the sampler a few more times, and could undo that only with its "
-    "load_state_dict. Rows may be repeated or left out unless that method is exact. Keep the sampler's state in its instance attributes."
+    "To keep the ranks synchronized while resuming, shardfeed made extra calls to iter(sampler), and had to undo "
+    "them with the sampler's load_state_dict. Rows may be repeated or skipped if that method does not restore the "
+    "state exactly. To avoid this, store the sampler's state in its instance attributes."
 )
 
 

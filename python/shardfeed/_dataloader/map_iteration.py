@@ -35,8 +35,9 @@ from .torch_iterator import TorchIterator, indices_of
 
 _END = object()
 _AFTER_THE_END = (
-    "The sampler's iterator has yielded more batches after it raised StopIteration. As in PyTorch, they are added to this epoch, "
-    "so rows may be repeated. If that isn't intended, restart the iterator in __iter__ instead of __next__."
+    "The sampler's iterator yielded more batches after it raised StopIteration. As in PyTorch, they are added to "
+    "this epoch, so rows may be repeated. If this is not intended, restart the iterator in __iter__ instead of "
+    "__next__."
 )
 _ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from which PyTorch's samplers draw
 

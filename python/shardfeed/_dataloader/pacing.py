@@ -29,7 +29,7 @@ def wants_torch_seeds() -> bool:
     """Report whether SHARDFEED_SEEDS asks for PyTorch's seeds."""
     choice = os.environ.get("SHARDFEED_SEEDS", "")
     if choice not in ("", "shardfeed", "pytorch"):
-        raise ValueError(f"SHARDFEED_SEEDS is {choice!r}: set it to pytorch, or to shardfeed, which is the default")
+        raise ValueError(f"SHARDFEED_SEEDS must be 'pytorch' or 'shardfeed' (the default), but got {choice!r}.")
     return choice == "pytorch"
 
 
@@ -38,14 +38,14 @@ def _obstacle(loader: TorchLoader) -> str:
     if isinstance(loader.dataset, IterableDataset):
         return "the batches of an IterableDataset depend on the number of workers"
     if wants_torch_seeds():
-        return "with PyTorch's seeds, the batches depend on the number of workers"
-    return "" if is_unix() else "on Windows, the workers are PyTorch's"
+        return "the batches depend on the number of workers when PyTorch's seeds are used"
+    return "" if is_unix() else "shardfeed uses PyTorch's worker processes on Windows"
 
 
 def check(loader: TorchLoader) -> None:
     """Raise ValueError if a loader has "auto", and can't."""
     if isinstance(loader.num_workers, AutoWorkers) and (obstacle := _obstacle(loader)):
-        raise ValueError(f'num_workers="auto" is not possible, since {obstacle}: give a number')
+        raise ValueError(f'Cannot use num_workers="auto" because {obstacle}. Set num_workers to an integer.')
 
 
 def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
@@ -55,13 +55,15 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     fixed = Settings(int(workers), loader.prefetch_factor or 0)
     choice = os.environ.get("SHARDFEED_WORKERS", "")
     if choice not in ("", "auto"):
-        raise ValueError(f"SHARDFEED_WORKERS is {choice!r}: set it to auto, or leave it out")
+        raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {choice!r}.")
     if choice and not workers:
         _warn_of_no_workers()
     if not workers or not (choice or isinstance(workers, AutoWorkers)):
         return fixed
     if obstacle := _obstacle(loader):
-        position.warn_once(f"--workers=auto leaves a DataLoader at num_workers={workers}, since {obstacle}")
+        position.warn_once(
+            f"--workers=auto is ignored for this DataLoader because {obstacle}. Using num_workers={workers}."
+        )
         return fixed
     grows = (
         workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2
@@ -76,8 +78,9 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     depth = fixed.sampler_ahead()
     position.warn_once(
         f"With --workers=auto or SHARDFEED_WORKERS=auto, this DataLoader uses at most {depth} workers. Its sampler, "
-        f"{type(stateful).__name__}, has a state_dict, so it is read only {depth} batches ahead, as in PyTorch. A program that saves "
-        "that state would otherwise lose more batches when it resumes. To lift the limit, use shardfeed.DataLoader with "
+        f"{type(stateful).__name__}, is stateful, so only {depth} batches are prefetched, as in PyTorch. Otherwise, a "
+        "program that saves the sampler's state would skip more batches when it resumes. To remove the limit, use "
+        "shardfeed.DataLoader with "
         'num_workers="auto", and save the state of the loader instead.'
     )
     return settings._replace(sampler_limit=depth)
@@ -86,7 +89,8 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
 @functools.cache
 def _warn_of_no_workers() -> None:
     warn(
-        "--workers=auto leaves a DataLoader with num_workers=0 alone: give it a worker, as with Trainer's dataloader_num_workers=1"
+        "--workers=auto has no effect on a DataLoader with num_workers=0. Set num_workers to at least 1 (for the "
+        "Hugging Face Trainer, set dataloader_num_workers=1)."
     )
 
 
@@ -94,13 +98,13 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     """Return what the advice depends on."""
     for_gaps = "make epochs longer" if _obstacle(loader) else "use shardfeed.Loader with overlap_epochs=True"
     if not loader.persistent_workers:
-        for_gaps = f"set persistent_workers=True, and if that isn't enough, {for_gaps}"
+        for_gaps = f"set persistent_workers=True, and if that is not enough, {for_gaps}"
     setup = Setup(_cores(), for_gaps, settings.auto)
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
     if _obstacle(loader):
-        setup.for_waiting = "raise num_workers, also beyond the number of cores"
+        setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
     elif not is_of_our_class(loader):  # PyTorch's class takes only numbers
-        setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers above 0"
+        setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
     return setup
 
 

@@ -28,9 +28,7 @@ from .shuffling import Shuffling
 from .torchdata_states import TorchdataState, is_of_torchdata
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
-_SHUFFLE_ADVICE = (
-    " If that is too slow, shuffle the data before you store it, and remove the call of shuffle() on the stream."
-)
+_SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
 
 # For each sampler, the epoch of its last iteration and that one's REPEAT. Several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
@@ -130,8 +128,9 @@ class Position:
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
-                f"The loaded position, after {given} batches, was used up by an iteration that took one batch, so the epoch starts again. "
-                "If you call next(iter(loader)) to look at a batch, move that call before load_state_dict."
+                f"The position restored by load_state_dict (batch {given}) was consumed by an iterator that read only "
+                "one batch, so the epoch restarts from the beginning. If you call next(iter(loader)) to inspect a "
+                "batch, move that call before load_state_dict."
             )
 
     def use_loaded(self, record: Record) -> None:
@@ -154,8 +153,8 @@ class Position:
         self._forget_peek()
         if self.is_untracked and self.pending is None:
             self.warn_once(
-                "This DataLoader uses PyTorch's iterator, so its state has no position. A resume from it starts a new epoch. "
-                f"{self.tracking_advice}"
+                "This DataLoader uses PyTorch's iterator, so its state_dict does not record a position. Resuming "
+                f"from it will start a new epoch. {self.tracking_advice}"
             )
             return to_state(None)
         if isinstance(self.pending, TorchdataState):
@@ -166,18 +165,20 @@ class Position:
         back += min(self.ahead, len(self._before))
         if back and self._before:  # else nothing can have been read ahead
             if back > len(self._before):
-                raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
+                raise ValueError(
+                    f"The back argument is too large: the loader can rewind by at most {len(self._before)} batches."
+                )
             record, progress = self._before[-back]
         _measure(record, samplers)
         if record is self.current and (problem := sampler_states.note_now(samplers, record)) and record.drawn:
             self._tell_problem(
-                f"A resume will lose what the training loop has changed in the sampler, because {problem}."
+                f"Changes that the training loop made to the sampler will be lost on resume, because {problem}."
             )
         for mark in progress.marks:
             if mark is not None and mark.problem:
                 advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
                 self._tell_problem(
-                    f"A resume will read the epoch's earlier batches again, because {mark.problem}.{advice}"
+                    f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}"
                 )
         # A resume that needs indices which can't be stored raises the replay's error.
         ahead = {
@@ -211,8 +212,9 @@ class Position:
         saved = self.loaded
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
-                "The state is from before the loader's first iteration, and has no position for the IterableDataset, which therefore "
-                "continues from its current position. Load the state into a loader with a new Dataset, or save the state after iter(loader)."
+                "The state was saved before the loader's first iteration and does not record a position, so the "
+                "IterableDataset continues from its current position. Load the state into a loader with a new "
+                "Dataset, or save the state after calling iter(loader)."
             )
         self.current = None
         self.ahead = 0

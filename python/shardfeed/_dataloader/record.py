@@ -203,7 +203,8 @@ def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> 
     if len(ranks) > 1:
         least, most = min(ranks), max(ranks)
         raise ValueError(
-            f"rank {ranks[most]} has got {most} batches, and rank {ranks[least]} has {least}: all ranks must save after the same step"
+            f"All ranks must save their state after the same step, but rank {ranks[most]} has consumed {most} batches "
+            f"and rank {ranks[least]} has consumed {least}."
         )
     positions = {rank: state["position"] for rank, (state, _) in states.items()}
     if len(set(positions.values())) == 1:
@@ -222,19 +223,22 @@ def _of_rank(position: str, rank: int) -> str:
 def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
     """Return the record that a rank loads from a state_dict, or None for that of a loader that hasn't begun."""
     if not isinstance(state, Mapping):
-        raise TypeError(f"the state is of type {type(state).__name__}: pass what state_dict returned")
+        raise TypeError(f"Expected a dict returned by state_dict(), but got {type(state).__name__}.")
     if "version" not in state or "position" not in state:
         raise ValueError(
-            f"the state has the keys {list(state)}: pass what state_dict of a shardfeed.DataLoader returned"
+            f"Expected a dict returned by shardfeed.DataLoader.state_dict(), but got one with the keys {list(state)}."
         )
     if state["version"] != _VERSION:
-        raise ValueError(f"the state has version {state['version']!r}, and this shardfeed reads {_VERSION}: upgrade it")
+        raise ValueError(
+            f"The saved state has format version {state['version']!r}, but this release supports only version "
+            f"{_VERSION}. Upgrade shardfeed."
+        )
     try:
         record = typed_json.loads(
             zlib.decompress(base64.b64decode(_of_rank(state["position"], rank))).decode(), _CLASSES
         )
         if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
-            raise ValueError("it has no record of an iteration")
+            raise ValueError("the 'position' field does not contain a valid iteration record")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
-        raise ValueError(f"the state is damaged ({error}): load an earlier checkpoint") from None
+        raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
     return record

@@ -14,10 +14,10 @@ from .sampler_stack import SamplerStack
 from .sampler_states import checksum
 from .shares import Order
 
-_OWN_STATE = "give each rank its own state, as AllRanks does"
+_OWN_STATE = "Save and load a separate state for each rank, for example with AllRanks(loader)."
 _OTHER_DATA = (
-    "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
-    "a Subset: keep the data, sort a list of files, and seed random_split"
+    "The Dataset has changed since the state was saved: its length, the datasets in a ConcatDataset or the indices "
+    "of a Subset are different. Use the same data, sort any list of files, and seed random_split."
 )
 
 
@@ -26,7 +26,8 @@ def check_kind(saved: Record, iterable: bool) -> None:
     kinds = "a map-style Dataset", "an IterableDataset"
     if saved.iterable != iterable:
         raise ValueError(
-            f"the state is from a loader of {kinds[saved.iterable]}, and this one has {kinds[iterable]}: load its own state"
+            f"The state was saved for {kinds[saved.iterable]}, but this loader reads {kinds[iterable]}. Load the "
+            "state that was saved for this loader."
         )
 
 
@@ -46,12 +47,14 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
         return False
     if epoch < min(epochs):
         raise ValueError(
-            f"the state is from epoch {saved.epoch}, and set_epoch({epoch}) was called since: start the loop at epoch {saved.epoch}"
+            f"The state was saved in epoch {saved.epoch}, but set_epoch({epoch}) was called after loading it. Start "
+            f"the training loop at epoch {saved.epoch}."
         )
     if epoch > max(epochs) and not saved.over:
         warn(
-            f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was called since, so "
-            f"the rest of epoch {saved.epoch} is left out. To train on it, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}"
+            f"The state was saved after {saved.given} batches of epoch {saved.epoch}, but set_epoch({epoch}) was "
+            f"called after loading it, so the rest of epoch {saved.epoch} is skipped. To train on the remaining "
+            f"batches, start the training loop at epoch {saved.epoch}. {SKIP_ADVICE}"
         )
     return epoch > max(epochs)
 
@@ -66,13 +69,15 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
         and not saved.left
     ):
         warn(
-            f"The state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this iteration repeats its rows. "
-            f"Start the training loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch. {SKIP_ADVICE}"
+            f"The state was saved at the end of epoch {saved.epoch}, but the sampler is still set to that epoch, so "
+            f"the epoch will be repeated. Start the training loop at epoch {saved.epoch + 1}, and call set_epoch "
+            f"before each epoch. {SKIP_ADVICE}"
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(
-            f"The state was saved by rank {saved.rank}, which uses a different seed, so rank {record.rank} may repeat its first shuffles. "
-            f"{OWN_STATE_ADVICE} If the world size must change, use a sampler with set_epoch, such as DistributedSampler."
+            f"The state was saved by rank {saved.rank}, which uses a different seed, so rank {record.rank} may repeat "
+            f"the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size must change, use a sampler "
+            "with set_epoch, such as DistributedSampler."
         )
     if (
         saved.iterable
@@ -81,8 +86,8 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
         and carries_state(samplers.outer)
     ):
         warn(
-            f"The state was saved by rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch. "
-            f"{OWN_STATE_ADVICE}"
+            f"The state was saved by rank {saved.rank}, so the IterableDataset on rank {record.rank} restarts from "
+            f"its first epoch. {OWN_STATE_ADVICE}"
         )
 
 
@@ -95,7 +100,8 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
         replayed.data,
     ):
         warn(
-            f"The sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones{_of_release(saved)}. {EPOCH_ADVICE}"
+            "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
+            f"ones.{_of_release(saved)} {EPOCH_ADVICE}"
         )
 
 
@@ -103,10 +109,13 @@ def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     """Warn that a replay has left the samplers with other states than the saved ones, which this rank can't load."""
     advice = OWN_STATE_ADVICE
     if replayed.is_own(saved):
-        advice = "A state of shardfeed v0.5.0 doesn't include those changes. To keep them, resume from a checkpoint that a later version has saved."
+        advice = (
+            "shardfeed v0.5.0 did not save these changes. To keep them, resume from a checkpoint saved by a later "
+            "version."
+        )
     warn(
-        f"The sampler's state_dict differs from the one that rank {saved.rank} saved, so what the training loop had changed "
-        f"in the sampler is lost. {advice}"
+        f"The sampler's state_dict differs from the one that rank {saved.rank} saved, so changes that the training "
+        f"loop made to the sampler are lost. {advice}"
     )
 
 
@@ -133,21 +142,25 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
     if saved.world_size != replayed.world_size:
         return _other_world(saved, replayed)
     if saved.length != replayed.length:
-        return f"the state is from an epoch of {saved.length} batches, and now it has {replayed.length}: keep the data, the batch size and the ranks"
+        return (
+            f"The state was saved with {saved.length} batches per epoch, but the loader now has {replayed.length}. "
+            "Resume with the same dataset, batch size and world size."
+        )
     if saved.data != replayed.data:
         return _OTHER_DATA
     return (
-        f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
-        f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, "
-        f"and {_OWN_STATE}. If it counts its epochs, it needs state_dict and load_state_dict, with plain values{_of_release(saved)}"
+        f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
+        "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
+        f"number generator with the training loop. {_OWN_STATE} A sampler that counts epochs internally must "
+        f"implement state_dict and load_state_dict using built-in types.{_of_release(saved)}"
     )
 
 
 def _of_release(saved: Record) -> str:
     is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
-    return (
-        ". This state is from shardfeed v0.5.0, which didn't save what the loop changes in a sampler" if is_old else ""
-    )
+    if not is_old:
+        return ""
+    return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
 
 
 def _of_other_states(saved: Record, replayed: Record) -> str:
@@ -158,17 +171,15 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
     problem = (
-        f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
+        f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
+        f"{replayed.rank}"
     )
     if checksum(now.start) == then.origin and hides_its_epoch(saved):
-        return f"{problem}: {_OWN_STATE}"
+        return f"{problem}. {_OWN_STATE}"
     if (
         saved.epoch is None or checksum(now.start) != then.origin
     ):  # else they differ only in what an earlier epoch has left
-        warn(
-            f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than rank {replayed.rank}'s, so "
-            f"this rank may get other rows than in an uninterrupted run. {OWN_STATE_ADVICE}"
-        )
+        warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
     return ""
 
 
@@ -185,31 +196,44 @@ def of_other_ranks(
         replayed.data,
     ) and now.ranks == 1:
         return ""  # each rank reads all rows
-    ranks = f"the state was saved on {then.ranks} ranks, and now there are {now.ranks}"
+    ranks = f"Cannot resume mid-epoch after the world size changed from {then.ranks} to {now.ranks}"
     if not is_resized and (then.global_batch != now.global_batch or now.global_batch % then.ranks):
         size = "" if saved.share is None else f" of {then.global_batch}"
-        return f"{ranks}, with {now.global_batch} rows in a step: choose batch_size to keep the global batch size{size}, or resume at the end of an epoch"
+        return (
+            f"{ranks}: the global batch size is now {now.global_batch}. Set batch_size to keep the saved global batch "
+            f"size{size}, or resume from the end of an epoch."
+        )
     in_order = replayed.in_order if saved.share is None else saved.in_order
     if saved.progress.early or (not in_order and then.ranks > 1):
-        return f"{ranks}, but with in_order=False, each rank has got other steps: resume on the same ranks or at the end of an epoch"
+        return (
+            f"{ranks}: with in_order=False, the ranks may have consumed batches from different steps. Resume with the "
+            "same world size, or from the end of an epoch."
+        )
     if saved.data != replayed.data:
         return _OTHER_DATA
     if with_other_generators:
         return _other_seeds(saved, replayed)
     if not order.gives(then, saved) or not order.gives(now, replayed):
-        return f"{ranks}, whose sampler has another order: keep the sampler, its seed and the global batch size, or resume at the end of an epoch"
+        return (
+            f"{ranks}: the sampling order does not match the saved run. Use the same sampler, seed and global batch "
+            "size, or resume from the end of an epoch."
+        )
     if is_resized:
         warn(
-            f"The state was saved with a world size of {then.ranks} and a global batch size of {then.global_batch}, but now these are "
-            f"{now.ranks} and {now.global_batch}. An epoch now has {replayed.length} steps instead of {saved.length}, and this one "
-            f"resumes after step {replayed.given}. To keep the steps unchanged, set batch_size so that the global batch size is "
-            f"{then.global_batch}. Otherwise, adjust gradient accumulation and everything that counts steps, such as the learning rate schedule."
+            f"The state was saved with a world size of {then.ranks} and a global batch size of {then.global_batch}, "
+            f"but now these are {now.ranks} and {now.global_batch}. An epoch now has {replayed.length} steps instead "
+            f"of {saved.length}, and this one resumes after step {replayed.given}. To keep the steps unchanged, set "
+            f"batch_size so that the global batch size is {then.global_batch}. Otherwise, adjust gradient "
+            "accumulation and everything that counts steps, such as the learning rate schedule."
         )
     return ""
 
 
 def _other_seeds(saved: Record, replayed: Record) -> str:
-    return f"the state is from rank {saved.rank}, whose sampler has other seeds than that of rank {replayed.rank}: {_OWN_STATE}"
+    return (
+        f"The state was saved by rank {saved.rank}, whose sampler is seeded differently from the sampler on rank "
+        f"{replayed.rank}. {_OWN_STATE}"
+    )
 
 
 def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
@@ -218,7 +242,8 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         raise ValueError(_other_world(saved, record))
     if saved.workers != record.workers:
         raise ValueError(
-            f"the state was saved with num_workers={saved.workers}, and now it is {record.workers}: an IterableDataset needs the same"
+            f"The state was saved with num_workers={saved.workers}, but the loader has num_workers={record.workers}. "
+            "Resuming an IterableDataset requires the same number of workers."
         )
     if saved.rank == record.rank:
         return
@@ -228,7 +253,8 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         carries_state(dataset) and not has_new_workers
     ):
         raise ValueError(
-            f"the state is from rank {saved.rank}, and doesn't say what the IterableDataset of rank {record.rank} gave: {_OWN_STATE}"
+            f"The state was saved by rank {saved.rank}, and cannot restore the position of the IterableDataset on "
+            f"rank {record.rank}. {_OWN_STATE}"
         )
 
 
@@ -237,10 +263,11 @@ def of_marks(saved: Record, replayed: Record) -> str:
     for worker, (then, now) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
         if then is not None and (now is None or (then.reads, then.checksum) != (now.reads, now.checksum)):
             where = f" in worker {worker}" if saved.workers else ""
-            cure = "" if saved.workers else ", or use workers if the loop draws random numbers too"
+            advice = "" if saved.workers else " If the training loop also uses random numbers, set num_workers > 0."
             return (
-                f"the IterableDataset's first {then.reads} batches{where} differ from those before the state was saved: keep the data "
-                f"and the batch size, and seed all that is random in it, or give it state_dict and load_state_dict{cure}"
+                f"The IterableDataset's first {then.reads} batches{where} do not match the saved run. Use the same "
+                "data and batch size, and either seed all of the Dataset's random number generators or implement "
+                f"state_dict and load_state_dict.{advice}"
             )
     return ""
 
@@ -266,6 +293,7 @@ def order_of(record: Record, samplers: SamplerStack) -> int | None:
 
 def _other_world(saved: Record, record: Record) -> str:
     return (
-        f"the state was saved on {saved.world_size} ranks, and now there are {record.world_size}: resume on the same ranks or at the "
-        "end of an epoch. Within one, other ranks need a DistributedSampler with its own __iter__, the sharding of Accelerate, or shardfeed.Loader"
+        f"The state was saved with a world size of {saved.world_size}, but the world size is now {record.world_size}. "
+        "Resume with the same world size, or from the end of an epoch. Changing the world size mid-epoch requires a "
+        "DistributedSampler whose __iter__ is not overridden, Accelerate's sharding, or shardfeed.Loader."
     )

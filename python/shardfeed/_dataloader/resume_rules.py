@@ -11,22 +11,27 @@ from enum import Enum
 from typing import NamedTuple
 
 EPOCH_ADVICE = (
-    "Give the sampler a set_epoch method that stores an attribute named epoch, derive its order from that, and call set_epoch "
-    "before each epoch. Alternatively, give it state_dict and load_state_dict with plain values, and load each rank's own state."
+    "Add a set_epoch method to the sampler that stores self.epoch, derive the order from that attribute, and call "
+    "set_epoch before each epoch. Alternatively, implement state_dict and load_state_dict using built-in types, and "
+    "load each rank's own state."
 )
 OWN_STATE_ADVICE = (
-    "To give each rank its own state, save and load AllRanks(loader) instead of the loader, and keep the world size."
+    "To restore each rank's own state, save and load AllRanks(loader) instead of the loader, and use the same world "
+    "size."
 )
-SKIP_ADVICE = "If the training loop skips batches itself after a resume, remove that code, because the loader restores its own position."
+SKIP_ADVICE = (
+    "If the training loop skips batches itself after a resume, remove that code, because the loader restores its own "
+    "position."
+)
 _OTHER_RANK = (
     "The state was saved by rank {rank} of {world_size}, so this rank's sampler may repeat earlier epochs. "
-    f"{OWN_STATE_ADVICE} If the world size must change, derive the sampler's order only from an attribute named epoch, and "
-    "call a set_epoch method that stores it before each epoch."
+    f"{OWN_STATE_ADVICE} If the world size must change, derive the sampler's order only from self.epoch, and set that "
+    "attribute by calling set_epoch before each epoch."
 )
 _UNKNOWN_STATE = (
-    "The sampler's state is neither the saved one nor that of a new run, so it is kept, and the next epochs may differ from "
-    "those of an uninterrupted run. Create the sampler with the same seed in every run, and set its epoch after you call "
-    "load_state_dict, not before."
+    "The sampler's state matches neither the saved state nor its initial state, so it was left unchanged, and the "
+    "next epochs may differ from an uninterrupted run. Create the sampler with the same seed in every run, and set "
+    "its epoch after you call load_state_dict, not before."
 )
 
 

@@ -34,7 +34,7 @@ def load(samplers: SamplerStack, states: list[str | None], always: bool = False)
             try:
                 sampler.load_state_dict(typed_json.loads(state))
             except Exception as error:
-                refusal = f"load_state_dict of {type(sampler).__name__} has raised {error!r}"
+                refusal = f"{type(sampler).__name__}.load_state_dict raised {error!r}"
     return refusal
 
 

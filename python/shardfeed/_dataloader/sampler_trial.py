@@ -33,9 +33,9 @@ _ENDLESS = 1 << 24  # batches. An endless sampler may claim any length.
 _BEYOND = 1000  # batches to draw beyond the length, or without one
 
 UNCHECKED = (
-    "The sampler resumes from its own state, but a replay can't confirm its next rows, so rows may be repeated or left out. "
-    "Keep the sampler's seed, and make its state_dict and load_state_dict cover everything that decides its next rows, "
-    "including its position in the epoch and its random generators."
+    "The sampler was restored from its state_dict, but its position could not be verified, so rows may be repeated "
+    "or skipped. Use the same sampler seed, and make state_dict and load_state_dict cover everything that determines "
+    "the next rows, including the position in the epoch and any random number generators."
 )
 
 
@@ -44,7 +44,10 @@ def load_latest(samplers: SamplerStack, saved: Record) -> None:
     assert saved.now is not None
     samplers.set_epoch(saved.now.epoch)
     if refusal := sampler_states.load(samplers, saved.latest_states, always=True):
-        raise ValueError(f"{refusal}: let it take what its state_dict returns")
+        raise ValueError(
+            f"Failed to restore the sampler: {refusal}. Its load_state_dict must accept the value returned by its "
+            "state_dict."
+        )
 
 
 class SamplerTrial:

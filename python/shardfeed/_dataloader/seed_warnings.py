@@ -39,16 +39,19 @@ _MOST_BATCHES = 8  # in which a reader looks for draws
 _MOST_AHEAD = 1  # batches. If a loop reads two loaders together, one may be this far ahead.
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
 _EQUAL_VIEWS = (
-    "this DataLoader draws the same random numbers for the same rows as another one has, so two views of a sample are alike. "
-    f"In PyTorch they differ. {_CURE}, or give each loader a generator with a seed of its own"
+    "This DataLoader uses the same random numbers for the same rows as another DataLoader, so two augmented views of "
+    f"a sample will be identical. In PyTorch they would differ. {_CURE}, or pass each loader a differently seeded "
+    "generator."
 )
 _NEW_NOISE = (
-    "the program gives each iteration over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
-    f"batch itself, so this iteration draws other random numbers than the last. {_CURE}"
+    "The program sets the same seed for each iteration over this dataset (for example, to evaluate with fixed "
+    "noise), but shardfeed seeds each batch itself, so this iteration uses different random numbers than the "
+    f"previous one. {_CURE}."
 )
 _EQUAL_RANKS = (
-    "rank %d draws the same random numbers for the same rows as rank %d, since shardfeed's seeds follow from torch's alone. "
-    f"In PyTorch they differ. {_CURE}, or give each rank its own torch.manual_seed"
+    "Rank %d uses the same random numbers for the same rows as rank %d, because shardfeed derives its seeds only "
+    f"from torch's seed. In PyTorch they would differ. {_CURE}, or call torch.manual_seed with a different seed on "
+    "each rank."
 )
 
 

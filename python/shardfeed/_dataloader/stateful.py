@@ -72,9 +72,10 @@ class StatefulDataLoader(DataLoader[_T_co]):
             vars(self)["batch_sampler"] = EagerBatchSampler(self.sampler, self.batch_size, self.drop_last)
         if hasattr(type(dataset), "state_dict") and DatasetState(dataset).is_usable:
             warn(
-                f"Unlike torchdata, shardfeed doesn't save the state_dict of a map-style Dataset such as {type(dataset).__name__}. "
-                "Save and load that state yourself, and rename the Dataset's state_dict method to turn this warning off. "
-                "If worker processes change that state, keep using torchdata's loader."
+                "Unlike torchdata, shardfeed does not save the state_dict of a map-style Dataset such as "
+                f"{type(dataset).__name__}. Save and load that state yourself, and rename the Dataset's state_dict "
+                "method to turn this warning off. If worker processes change that state, keep using torchdata's "
+                "loader."
             )
 
     # Frameworks read the parameters to build a loader again.

@@ -68,7 +68,7 @@ def rows_in(subset: Index, rows: Array) -> Array | None:
 def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor:
     """Return some rows of a tensor. Raise TypeError unless that certainly equals a stack of the single rows, also in class and layout."""
     if type(tensor) is not torch.Tensor:
-        raise TypeError("a subclass may index in its own way")
+        raise TypeError("Batched indexing does not support subclasses of torch.Tensor.")
     if not context.workers and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
         array = tensor.numpy()  # which raises for gradients, sparse tensors and other devices
         if array.flags.c_contiguous:
@@ -76,7 +76,9 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
     if not is_dense(tensor) or (
         tensor.dim() >= 4 and not tensor.is_contiguous()
     ):  # a stack of images may keep their order of channels
-        raise TypeError("the tensor isn't plain")
+        raise TypeError(
+            "Batched indexing requires a dense CPU tensor, which must be contiguous if it has 4 or more dimensions."
+        )
     if context.workers and tensor[0].nbytes * len(rows) >= LARGE:
         return torch.index_select(tensor, 0, torch.from_numpy(rows), out=context.stacker.empty(len(rows), tensor[0]))
     return tensor.index_select(0, torch.from_numpy(rows))

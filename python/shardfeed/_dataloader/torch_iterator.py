@@ -38,28 +38,32 @@ def is_patched(function: object, module: ModuleType = dataloader) -> bool:
 def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIterator | None:
     """Return PyTorch's own iterator, with a warning, if ours can't do what the program asks for. Otherwise return None."""
     if _has_threads_as_workers(loader):
-        reason = "its multiprocessing_context doesn't start real processes"
+        reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
         if is_of_our_class(loader):  # the program has chosen our class, and may rely on its states
             position.warn_once(
-                f"The program has replaced PyTorch's {patch}, which shardfeed.DataLoader doesn't call, so that change has no effect. "
-                "If the loader needs it, use torch.utils.data.DataLoader."
+                f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader does not call it, so the patch "
+                "has no effect. If you rely on the patch, use torch.utils.data.DataLoader."
             )
             return None
-        reason = f"the program has replaced PyTorch's {patch}"
-        fix = f"remove the replacement of {patch}"
+        reason = f"the program has patched PyTorch's {patch}"
+        fix = f"stop patching {patch}"
     else:
         position.tracking_advice = ""
         return None
     position.warn_once(
-        f"This DataLoader uses PyTorch's iterator instead of shardfeed's, because {reason}. It can't save or restore its position."
+        f"This DataLoader uses PyTorch's iterator instead of shardfeed's, because {reason}. The loader cannot save or "
+        "restore its position."
     )
-    advice = f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a resume."
+    advice = (
+        f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a "
+        "resume."
+    )
     if position.has_loaded():
         warn(
-            "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its first batch. "
-            f"{advice}"
+            "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its "
+            f"first batch. {advice}"
         )
         position.drop_loaded()
     position.tracking_advice = advice

@@ -64,7 +64,7 @@ class TorchPool:
         return True  # at the timeout, PyTorch raises
 
     def hanging(self, ticket: int) -> str:
-        return f"worker {ticket % self._count} hangs"
+        return f"worker {ticket % self._count} is not responding"
 
     def deliver(self, ticket: int) -> int:
         return ticket % self._count

@@ -30,9 +30,12 @@ from .shares import BATCHING, iterates_as
 _SHUFFLING = {"shardfeed.EagerRandomSampler", "torchdata.RandomSampler"}
 _COMPARED = 32  # further batches to draw, so that two shuffles don't agree by chance
 _MOST_COUNTED = 100_000  # batches. An endless sampler may claim any length.
-_AT_THE_END = "finish the epoch with torchdata, and switch after it"
+_AT_THE_END = "Finish the epoch with torchdata, then switch to shardfeed"
 _WITHOUT_STATE = f"{_AT_THE_END} without loading the loader's state"
-_SAME_LOADER = "use shardfeed.StatefulDataLoader with the saved run's data, ranks and arguments, and change them after its first checkpoint"
+_SAME_LOADER = (
+    "Use shardfeed.StatefulDataLoader with the same dataset, world size and arguments as the saved run, and change "
+    "them only after saving a new checkpoint"
+)
 
 
 def is_of_torchdata(state: object) -> bool:
@@ -45,8 +48,8 @@ def _is_distributed(sampler: Any) -> bool:
     return bool(type(sampler).state_dict.__qualname__ == "StatefulDistributedSampler.state_dict")
 
 
-def _refusal(problem: str, cure: str) -> ValueError:
-    return ValueError(f"torchdata's state {problem}: {cure}")
+def _load_error(problem: str, advice: str) -> ValueError:
+    return ValueError(f"Cannot load the state saved by torchdata. {problem} {advice}.")
 
 
 class TorchdataState:
@@ -64,12 +67,18 @@ class TorchdataState:
             self._of_sampler = main["_index_sampler_state"]
             self._of_iterator = main["_sampler_iter_state"]
         except (KeyError, TypeError, AttributeError) as error:
-            raise _refusal(f"is damaged, or isn't from version 0.10 or 0.11 ({error!r})", _WITHOUT_STATE) from None
+            raise _load_error(
+                f"The state is corrupt, or was not saved by torchdata 0.10 or 0.11 ({error!r}).", _WITHOUT_STATE
+            ) from None
         if samplers.outer is samplers.dataset or any(reader.get("fetcher_state") is not None for reader in readers):
-            raise _refusal("loads only for a map-style Dataset, not for an IterableDataset", _WITHOUT_STATE)
+            raise _load_error(
+                "Loading a torchdata state requires a map-style Dataset; IterableDataset is not supported.",
+                _WITHOUT_STATE,
+            )
         if any(reader.get("dataset_state") is not None for reader in readers):
-            raise _refusal(
-                "holds the Dataset's own state, which shardfeed doesn't load", f"save that yourself, {_WITHOUT_STATE}"
+            raise _load_error(
+                "The saved state includes the Dataset's state_dict, which shardfeed does not load.",
+                f"Save the Dataset's state yourself. {_WITHOUT_STATE}",
             )
         # torchdata's BatchSampler wraps the states of its sampler. Version 0.11 has moved its state to its iterator.
         self._rows: int | None = None
@@ -78,7 +87,9 @@ class TorchdataState:
         may_wrap = not self._is_old or iterates_as(samplers.outer, BATCHING)
         if may_wrap and isinstance(of_batches, Mapping) and "samples_yielded" in of_batches:
             if not self._is_old and self._of_sampler is not None:
-                raise _refusal("has a state of both the batch sampler and its iterator", _WITHOUT_STATE)
+                raise _load_error(
+                    "Restoring the states of both a batch sampler and its iterator is not supported.", _WITHOUT_STATE
+                )
             self._rows = of_batches["samples_yielded"]
             self._of_sampler = of_batches.get("sampler_state")
             self._of_iterator = of_batches.get("sampler_iter_state")
@@ -119,8 +130,9 @@ class TorchdataState:
                 self._draw_twice(record, samplers, sampler)
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
                 warn(
-                    f"torchdata's state has no order for {type(sampler).__name__}, so earlier shuffles may repeat. The state is from the end "
-                    "of an epoch, so you don't need to load it. Instead, restore the random generator that shuffles the rows, or give it a new seed."
+                    f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so "
+                    "earlier shuffles may repeat. The state is from the end of an epoch, so you do not need to load "
+                    "it. Instead, restore the random number generator that shuffles the rows, or set a new seed."
                 )
         record.left = self.left
         record.now = samplers.snapshot()
@@ -132,29 +144,37 @@ class TorchdataState:
         sampler: Any = samplers.outer if self._rows is None else getattr(samplers.outer, "sampler", None)
         has_shuffle = isinstance(self._of_iterator, Mapping) and set(self._of_iterator) == {"generator", "yielded"}
         if self._of_iterator is not None and (not has_shuffle or self._of_sampler is not None):
-            raise _refusal(
-                "holds the own state of the sampler's iterator, which shardfeed doesn't load", _WITHOUT_STATE
-            )
+            raise _load_error("Restoring the state of a custom sampler iterator is not supported.", _WITHOUT_STATE)
         lacks_method = self._of_sampler is not None and not any(
             sampler is each for each in sampler_states.stateful(samplers)
         )
         if sampler is None or lacks_method or has_shuffle != iterates_as(sampler, _SHUFFLING):
-            raise _refusal("is from another kind of sampler", _SAME_LOADER)
+            raise _load_error("The state was saved with a different type of sampler.", _SAME_LOADER)
         if has_shuffle and self._is_old and sampler.generator is samplers.generator:
-            raise _refusal("is from version 0.10, which shuffles in another way with generator", _WITHOUT_STATE)
+            raise _load_error(
+                "The state was saved by torchdata 0.10, which shuffles differently when the generator argument is set.",
+                _WITHOUT_STATE,
+            )
         return sampler
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
         if record.length is not None and self.given > record.length:
-            raise _refusal(f"is from batch {self.given}, and an epoch now has {record.length}", _SAME_LOADER)
+            raise _load_error(
+                f"The state was saved at batch {self.given}, but an epoch now has only {record.length} batches.",
+                _SAME_LOADER,
+            )
         if self._rows is not None and self._at_snapshot:
             size = samplers.outer.batch_size
             if self._rows not in (self._at_snapshot * size, samplers.length(record.start, samplers.outer.sampler)):
-                raise _refusal(
-                    f"has {self._rows} rows in {self._at_snapshot} batches, and now batch_size is {size}", _SAME_LOADER
+                raise _load_error(
+                    f"The state was saved after {self._rows} rows in {self._at_snapshot} batches, which does not "
+                    f"match batch_size={size}.",
+                    _SAME_LOADER,
                 )
         if not record.in_order and self.given not in (0, record.length):
-            raise _refusal("doesn't say which batches the loop has got with in_order=False", _AT_THE_END)
+            raise _load_error(
+                "With in_order=False, the saved state does not record which batches were consumed.", _AT_THE_END
+            )
 
     def _draw(self, record: Record, samplers: SamplerStack, given: int, ahead: int) -> None:
         """Run the samplers as the saved iteration did, for given + ahead batches, and note that in the record."""
@@ -179,9 +199,9 @@ class TorchdataState:
             again = copy.copy(record)
             self._draw(again, samplers, record.drawn, 0)
         if again.checksum != checksum:
-            raise _refusal(
-                f"doesn't say how {type(sampler).__name__} had shuffled this epoch",
-                f"{_AT_THE_END}, or leave the state out to begin a new epoch",
+            raise _load_error(
+                f"The saved state does not record how {type(sampler).__name__} shuffled this epoch.",
+                f"{_AT_THE_END}. Alternatively, start a new epoch without loading the state",
             )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
@@ -189,7 +209,7 @@ class TorchdataState:
         try:
             text = typed_json.dumps(self._of_sampler)
         except (TypeError, ValueError) as error:
-            raise _refusal(f"has a sampler's state that shardfeed can't store ({error})", _WITHOUT_STATE) from None
+            raise _load_error(f"The sampler's state cannot be serialized ({error}).", _WITHOUT_STATE) from None
         epoch = samplers.epoch()
         sampler.load_state_dict(typed_json.loads(text))
         # A state may have no position, or may already point into the next epoch. Both give more batches than are left.
@@ -199,7 +219,10 @@ class TorchdataState:
         length = self.given if self.left else record.length
         starts_again = length is not None and self._at_snapshot > 0 and length - self._at_snapshot < rest < most
         if starts_again and self.given != length:
-            raise _refusal(f"doesn't say where {type(sampler).__name__} was within its epoch", _AT_THE_END)
+            raise _load_error(
+                f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
+                _AT_THE_END,
+            )
         self.left = self.left or starts_again
         if (
             not self.left or rest != self.given - self._at_snapshot

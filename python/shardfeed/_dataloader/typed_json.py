@@ -73,7 +73,7 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
     elif isinstance(value, numpy.generic):
         name, content = "generic", numpy.asarray(value)
     else:
-        raise TypeError(f"a value of type {name} can't be stored")
+        raise TypeError(f"Cannot serialize a value of type {name}.")
     return {name: _encode(content, classes)}
 
 

@@ -15,8 +15,8 @@ from .protocols import LoaderLike
 from .wrapping import Function, around, has_wrapper, is_loader
 
 SPLIT_BATCHES = (
-    "split_batches has no effect on a Loader, whose batch_size is that of one rank: turn split_batches off and divide batch_size by "
-    "the number of processes, or use shardfeed.DataLoader"
+    "split_batches has no effect on a Loader, because its batch_size is per rank. Disable split_batches and divide "
+    "batch_size by the number of processes, or use shardfeed.DataLoader."
 )
 _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 

@@ -210,8 +210,9 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
     between_epochs = all(map(_is_from_the_end_of_an_epoch, files))
     if not between_epochs:
         warn(
-            "The checkpoint was saved with use_stateful_dataloader, and without that option, the loader's position isn't loaded. "
-            "Keep the option until the epoch has ended, and then resume from a checkpoint that was saved at the end of an epoch."
+            "The checkpoint was saved with use_stateful_dataloader, and the loader's position cannot be restored "
+            "without that option. Keep the option enabled until the epoch ends, then resume from a checkpoint saved "
+            "at the end of an epoch."
         )
     for adapter in adapters:
         if not between_epochs or _shuffles_with_default_generator(adapter):  # load_state restores that generator
@@ -283,8 +284,9 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
             _try_state(dataloader, state, num_batches)
         elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
             warn(
-                f"The loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
-                f"{num_batches} of the next epoch. Pass 0 as num_batches to train on all of that epoch."
+                f"The loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches will "
+                f"skip the first {num_batches} batches of the next epoch. Pass num_batches=0 to train on the whole "
+                "epoch."
             )
     return original(dataloader, num_batches, *args, **kwargs)
 
@@ -329,6 +331,7 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     except ValueError as error:
         position.drop_loaded()
         warn(
-            f"shardfeed can't restore the order of this epoch ({error}). The rest of the epoch may repeat or skip rows. "
-            "To avoid that, resume with the same dataset, sampler and batch size as in the run that saved the checkpoint."
+            "shardfeed cannot restore the order of this epoch, so the rest of the epoch may repeat or skip rows. To "
+            "avoid this, resume with the same dataset, sampler and batch size as in the run that saved the "
+            f"checkpoint. Cause: {error}"
         )

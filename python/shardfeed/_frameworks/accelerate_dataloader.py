@@ -79,10 +79,13 @@ def _keep_iterator(source: Any, built: Any) -> bool:
     if ours is None:
         return False
     if getattr(built, "use_stateful_dataloader", False):
-        warn("use_stateful_dataloader replaces shardfeed's iterator by torchdata's: turn it off to keep ours")
+        warn(
+            "use_stateful_dataloader replaces shardfeed's iterator with torchdata's. Disable the option to use "
+            "shardfeed's iterator."
+        )
         return False
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
-        warn_of_version(ACCELERATE, f"it has built a loader of the class {type(new).__name__}", LOSS)
+        warn_of_version(ACCELERATE, f"Accelerate created a loader of unexpected type {type(new).__name__}", LOSS)
         return False
     if dataloader_class(new) is None:  # under python -m shardfeed, it has our iterator already
         new.__class__ = ours

@@ -31,7 +31,7 @@ def _jax_array(name: str, array: ArrayLike) -> object:
     copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
         warn(
-            f"{name} has {array.dtype} values that JAX truncates to {narrow}: "
-            'call jax.config.update("jax_enable_x64", True), or use as_="numpy"'
+            f"JAX truncates the {array.dtype} values in {name} to {narrow}. "
+            'Call jax.config.update("jax_enable_x64", True), or use as_="numpy".'
         )
     return jax.numpy.asarray(copy)

@@ -105,8 +105,9 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
         ):  # only these keep a position between epochs
             raise
         warn(
-            f"The Loader begins the next epoch without the state in the checkpoint ({error}). To continue in the saved order, "
-            "create the Loader with the same data and arguments as in the run that saved the checkpoint."
+            "The Loader cannot load its state from the checkpoint, and starts the next epoch without it. To continue "
+            "in the saved order, create the Loader with the same data and arguments as in the run that saved the "
+            f"checkpoint. Cause: {error}"
         )
     warn_of_old_cycles(loop, loader, states[0]["epoch"])
     _warn_of_the_rest(loop, loader, states[0])
@@ -119,8 +120,9 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
     limits = loop._combined_loader.limits
     if len(limits) == 1 and 0 < state["batch"] < limits[0]:
         warn(
-            f"Lightning has ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the Stream leaves out the others. "
-            "To go on exactly, resume from a checkpoint of ModelCheckpoint(every_n_train_steps=...), or give the Stream no length"
+            f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the Stream "
+            "skips the remaining batches. To resume exactly, use a checkpoint saved by "
+            "ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
         )
 
 

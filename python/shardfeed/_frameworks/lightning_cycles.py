@@ -86,6 +86,7 @@ def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
     epochs, batch = divmod(loop.epoch_loop.batch_progress.total.processed - 1, max(loop._combined_loader.limits))
     if saved_epoch < epochs * cycles + batch // len(loader):
         warn(
-            "the checkpoint counts the cycles of the shorter Loader in another way, as shardfeed v0.5.0 did. A begun epoch keeps its "
-            "rows, and the later ones get other shuffles than in the saved run"
+            "The checkpoint appears to be from shardfeed v0.5.0, which numbered epochs differently when Lightning "
+            "cycles the shorter of several Loaders. An epoch in progress is not affected, but later epochs will be "
+            "shuffled differently than in the saved run."
         )

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from typing_extensions import TypeGuard
 
 _KEY = "shardfeed"
-_NO_STATE = "the checkpoint has no state of the DataLoader"
-LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
+_NO_STATE = "The checkpoint does not contain the DataLoader's state."
+LOSS = "A run that resumes from a checkpoint may receive different rows and augmentation"
 
 
 @dataclass
@@ -263,8 +263,9 @@ def _read_again(loop: Any) -> None:
             _note_checkpoint(loop, checkpoint["loops"]["fit_loop"]["state_dict"])
     except Exception as error:
         warn(
-            "The DataLoader's position was not restored. shardfeed was imported after Lightning had loaded the checkpoint, and "
-            f"reading the file again with weights_only=True failed with {type(error).__name__}. Import shardfeed before you call fit."
+            "The DataLoader's position was not restored. shardfeed was imported after Lightning had loaded the "
+            f"checkpoint, and reading the file again with weights_only=True failed with {type(error).__name__}. "
+            "Import shardfeed before you call fit."
         )
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, _loaders(loop)))
 
@@ -465,9 +466,9 @@ def _load(trainer: Any, loaders: list[DataLoaderLike], saved: dict[str, Any], tr
     change = None
     same_ranks = saved["world_size"] == trainer.world_size
     if not same_ranks and any(map(_is_iterable, loaders)):
-        change = f"the number of ranks has changed from {saved['world_size']} to {trainer.world_size}"
+        change = f"The number of ranks has changed from {saved['world_size']} to {trainer.world_size}."
     elif len(saved["ranks"][0]) != len(loaders):
-        change = f"the number of DataLoaders has changed from {len(saved['ranks'][0])} to {len(loaders)}"
+        change = f"The number of DataLoaders has changed from {len(saved['ranks'][0])} to {len(loaders)}."
     if change:
         if trained:
             _warn_of_repeats(change)
@@ -495,7 +496,8 @@ def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> N
             _warn_of_repeats(str(error))
         else:
             warn(
-                f"shardfeed begins this epoch without the loader's state, so its rows may come in another order. The cause is that {error}."
+                "shardfeed is starting this epoch without the loader's saved state, so the rows may be in a "
+                f"different order. Cause: {error}"
             )
             resumes.positioned.add(loader._position().times)
 
@@ -513,6 +515,7 @@ def _start_validation_workers(trainer: Any) -> None:
 
 def _warn_of_repeats(reason: str) -> None:
     warn(
-        f"shardfeed can't resume in the middle of this epoch ({reason}). The epoch goes on with its first rows, "
-        "so it repeats some rows and leaves out others. To avoid that, resume from the end of an epoch."
+        "shardfeed cannot resume in the middle of this epoch. The loader restarts from the epoch's first rows, so "
+        "some rows will be repeated and others skipped. To avoid this, resume from the end of an epoch. Cause: "
+        f"{reason}"
     )

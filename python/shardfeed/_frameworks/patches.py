@@ -39,7 +39,7 @@ class Feature(NamedTuple):
 
 _ITERATOR = Feature(
     ("torch",),
-    "A DataLoader may fail, or use PyTorch's iterator and not resume",
+    "A DataLoader may fail, or fall back to PyTorch's iterator, which cannot resume",
     [
         Patch(
             "utils.data.dataloader:DataLoader",
@@ -48,7 +48,9 @@ _ITERATOR = Feature(
             None,
             "Our DataLoader overrides it, and _launcher/patching.py replaces it in PyTorch's class.",
             needs={
-                "utils.data.dataloader:DataLoader": "_auto_collation _index_sampler _iterator check_worker_number_rationality"
+                "utils.data.dataloader:DataLoader": (
+                    "_auto_collation _index_sampler _iterator check_worker_number_rationality"
+                )
             },
         ),
     ],
@@ -56,7 +58,7 @@ _ITERATOR = Feature(
 
 _AUGMENTERS = Feature(
     ("albumentations",),
-    "Its transforms may draw other numbers after a resume, and the same in all workers",
+    "Albumentations transforms may use different random numbers after resuming, and identical ones in all workers",
     [
         Patch(
             "core.transforms_interface:BasicTransform",
@@ -85,14 +87,16 @@ _SCHEDULER = "scheduler:AcceleratedScheduler"
 
 _ACCELERATE_PREPARES = Feature(
     (ACCELERATE,),
-    "prepare doesn't move a Loader's batches to the device, and save_state doesn't keep its state",
+    "accelerator.prepare will not move a Loader's batches to the device, and save_state will not save the Loader's "
+    "state",
     [
         Patch(
             _ACCELERATOR,
             "prepare",
             "self",
             accelerate.preparing,
-            "It returns a Loader as it is. In accelerator.prepare(Loader(...)), it is looked up before the Loader is made.",
+            "It returns a Loader as it is. In accelerator.prepare(Loader(...)), it is looked up before the Loader is "
+            "made.",
             needs={_ACCELERATOR: "_dataloaders device_placement split_batches"},
             in_place=True,
         ),
@@ -109,7 +113,7 @@ _ACCELERATE_PREPARES = Feature(
 
 _ACCELERATE_SKIPS = Feature(
     (ACCELERATE,),
-    "skip_first_batches, and so a resumed Trainer, may fail on a Loader or give other rows",
+    "Calling skip_first_batches on a Loader, as Trainer does when it resumes, may fail or produce different rows",
     [
         Patch(
             "data_loader",
@@ -124,14 +128,15 @@ _ACCELERATE_SKIPS = Feature(
 
 _ACCELERATE_GATHERS = Feature(
     (ACCELERATE,),
-    "With a Loader, gather_for_metrics may keep padding, and accumulate may miss an epoch's end",
+    "With a Loader, gather_for_metrics may not remove padding, and accumulate may not detect the end of an epoch",
     [
         Patch(
             _ACCELERATOR,
             "gather",
             "self tensor",
             accelerate.gathering,
-            "gather_for_metrics calls it, and expects padding only at the end. That can't be wrapped: a Trainer binds it before it asks for a Loader.",
+            "gather_for_metrics calls it, and expects padding only at the end. That can't be wrapped: a Trainer "
+            "binds it before it asks for a Loader.",
             needs={
                 _ACCELERATOR: "gather_for_metrics",
                 _GRADIENT_STATE: "active_dataloader initialized _remove_dataloader",
@@ -150,7 +155,7 @@ _ACCELERATE_GATHERS = Feature(
 
 _ACCELERATE_SCHEDULES = Feature(
     (ACCELERATE,),
-    "A schedule that is sized from a Loader may run too fast, without a warning",
+    "A learning rate schedule computed from len(loader) may advance too fast, without a warning",
     [
         Patch(
             _SCHEDULER,
@@ -166,7 +171,10 @@ _ACCELERATE_SCHEDULES = Feature(
     ],
 )
 
-_REGISTER = "A loader resumes with the same rows only if you remove your own skipping of batches, and pass it to register_for_checkpointing"
+_REGISTER = (
+    "To resume with the same rows, pass the loader to register_for_checkpointing, and remove any code that skips "
+    "batches"
+)
 _ACCELERATE_SAVES = Feature(
     (ACCELERATE,),
     _REGISTER,
@@ -320,7 +328,7 @@ _BACKENDS = "image_processing_backends"
 
 _PROCESSOR_STEPS = Feature(
     ("transformers",),
-    "Its image processors run in Python, which is slower",
+    "Transformers image processors will run in Python, which is slower",
     module="transformers.image_processing_utils",
     patches=[
         Patch("image_utils", "to_numpy_array", "img", None, "It needs the pixels of a deferred image."),
@@ -342,7 +350,7 @@ _PROCESSOR_STEPS = Feature(
 
 _PROCESSOR_BACKENDS = Feature(
     ("transformers",),
-    "The backends of its image processors run in Python, which is slower",
+    "The backends of Transformers image processors will run in Python, which is slower",
     module=f"transformers.{_BACKENDS}",
     patches=[
         Patch(
@@ -372,7 +380,7 @@ _WRAPPER = "wrappers:_FabricDataLoader"
 
 _LIGHTNING_RESUMES_LOADER = Feature(
     LIGHTNING,
-    "A run that resumes from a checkpoint may get other rows from a Loader",
+    "A run that resumes from a checkpoint may receive different rows from a Loader",
     [
         Patch(
             _FIT_LOOP,
@@ -390,7 +398,8 @@ _LIGHTNING_RESUMES_LOADER = Feature(
             "setup_data",
             "self",
             lightning.loading_late,
-            "After trainer.estimated_stepping_batches, it has run before the checkpoint is read, and the loaders get no state.",
+            "After trainer.estimated_stepping_batches, it has run before the checkpoint is read, and the loaders get "
+            "no state.",
         ),
         Patch(
             _EPOCH_LOOP,
@@ -428,7 +437,7 @@ _LIGHTNING_RESUMES_LOADER = Feature(
 
 _LIGHTNING_GATHERS = Feature(
     LIGHTNING,
-    "A checkpoint has only rank 0's state of a Loader",
+    "Checkpoints will contain the Loader's state for rank 0 only",
     [
         Patch(
             _FIT_LOOP,
@@ -447,7 +456,7 @@ _LIGHTNING_GATHERS = Feature(
 
 _FABRIC_GATHERS = Feature(
     FABRIC,
-    "save keeps only rank 0's state of a Loader, unless it gets shardfeed.AllRanks(loader)",
+    "fabric.save will save the Loader's state for rank 0 only, unless you pass shardfeed.AllRanks(loader)",
     [
         Patch(
             "fabric:Fabric",
@@ -475,7 +484,7 @@ _LIGHTNING_OVERFITS = Feature(
 
 _LIGHTNING_SHARDS = Feature(
     LIGHTNING,
-    "With tensor parallelism, a Loader needs the rank and world_size of the data-parallel group",
+    "With tensor parallelism, you must pass the rank and world_size of the data-parallel group to the Loader",
     [
         Patch(
             f"{_CONNECTORS}:_DataConnector",
@@ -576,7 +585,8 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(
             "reset",
             "self",
             lightning_dataloader.resetting,
-            "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it counts a batch again.",
+            "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it "
+            "counts a batch again.",
             needs={_EPOCH_LOOP: "restarting"},
         ),
         Patch(
@@ -645,7 +655,7 @@ _FABRIC_RESUMES = Feature(
 
 # The check of resumes.py
 
-_UNCHECKED = "A resume under %s that lacks the loader's position may give no warning"
+_UNCHECKED = "shardfeed may not warn you if %s resumes without restoring the loader's position"
 
 _ACCELERATE_CHECKS = Feature(
     (ACCELERATE,),

@@ -24,16 +24,21 @@ from .protocols import LoaderTimes
 from .wrapping import Function, around
 
 _REMOVE_SKIPPING = (
-    "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue in the training loop. "
-    "This works only with checkpoints that you save after the change."
+    "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue "
+    "statement in the training loop. This works only with checkpoints that you save after the change."
 )
 IN_ACCELERATE = (
-    "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or load_state. "
-    f"{_REMOVE_SKIPPING} If the loader was prepared in the run that saved this checkpoint, you can instead prepare it before "
-    "load_state, and replace that code with accelerator.skip_first_batches."
+    "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or "
+    f"load_state. {_REMOVE_SKIPPING} If the loader was prepared in the run that saved this checkpoint, you can "
+    "instead prepare it before load_state, and replace that code with accelerator.skip_first_batches."
 )
-IN_TRAINER = "Return a Loader, or accelerator.prepare of a map-style DataLoader, from get_train_dataloader, and keep all files of a checkpoint."
-_IN_LIGHTNING = "Pass the loader itself to Lightning, without a wrapper, also in the run that saves the checkpoint."
+IN_TRAINER = (
+    "Make get_train_dataloader return either a Loader or a map-style DataLoader prepared with accelerator.prepare, "
+    "and do not delete any files from the checkpoint."
+)
+_IN_LIGHTNING = (
+    "Pass the loader directly to Lightning, without a wrapper, both when saving the checkpoint and when resuming."
+)
 _IN_FABRIC = (
     "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. "
     + _REMOVE_SKIPPING
@@ -197,7 +202,7 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
         if _has_skipped_itself(resume, times):
             return ""
         return (
-            f"The run has resumed without the loader's position, so rows may be repeated or left out. {resume.advice}"
+            f"Training has resumed without the loader's position, so rows may be repeated or skipped. {resume.advice}"
         )
     if iteration.order is None:
         return ""
@@ -205,7 +210,10 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
     repeats_an_epoch = not iteration.epoch if saved is None else _first_orders.count(iteration.order) == 1
     if not repeats_an_epoch:
         return ""
-    return f"The run has resumed without the loader's position, so its rows may come in the order of an earlier epoch again. {resume.advice}"
+    return (
+        "Training has resumed without the loader's position, so the shuffle order of an earlier epoch may be "
+        f"repeated. {resume.advice}"
+    )
 
 
 def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
@@ -223,8 +231,9 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     if taken <= resumed.skipped and not has_run_out:
         return ""
     return (
-        f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop took {taken - 1} "
-        "more without a backward call. If the loop skips batches to resume, remove that code: it now skips new batches."
+        f"The loader resumed after the {resumed.skipped} batches that were already trained on, but the training loop "
+        f"then consumed {taken - 1} more without calling backward. If the training loop skips batches to resume, "
+        "remove that code, because it now skips new batches."
     )
 
 

@@ -38,9 +38,10 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
         return
     _longest[prepared] = (0, "")
     warn(
-        f"the learning rate schedule has {steps} steps, and runs {processes} times too fast if they come from len(loader): a prepared "
-        f"scheduler steps once for each process, but a Loader's {batches} batches are already one rank's share. Size the schedule "
-        "from len(loader) * accelerator.num_processes, or leave the scheduler out of prepare"
+        f"The learning rate schedule has {steps} steps. If that number was computed from len(loader), the schedule "
+        f"runs {processes} times too fast: a prepared scheduler steps once per process, but the Loader's length "
+        f"({batches} batches) is already per rank. Compute the number of steps from len(loader) * "
+        "accelerator.num_processes, or do not pass the scheduler to prepare."
     )
 
 

@@ -41,14 +41,15 @@ def lost_groups(trainer: Any) -> str:
     if getattr(args, "group_by_length", False) or getattr(args, "train_sampling_strategy", "") == "group_by_length":
         lost = "group_by_length"
     elif getattr(args, "batch_sampler", "batch_sampler") != "batch_sampler":  # of sentence-transformers
-        lost = "the Trainer's batch_sampler"
+        lost = "The Trainer's batch_sampler"
     elif getattr(type(trainer), "_get_train_sampler", None) is not getattr(stock, "_get_train_sampler", None):
-        lost = f"the sampler of {type(trainer).__name__}"
+        lost = f"The sampler of {type(trainer).__name__}"
     else:
         return ""
     return (
-        f"{lost} has no effect on a Loader, so batches lose their groups: leave get_train_dataloader as it is, and start the "
-        "program with python -m shardfeed. For files, Dataset.bucket groups by length"
+        f"{lost} has no effect on a Loader, so samples will not be grouped into batches as configured. Use the "
+        "default get_train_dataloader and run the program with python -m shardfeed. To group rows from files by "
+        "length, use Dataset.bucket."
     )
 
 
@@ -58,23 +59,32 @@ def attention_leak(trainer: Any, batch: object) -> str:
     if not hasattr(config, "get_text_config") or not isinstance(batch, Mapping) or "position_ids" not in batch:
         return ""
     remedy = _remedy(trainer, config, batch)
-    return remedy and f"the packed documents of a row see each other: {remedy}"
+    return remedy and f"Documents packed into the same row can attend to each other. {remedy}"
 
 
 def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
     config = whole.get_text_config()
     kind = config.model_type
     if _RECURRENT.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:
-        return f"{kind} has recurrent or convolutional layers, so use pack(..., flatten=True), and install the model's kernels"
+        return (
+            f"Model type {kind} has recurrent or convolutional layers, so use pack(..., flatten=True) and install the "
+            "model's kernels."
+        )
     if "flash" in str(getattr(config, "_attn_implementation", "")):  # which takes cu_seq_lens_q
         return ""
     if getattr(batch["position_ids"], "shape", ())[:-2] == (3,):
-        return f"{kind} finds them by a fourth axis of position_ids, so put the numbers 0, 1, 2, ... of each document's tokens first"
+        return (
+            f"Model type {kind} detects document boundaries only if position_ids has size 4 in its first dimension, "
+            "but the size is 3. Prepend each token's position in its document (0, 1, 2, ...)."
+        )
     transformers = sys.modules["transformers"]
     if is_before("transformers", _APART_SINCE.get(kind, _OTHERS_APART_SINCE)):
-        return f"{kind} of transformers {transformers.__version__} doesn't find them by position_ids, so use Dataset.bucket instead of pack"
+        return (
+            f"In transformers {transformers.__version__}, model type {kind} does not detect document boundaries from "
+            "position_ids. Use Dataset.bucket instead of pack."
+        )
     own_call = type(trainer).compute_loss is not transformers.Trainer.compute_loss  # which may turn the cache off
     checkpointing = trainer.model.training and getattr(trainer.model, "is_gradient_checkpointing", False)  # which does
     if batch.get("use_cache", getattr(config, "use_cache", False)) and not own_call and not checkpointing:
-        return "set model.config.use_cache = False after making the Trainer"
+        return "Set model.config.use_cache = False after creating the Trainer."
     return ""

@@ -14,7 +14,10 @@ from .accelerate_checkpoints import load_states, offer_states, save_states, stor
 from .protocols import Adapter, LoaderLike
 from .wrapping import Function, around, is_loader
 
-LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose data has changed, may give other rows after a resume"
+LOSS = (
+    "Resuming may produce different rows if the sampler has no set_epoch method (as with group_by_length), or if a "
+    "Loader's data has changed"
+)
 
 _resumed: WeakKeyDictionary[object, str] = (
     WeakKeyDictionary()

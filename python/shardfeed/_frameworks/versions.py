@@ -41,7 +41,7 @@ def mismatch(package: str, patch: Patch) -> str:
     if not callable(function):
         return f"{_title(patch.owner, patch.name)} is missing"
     if not _takes(function, patch.parameters.split()):
-        return f"{_title(patch.owner, patch.name)} has other parameters"
+        return f"{_title(patch.owner, patch.name)} has an unexpected signature"
     for owner, names in patch.needs.items():
         for name in names.split():
             if not _has(find(package, owner), name):
@@ -89,6 +89,6 @@ def warn_of_version(package: str, reason: str, loss: str) -> None:
         return
     _warned.add((package, loss))
     name = package.partition(".")[0]
-    version = getattr(sys.modules.get(name), "__version__", "in this version")
-    advice = upgrade_advice(name) or f"Upgrade shardfeed, or install another version of {name}"
-    warn(f"shardfeed doesn't fit {name} {version}: {reason}. {loss}. {advice}.")
+    version = getattr(sys.modules.get(name), "__version__", "(unknown version)")
+    advice = upgrade_advice(name) or f"Upgrade shardfeed, or install a different version of {name}"
+    warn(f"shardfeed is not compatible with {name} {version}: {reason}. {loss}. {advice}.")
