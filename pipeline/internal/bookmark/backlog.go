@@ -5,15 +5,17 @@ import (
 	"slices"
 )
 
-// Backlog lists the stored rows that a lane must read after a change, before it continues with its own
-// passes. After a new transform, these are the undelivered rows of the current window. After a new number
-// of lanes, they are a part of the old lanes' unread files. A Backlog is immutable.
+// Backlog lists the leftover input rows that a lane (one of a stream's independent sequences of rows) must
+// read after a run resumes with a change. The lane then returns to its regular passes over its files.
+//
+// If the transform has changed, the leftovers are the undelivered rows of the current shuffle window. If the
+// number of lanes has changed, they are a part of the old lanes' unread files. A Backlog is immutable.
 type Backlog struct {
 	Stretches []Stretch
 	Next      Position // the position at which the lane continues after the last stretch
-	// Holes are row numbers of the lane that were delivered out of order before the change, because some slots
-	// of the global batch were ahead of others. They won't be requested again, so new rows must not get these
-	// numbers. If rows 0 to 5 and 7 were delivered, the new rows are numbered 6, 8, 9 and so on.
+	// Holes are row numbers of the lane that were delivered out of order before the change. They will not be
+	// requested again, so new rows must skip them. If rows 0 to 5 and 7 were delivered, the new rows are
+	// numbered 6, 8, 9 and so on.
 	Holes Runs
 
 	text string // the stored form, which StoredWith sets
@@ -22,17 +24,23 @@ type Backlog struct {
 // Stretch is a range of consecutive files in one pass. It begins at the row From, and ends before the file
 // EndFile. Share and Windows may restrict it to some of those rows.
 type Stretch struct {
-	Lanes, Lane, Pass int // identify the list of files: lane Lane of Lanes reads it in this pass
+	// The file indexes refer to the files that lane number Lane, out of Lanes lanes, reads in pass Pass.
+	Lanes, Lane, Pass int
 	From              FileRow
 	EndFile           int
 	Share             Share
 
-	// Windows is set if the stretch finishes sections that a change has interrupted. The stretch then has only
-	// the selected rows. Length is the packed length before the change. The size of a window depends on it, so
-	// the lane needs it to read the same windows again.
+	// Windows, if set, restricts the stretch to selected rows of the shuffle windows that a change interrupted.
 	Windows []Selection
-	Length  int
+	// Length is the packed length before the change. It determines the size of those windows.
+	Length int
 }
+
+// SelectsRows reports whether the stretch is restricted to the rows in s.Windows.
+func (s Stretch) SelectsRows() bool { return s.Windows != nil }
+
+// SelectionEnd returns the row after the last window in s.Windows, which must not be empty.
+func (s Stretch) SelectionEnd() FileRow { return s.Windows[len(s.Windows)-1].End() }
 
 // Share is one lane's part of a file that several lanes divide. Each row gets a pseudorandom 32-bit
 // number, and belongs to the share whose range has that number. For example, {Above: 1<<31} and {Below:
@@ -44,6 +52,21 @@ const ShareNumbers = 1 << 32
 
 // Has reports whether the row with this number belongs to the share.
 func (s Share) Has(number int) bool { return s.Below <= number && number < ShareNumbers-s.Above }
+
+// IsAll reports whether the share contains all rows of the file.
+func (s Share) IsAll() bool { return s == Share{} }
+
+// IndexOf returns the index in b.Stretches of a position in the backlog. Position.Stretch counts from the end,
+// so that it stays valid when finished stretches are removed.
+func (b Backlog) IndexOf(at Position) int { return len(b.Stretches) - at.Stretch }
+
+// NextStretch returns where a lane continues once it has finished the stretch or the pass that contains at.
+func (b Backlog) NextStretch(at Position) Position {
+	if at.InBacklog() {
+		return b.Start(b.IndexOf(at) + 1)
+	}
+	return at.NextPass()
+}
 
 // Start returns the position at which stretch i begins. It returns Next if i is len(b.Stretches).
 func (b Backlog) Start(i int) Position {
@@ -59,16 +82,17 @@ func (b Backlog) has(at Position) bool { return at.Stretch <= len(b.Stretches) }
 
 // After returns the part of the backlog from a position on. The result has no holes.
 func (b Backlog) After(at Position) Backlog {
-	if at.Stretch == 0 {
+	if !at.InBacklog() {
 		return Backlog{Next: at}
 	}
-	rest := Backlog{Stretches: slices.Clone(b.Stretches[len(b.Stretches)-at.Stretch:]), Next: b.Next}
+	rest := Backlog{Stretches: slices.Clone(b.Stretches[b.IndexOf(at):]), Next: b.Next}
 	first := &rest.Stretches[0]
 	first.From = FileRow{at.File, at.Row}
-	if first.Windows == nil {
+	if !first.SelectsRows() {
 		return rest
 	}
-	first.Windows = slices.DeleteFunc(slices.Clone(first.Windows), func(w Selection) bool { return w.End().Compare(first.From) <= 0 })
+	isFinished := func(w Selection) bool { return w.End().Compare(first.From) <= 0 }
+	first.Windows = slices.DeleteFunc(slices.Clone(first.Windows), isFinished)
 	if len(first.Windows) == 0 {
 		rest.Stretches = rest.Stretches[1:]
 	}
@@ -84,7 +108,7 @@ func (b Backlog) isLongerThan(other *Backlog) bool {
 // StoredWith returns the part of the backlog that a cursor must store with mark, the lane's first
 // bookmark. It drops the stretches and holes before mark, and returns nil if none are left.
 func (b Backlog) StoredWith(mark Bookmark) *Backlog {
-	b.Stretches = b.Stretches[len(b.Stretches)-min(mark.Stretch, len(b.Stretches)):]
+	b.Stretches = b.Stretches[max(0, b.IndexOf(mark.Position)):]
 	b.Holes = b.Holes.Within(mark.Before, Samples)
 	if len(b.Stretches) == 0 && len(b.Holes) == 0 {
 		return nil

@@ -9,6 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file defines a bookmark, the saved position of a lane, and its text format.
+//
+// A lane is one of a stream's independent sequences of rows. In each pass it reads a list of files, shuffles
+// them one window at a time, and outputs chunks of rows called sections. After a resume with a change, such as
+// a new transform, it first reads a [Backlog] of leftover file ranges, called stretches.
+
 // Position is the place in the files at which a section begins. A lane can start reading there without any
 // other state.
 type Position struct {
@@ -18,6 +24,12 @@ type Position struct {
 	Row     int // the row of that file at which the window begins
 	Offset  int // how many of the window's shuffled rows belong to earlier sections
 }
+
+// InBacklog reports whether the position is in the lane's backlog rather than in a regular pass.
+func (p Position) InBacklog() bool { return p.Stretch > 0 }
+
+// NextPass returns the start of the following pass.
+func (p Position) NextPass() Position { return Position{Pass: p.Pass + 1} }
 
 // FileRow identifies a stored row. File is an index in the files that a lane reads in a pass.
 type FileRow struct{ File, Row int }
@@ -37,7 +49,7 @@ type Bookmark struct {
 	// jump.
 	Until  FileRow // the stored row after the section's last window
 	Length int     // the length of a packed row, or 0 without packing
-	Passed int     // Start.Passed of the lane when the bookmark was saved: see Start.RewindToBookmarks
+	Passed int     // when the bookmark was saved, training had moved past all rows below this number
 
 	// Releases up to v0.3.0 stored none of the following, so IsRecent is false for their bookmarks.
 	IsRecent  bool
@@ -45,7 +57,7 @@ type Bookmark struct {
 	Losses    Losses   // the documents that the lane has left out before the section
 	OwnLosses Losses   // the documents that the section itself has left out
 	Record    *Record  // nil for a jump, and while Contents is set
-	Backlog   *Backlog // only a lane's first bookmark has it, until the lane has finished it
+	Backlog   *Backlog // set only in a lane's first bookmark, and only until the backlog is finished
 
 	Contents Contents // set for sections that this process has made recently; never stored
 }
@@ -61,10 +73,11 @@ type Contents interface {
 
 // The numbers of fields in the forms of earlier releases.
 const (
-	shortFields = 8
-	longFields  = 12
+	shortFields = 8  // v0.2.0
+	longFields  = 12 // v0.3.0
 )
 
+// fields returns pointers to the numeric fields, in their stored order.
 func (b *Bookmark) fields() []*int {
 	return []*int{
 		&b.Lane, &b.Pass, &b.File, &b.Row, &b.Offset, &b.Before, &b.Rows, &b.Hash,
@@ -78,9 +91,9 @@ func (b *Bookmark) fields() []*int {
 //
 //	LANE.PASS.FILE.ROW.OFFSET.BEFORE.ROWS.HASH.ENDFILE.ENDROW.LENGTH.PASSED.STRETCH.DEAL.LOSSES/RECORD/BACKLOG
 //
-// LOSSES is five numbers: the documents that changes have left out before the section, those that were too long,
-// the changes that weren't counted, and the first two for the section itself. RECORD and BACKLOG are empty, or base64
-// of the bits of a [coder] and their CRC-32C. Bookmarks of v0.2.0 end after HASH, and those of v0.3.0 after PASSED.
+// LOSSES is the three fields of Losses, followed by OwnLosses.LeftOut and OwnLosses.TooLong. RECORD and
+// BACKLOG are either empty or the output of encode. Bookmarks of v0.2.0 end after HASH, and those of v0.3.0
+// after PASSED.
 func (b Bookmark) String() string {
 	fields := b.fields()
 	if !b.IsRecent {
@@ -94,14 +107,26 @@ func (b Bookmark) String() string {
 	if !b.IsRecent {
 		return string(text)
 	}
-	return string(text) + "/" + cmp.Or(b.Record, new(Record)).text + "/" + cmp.Or(b.Backlog, new(Backlog)).text
+	record, backlog := b.encodedParts()
+	return string(text) + "/" + record + "/" + backlog
+}
+
+// encodedParts returns the stored forms of the record and the backlog, or "" for one that is nil.
+func (b Bookmark) encodedParts() (record, backlog string) {
+	if b.Record != nil {
+		record = b.Record.text
+	}
+	if b.Backlog != nil {
+		backlog = b.Backlog.text
+	}
+	return record, backlog
 }
 
 // Size returns the length of the stored form.
 func (b Bookmark) Size() int {
-	texts := len(cmp.Or(b.Record, new(Record)).text) + len(cmp.Or(b.Backlog, new(Backlog)).text)
-	b.Record, b.Backlog = nil, nil
-	return len(b.String()) + texts
+	record, backlog := b.encodedParts()
+	b.Record, b.Backlog = nil, nil // avoid copying these long strings
+	return len(b.String()) + len(record) + len(backlog)
 }
 
 // Parse reads the result of [Bookmark.String]. The short form has no packed length, so such a bookmark
@@ -109,9 +134,11 @@ func (b Bookmark) Size() int {
 func Parse(word string, length int) (b Bookmark, err error) {
 	b.Length = length
 	parts := strings.Split(word, "/")
-	numbers, fields := strings.Split(parts[0], "."), b.fields()
+	numbers := strings.Split(parts[0], ".")
+	fields := b.fields()
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
-	if !b.IsRecent && (len(parts) > 1 || len(numbers) != shortFields && len(numbers) != longFields) {
+	isOldFormat := len(parts) == 1 && (len(numbers) == shortFields || len(numbers) == longFields)
+	if !b.IsRecent && !isOldFormat {
 		return b, fmt.Errorf("invalid stream bookmark %.80q: got %d numbers in %d parts, expected %d numbers in 3 parts",
 			word, len(numbers), len(parts), len(fields))
 	}
@@ -146,6 +173,9 @@ func (b Bookmark) AfterChange() Bookmark {
 // IsJump reports whether the bookmark has no rows, and so only marks the position at which its lane continues.
 func (b Bookmark) IsJump() bool { return b.Rows == 0 }
 
+// HasWindowEnd reports whether b.Until is set. It is not set in a jump, or in a bookmark saved by v0.2.0.
+func (b Bookmark) HasWindowEnd() bool { return b.Until != FileRow{} }
+
 // End returns the row of the lane that follows the bookmark's section.
 func (b Bookmark) End() int { return b.Before + b.Rows }
 
@@ -154,11 +184,14 @@ func (b Bookmark) End() int { return b.Before + b.Rows }
 // gains or loses a collator, and that changes no row.
 func (b Bookmark) Agrees(other Bookmark) bool {
 	kind, otherKind := b.Hash%RowKinds, other.Hash%RowKinds
-	// StoredRows and StoredWholeRows are the two highest kinds, so only that pair passes this test.
-	if kind != otherKind && min(kind, otherKind) == StoredRows {
-		other.Hash = b.Hash
+	isStored := func(kind int) bool { return kind == StoredRows || kind == StoredWholeRows }
+	ignoreHash := kind != otherKind && isStored(kind) && isStored(otherKind)
+	if b.Hash != other.Hash && !ignoreHash {
+		return false
 	}
-	return b.Position == other.Position && b.Before == other.Before && b.Rows == other.Rows && b.Hash == other.Hash && b.Length == other.Length
+	sameStart := b.Position == other.Position && b.Before == other.Before
+	sameSize := b.Rows == other.Rows && b.Length == other.Length
+	return sameStart && sameSize
 }
 
 // These are the kinds of rows that a section can have. The lowest two bits of Bookmark.Hash store the
@@ -171,7 +204,7 @@ const (
 	RowKinds
 )
 
-// MaxLanes is the most lanes that a stream can have.
+// MaxLanes is the maximum number of lanes in a stream.
 const MaxLanes = 1 << 12
 
 // Samples is the upper bound of the sample numbers of a stream: see sampler.LaneRows.

@@ -8,18 +8,18 @@ import (
 	"math/bits"
 )
 
-// coder writes values as a string of bits, or reads them from one. A type describes its stored form
-// once, in a method that passes each field to a coder. That serves both directions, so they can't
-// disagree. This is a stored format.
+// coder is the bit-level serializer for the variable-length parts of a bookmark. The same type both writes and
+// reads: a type describes its format once, in a method that passes each field to a coder, so the two
+// directions cannot disagree. Saved states depend on this format.
 //
-// A number n is stored in Elias's gamma code of n+1, so small numbers take few bits. A set is stored
-// as the lengths of its gaps and runs, which takes about 1.1 bits for each number of a random half, and
-// next to nothing for a range.
+// A number n is stored as the Elias gamma code of n+1, so small numbers take few bits. A set of numbers is
+// run-length encoded. That takes about 1.1 bits per candidate for a random half, and almost nothing for a
+// range.
 type coder struct {
 	reading bool
 	data    []byte
 	at      int  // the number of bits that were read or written
-	failed  bool // whether the data has ended early, or has an impossible number
+	failed  bool // whether the data is truncated or contains an invalid number
 }
 
 // numberBits limits the numbers, so that no sum of them overflows.
@@ -31,18 +31,21 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func encode(code func(*coder)) string {
 	var c coder
 	code(&c)
-	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(c.data, crc32.Checksum(c.data, castagnoli)))
+	checksum := crc32.Checksum(c.data, castagnoli)
+	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(c.data, checksum))
 }
 
 // decode verifies the checksum of a result of encode, and runs code with a coder that reads its bits.
 func decode(text string, code func(*coder)) error {
 	data, err := base64.RawURLEncoding.DecodeString(text)
 	end := len(data) - crc32.Size
-	if err != nil || end < 0 || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]) {
+	hasChecksum := err == nil && end >= 0
+	if !hasChecksum || crc32.Checksum(data[:end], castagnoli) != binary.LittleEndian.Uint32(data[end:]) {
 		return errors.New("checksum mismatch")
 	}
 	c := coder{reading: true, data: data[:end]}
-	if code(&c); c.failed {
+	code(&c)
+	if c.failed {
 		return errors.New("the encoded data is truncated or contains an out-of-range value")
 	}
 	return nil
@@ -61,18 +64,22 @@ func (c *coder) bits(value uint64, n int) uint64 {
 		taken := min(n, free)
 		n -= taken
 		// Copy the highest unwritten bits of the value into the highest free bits of the byte.
-		c.data[c.at/8] |= byte(value>>n&(1<<taken-1)) << (free - taken)
+		chunk := (value >> n) & (1<<taken - 1)
+		c.data[c.at/8] |= byte(chunk) << (free - taken)
 		c.at += taken
 	}
 	return value
 }
 
+// read reads n bits, most significant first. It returns 0 after a failure.
 func (c *coder) read(n int) (value uint64) {
-	if c.failed = c.failed || c.at+n > 8*len(c.data); c.failed {
+	c.check(c.at+n <= 8*len(c.data))
+	if c.failed {
 		return 0
 	}
 	for range n {
-		value = value<<1 | uint64(c.data[c.at/8]>>(7-c.at%8)&1)
+		bit := (c.data[c.at/8] >> (7 - c.at%8)) & 1
+		value = value<<1 | uint64(bit)
 		c.at++
 	}
 	return value
@@ -127,7 +134,7 @@ func list[S ~[]T, T any](c *coder, elements *S, code func(*T)) {
 	}
 }
 
-// runs writes or reads a set.
+// runs writes or reads a set of numbers. Each range is stored as the gap before it and its length.
 func (c *coder) runs(r *Runs) {
 	least := 0 // the lowest number at which the next run can begin
 	list(c, r, func(each *Run) {

@@ -6,8 +6,8 @@
 // A stream divides its files among lanes. A lane reads a group of files in each pass, and shuffles
 // them one window of rows at a time. A stored row is a row of a file. The transform turns each stored
 // row into any number of documents. These become the rows of the lane, either one each, or cut into
-// pieces and packed. A section is a run of the lane's rows that are made together. A row is delivered
-// once a step of training has had it, and pending until then.
+// pieces and packed. A section is a range of the lane's rows that are produced together. A row is
+// delivered once a training step has received it, and pending until then.
 //
 // A cursor is the saved position of a run, and a rank is one of its training processes. A slot is a
 // fixed part of the global batch, and the slots of a lane take its rows in turn. A deal is one division

@@ -5,7 +5,11 @@ import (
 	"slices"
 )
 
-// List holds the bookmarks of one lane, sorted by their first rows.
+// List contains the bookmarks of one lane, sorted by their first row.
+//
+// A lane is one of a stream's independent sequences of rows. It produces them in chunks called sections, and a
+// bookmark records where in the files a section starts. A cursor (the saved state of a run) stores the
+// bookmarks around the last row that was delivered to training.
 type List []Bookmark
 
 // keptBookmarks is how many bookmarks a running lane keeps for sections that it has finished. The lane
@@ -36,8 +40,8 @@ func (all List) With(b Bookmark) List {
 	return slices.Insert(all, i, b)
 }
 
-// keptPieces limits the memory of those old bookmarks. Their Contents may describe this many pieces in
-// total, not counting the newest of them.
+// keptPieces limits the memory used by the bookmarks of finished sections. Apart from the newest one, their
+// Contents may describe at most this many documents or parts of documents in total.
 const keptPieces = 1 << 14
 
 // From frees the bookmarks that begin before a row, except the last keptBookmarks of them. It also clears
@@ -47,7 +51,8 @@ func (all List) From(row int) List {
 	pieces := 0
 	// Bookmark i-1 is the newest one before the row, and always keeps its Contents.
 	for k := i - 2; k >= 0 && all[k].Contents != nil; k-- {
-		if pieces += all[k].Contents.Pieces(); pieces > keptPieces {
+		pieces += all[k].Contents.Pieces()
+		if pieces > keptPieces {
 			all[k].Contents = nil
 		}
 	}
@@ -65,39 +70,42 @@ func (all List) Backlog() Backlog {
 // Cover reports whether the bookmarks locate a lane that has delivered the given number of rows. They do
 // if the last delivered row is in a bookmarked section, or at most tolerance rows beyond its end.
 func (all List) Cover(rows, tolerance int) bool {
-	if rows == 0 || len(all) > 0 && all[0].Before == rows {
+	startsAtNextRow := len(all) > 0 && all[0].Before == rows
+	if rows == 0 || startsAtNextRow {
 		return true
 	}
 	mark, ok := all.At(rows - 1)
 	return ok && rows <= mark.End()+tolerance
 }
 
-// Current returns the bookmarks that a saved position needs: their sections have the rows from passed-1 to
-// reached-1 (see [Start]). For example, if sections begin at rows 0, 10, 20 and 30, passed is 15 and
-// reached is 22, it returns the bookmarks at 10 and 20.
+// Current returns the bookmarks that a cursor needs, given that all rows below passed have been used, and none
+// from reached on. These are the bookmarks for rows passed-1 to reached-1. For example, if sections begin at
+// rows 0, 10, 20 and 30, passed is 15 and reached is 22, it returns the bookmarks at 10 and 20.
 //
-// It leaves out later sections, because timing decides whether they exist yet. The exception is a lane
-// that has delivered no row since a jump. It has no earlier bookmark, so it needs the one at passed.
+// Later sections are omitted, because whether they exist yet depends on timing. afterChange means that the
+// stream has changed during the run.
 func (all List) Current(passed, reached int, afterChange bool) List {
 	first, _ := all.Search(passed)
 	end, _ := all.Search(reached)
+	startsAtNextRow := len(all) > 0 && all[0].Before == passed
 	if first > 0 {
 		first--
-	} else if len(all) > 0 && all[0].Before == passed && afterChange {
+	} else if afterChange && startsAtNextRow {
+		// The change restarted the lane here, and no row was delivered since, so there is no earlier bookmark.
 		end = max(end, 1)
 	}
 	return slices.Clone(all[first:end])
 }
 
-// mostEssential is the number of a lane's current bookmarks that a saved position always keeps: the first
+// maxEssential is the number of a lane's current bookmarks that a saved position always keeps: the first
 // and the last five. It may drop the others to stay small. A resume relies on these six to detect a
 // changed transform.
-const mostEssential = 6
+const maxEssential = 6
 
-// IsEssential reports whether bookmark i is the first or one of the last five: see mostEssential.
-func (all List) IsEssential(i int) bool { return i == 0 || i > len(all)-mostEssential }
+// IsEssential reports whether bookmark i is the first or one of the last five: see maxEssential.
+func (all List) IsEssential(i int) bool { return i == 0 || i > len(all)-maxEssential }
 
-// Essential returns the first bookmark and the last five: see mostEssential.
+// Essential returns the first bookmark and the last five: see maxEssential.
 func (all List) Essential() (kept List) {
 	for i, mark := range all {
 		if all.IsEssential(i) {
@@ -108,9 +116,9 @@ func (all List) Essential() (kept List) {
 }
 
 // Forms holds versions of one bookmark, from the smallest to the most detailed (see [Record.Forms]). A
-// cursor has limited room, and chooses a version that fits. The first is nil if the cursor may drop the
+// cursor has a size limit, and chooses a version that fits. The first is nil if the cursor may drop the
 // bookmark.
-type Forms [details]*Bookmark
+type Forms [detailLevels]*Bookmark
 
 // Only returns Forms that are all b, for a bookmark that must be stored unchanged.
 func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }

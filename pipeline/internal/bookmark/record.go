@@ -5,14 +5,17 @@ import (
 	"slices"
 )
 
-// Record lists the undelivered part of a section in terms of stored rows. The lane's row numbers lose
-// their meaning if the transform changes, but stored rows don't. So a record lets the lane continue after
-// a change without repeating documents. A cursor stores it with the section's bookmark. It is immutable
-// once it is sealed.
+// Record lists the input rows whose output has not been delivered to training yet. That output is called pending.
+//
+// A lane (one of a stream's independent sequences of rows) shuffles the rows of its files (stored rows) in
+// windows, and transforms them into chunks of output rows called sections. Output row numbers lose their
+// meaning if the transform changes, but stored rows do not. So a cursor stores a Record for each current
+// section, which lets the lane resume after a change without repeating documents. A Record is immutable once
+// it is sealed.
 type Record struct {
 	Pending   Runs        // the section's undelivered rows, as row numbers of the lane
 	Windows   []Selection // the stored rows that the pending rows were made from
-	Documents int         // how many documents the Whole rows of Windows have given
+	Documents int         // the number of documents from the stored rows that are entirely pending
 	Omitted   Losses      // the pending documents that Windows doesn't list, and that a change would lose
 	// Later has the rows of the section's last window that belong to later sections, if there are any.
 	Later []Selection
@@ -24,7 +27,7 @@ type Record struct {
 type Losses struct {
 	LeftOut   int // documents that a change has lost, entirely or in part
 	TooLong   int // documents that were longer than a packed row
-	Uncounted int // how often a change has left out an unknown number
+	Uncounted int // the number of times that a change has skipped an unknown number of documents
 }
 
 // Plus returns the sum of two counts.
@@ -32,6 +35,7 @@ func (a Losses) Plus(b Losses) Losses {
 	return Losses{LeftOut: a.LeftOut + b.LeftOut, TooLong: a.TooLong + b.TooLong, Uncounted: a.Uncounted + b.Uncounted}
 }
 
+// code writes or reads the stored form: see [coder].
 func (r *Record) code(c *coder) {
 	c.runs(&r.Pending)
 	codeSelections(c, &r.Windows)
@@ -45,9 +49,9 @@ func (r Record) Sealed() *Record {
 	return &r
 }
 
-// BlankRecord returns the record of a section whose contents aren't known. It lists no stored rows, so a
-// change loses an unknown number of documents, unless nothing is pending and the section ends with its
-// window.
+// BlankRecord returns the record of a section whose contents are unknown. It lists no stored rows, so a change
+// skips an unknown number of documents. Nothing is skipped only if no row is pending and isWholeWindow is set,
+// which means that the section has used up its window.
 func BlankRecord(pending Runs, isWholeWindow bool) *Record {
 	r := Record{Pending: pending}
 	if len(pending) > 0 || !isWholeWindow {
@@ -56,16 +60,16 @@ func BlankRecord(pending Runs, isWholeWindow bool) *Record {
 	return r.Sealed()
 }
 
-// details is the number of forms that a record has.
-const details = 4
+// detailLevels is the number of forms that a record has.
+const detailLevels = 4
 
 // Forms returns four versions of the record, from the smallest to the largest, so that a cursor can choose
 // one that fits. A smaller version loses more documents if the stream changes. The versions list:
 //
-//   - none of the section's stored rows,
-//   - only the stored rows that are entirely pending,
-//   - also the partly delivered ones, with short fingerprints,
-//   - everything, with full fingerprints.
+//   - minimal: none of the section's stored rows,
+//   - onlyWhole: only the stored rows that are entirely pending,
+//   - short: also the partially delivered rows, with truncated hashes of their documents,
+//   - r itself: everything, with full hashes.
 func (r *Record) Forms() []*Record {
 	short, onlyWhole := *r, *r
 	short.Windows, onlyWhole.Windows = nil, nil
@@ -78,14 +82,15 @@ func (r *Record) Forms() []*Record {
 		}
 		short.Windows = append(short.Windows, w)
 	}
-	least := onlyWhole
-	least.Windows, least.Documents = nil, 0
-	least.Omitted.LeftOut += r.Documents
+	minimal := onlyWhole
+	minimal.Windows = nil
+	minimal.Documents = 0
+	minimal.Omitted.LeftOut += r.Documents
 	// If no stored row was partly delivered, the last three versions are the same.
 	if onlyWhole.Omitted == r.Omitted {
-		return []*Record{least.Sealed(), r, r, r}
+		return []*Record{minimal.Sealed(), r, r, r}
 	}
-	return []*Record{least.Sealed(), onlyWhole.Sealed(), short.Sealed(), r}
+	return []*Record{minimal.Sealed(), onlyWhole.Sealed(), short.Sealed(), r}
 }
 
 // isBetterThan chooses between two records of one section, since ranks that share a lane may save
@@ -106,7 +111,7 @@ func (r *Record) isBetterThan(other *Record) bool {
 
 // Progress says which rows of a lane were delivered before a step, on all ranks together.
 type Progress struct {
-	Passed int // see Start
+	Passed int // the earlier steps used all rows below this number
 	// The delivered rows are all rows below Taken, and the rows in Ahead. For rows 0 to 5 and 7, Taken is 6
 	// and Ahead has 7. If some batches of the step were delivered, the whole step counts as delivered.
 	Taken int

@@ -28,14 +28,14 @@ func Between(first, end int) Runs { return AppendRun(nil, first, end) }
 // AppendRun adds the numbers from first to end-1 to r. They must not begin before r's last range. If they
 // touch that range, AppendRun extends it in place.
 func AppendRun(r Runs, first, end int) Runs {
-	switch last := len(r) - 1; {
-	case first >= end:
-	case last >= 0 && first <= r[last].End:
-		r[last].End = max(r[last].End, end)
-	default:
-		r = append(r, Run{first, end})
+	if first >= end {
+		return r
 	}
-	return r
+	if last := len(r) - 1; last >= 0 && first <= r[last].End {
+		r[last].End = max(r[last].End, end)
+		return r
+	}
+	return append(r, Run{first, end})
 }
 
 // Size returns how many numbers the set has.
@@ -79,7 +79,7 @@ func (r Runs) Slice(first, end int) (subset Runs) {
 	return subset
 }
 
-// Gaps returns the numbers from first to end-1 that the set lacks.
+// Gaps returns the numbers from first to end-1 that are not in the set.
 func (r Runs) Gaps(first, end int) Runs { return Between(first, end).Without(r) }
 
 // Without returns the numbers of r that aren't in other.
@@ -89,7 +89,7 @@ func (r Runs) Without(other Runs) (rest Runs) {
 			rest = AppendRun(rest, each.First, other[0].First)
 			each.First = max(each.First, other[0].End)
 			if other[0].End > each.End {
-				break
+				break // other[0] may overlap the next range of r too
 			}
 			other = other[1:]
 		}

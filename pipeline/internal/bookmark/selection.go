@@ -6,11 +6,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Selection lists the stored rows of one window that still have undelivered output. It identifies a row by
-// its position, which is its index in the window after shuffling. Rows are transformed in that order, so
-// the pending positions tend to form ranges, which take little room.
+// Selection lists the input rows of one shuffle window whose output has not been fully delivered to training.
+// It is part of a saved state. A window is a range of rows of the files (stored rows) that are shuffled
+// together.
+//
+// A row is identified by its position, which is its index in the window after shuffling. Rows are transformed
+// in that order, so the undelivered positions tend to form ranges, which are compact to store.
 type Selection struct {
-	Spans []shards.Span // the window's rows in each file; File is an index in the files of the pass
+	Spans []shards.Span // the window's rows in each file; File is an index in the list of files being read
 
 	Whole   Runs   // the positions of the rows with no delivered output
 	Partial []Unit // the rows whose output was partly delivered
@@ -30,7 +33,7 @@ func EndOf(spans []shards.Span) FileRow {
 	return FileRow{File: last.File, Row: last.Row + last.Rows}
 }
 
-// partialDocuments returns the number of pending documents in the partly delivered units.
+// partialDocuments returns the number of undelivered documents in w.Partial.
 func (w Selection) partialDocuments() (n int) {
 	for _, u := range w.Partial {
 		n += u.Documents()
@@ -53,8 +56,8 @@ func AppendSelection(windows []Selection, w Selection) []Selection {
 	return windows
 }
 
-// mostWindowRows exceeds the rows of any real window, so a larger count shows that a cursor is damaged.
-const mostWindowRows = 1 << 30
+// maxWindowRows exceeds the size of any real window, so a larger count means that the data is corrupt.
+const maxWindowRows = 1 << 30
 
 // code writes or reads the stored form: see [coder]. Each file is stored as its distance from the previous
 // one.
@@ -65,7 +68,7 @@ func (w *Selection) code(c *coder) {
 		set(c, &span.File, file)
 		c.fields(&span.Row, &span.Rows)
 		rows += span.Rows
-		c.check(file < 1<<numberBits && rows <= mostWindowRows)
+		c.check(file < 1<<numberBits && rows <= maxWindowRows)
 	})
 	c.check(rows > 0)
 	c.runs(&w.Whole)

@@ -2,17 +2,27 @@ package bookmark
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
+// This file merges the saved positions of all ranks, and decides whether they are sufficient to resume a stream.
+//
+// A stream is divided into lanes, which are independent sequences of rows. A cursor (the saved state of a run)
+// has bookmarks for each lane. Each says where in the files a chunk of rows, called a section, starts.
+//
+// If the stream is unchanged, a lane without bookmarks can be replayed from row 0. After a change, such as a
+// new transform, that is impossible. The lane must jump instead: it restarts with a backlog of the rows that
+// its bookmarks list as undelivered. So a change requires complete bookmarks.
+
 // Start holds everything from a cursor that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
 type Start struct {
 	// Passed and Reached have a row number for each lane, computed from the cursor's step. The earlier steps
-	// used all rows below Passed, and none from Reached on. The two differ if some of the lane's slots are
-	// ahead of others, as in a mixture. After rows 0 to 5 and 7, Passed is 6 and Reached is 8.
+	// used all rows below Passed, and none from Reached on. The two differ if rows were used out of order, as
+	// in a mixture. After rows 0 to 5 and 7, Passed is 6 and Reached is 8.
 	Passed, Reached []int
 
 	Deals int // how often the number of lanes has changed in the run
@@ -29,7 +39,7 @@ type Start struct {
 	Skipped bool // steps were skipped after the bookmarks were saved: see RewindToBookmarks
 
 	Changed      bool // the stream is known to have changed since the run began, so it can't be replayed
-	AllowChanges bool // a lane that differs from its bookmarks, or lacks them after a change, jumps instead of failing
+	AllowChanges bool // whether a lane may jump, rather than fail, if its bookmarks do not match or are missing
 }
 
 // Coverage says whether the bookmarks of a cursor account for all rows that were delivered. That matters
@@ -38,17 +48,17 @@ type Start struct {
 // It is derived from the counts that each rank saves beside its bookmarks: see package tally. If no flag
 // is set, as for a cursor without counts, the bookmarks are compared with Start.Passed instead.
 type Coverage struct {
-	// Exact says that each delivered row is in a bookmarked section or before one. So any later rows
-	// below Start.Reached belong to skipped steps. It excludes LacksRank and Stale.
+	// Exact means that no delivered row lies beyond the bookmarks. If Start.Reached does, steps were skipped.
+	// Exact is never set together with LacksRank or Stale.
 	Exact bool
 	// LacksRank says that the bookmarks of some rank are missing.
 	LacksRank bool
 	// Stale says that the bookmarks are from an earlier step than the cursor, because the process that
 	// had the later ones has ended. The steps in between were delivered.
 	Stale bool
-	// Tolerance is how many rows Start.Passed may lie beyond a lane's bookmarks if they aren't Exact. It is 0
-	// unless the stream has changed before. A change can leave row numbers that are never requested, such as
-	// holes, so their section may have no bookmark.
+	// Tolerance is how many rows Start.Passed may lie beyond a lane's bookmarks if they are not Exact. It is 0
+	// unless the stream has changed before. A change can leave row numbers that are never requested, and so
+	// never bookmarked.
 	Tolerance int
 }
 
@@ -61,18 +71,20 @@ func (st Start) Owns(lane int) bool { return st.FirstLane <= lane && lane < st.E
 // LacksNeededRank reports whether this rank needs the bookmarks of all ranks, and some are missing.
 func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
-// KnowsWindow reports whether the bookmarks of a lane tell which window it has reached.
+// KnowsWindow reports whether a lane's bookmarks identify the shuffle window that it was reading.
 func (st Start) KnowsWindow(lane int, marks List) bool {
 	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-// Deal returns the lowest Bookmark.Deal in the cursor, but at most now. A resume uses the bookmarks of
-// that deal. It is lower than Deals if the number of lanes has changed, and the lanes haven't jumped yet.
-func (st Start) Deal(now int) int {
+// Deal returns the oldest deal among the bookmarks, but at most limit. A deal is one assignment of files to
+// lanes; each change of the number of lanes starts a new one. The result is below Deals if the number of lanes
+// has changed, but the lanes have not jumped yet.
+func (st Start) Deal(limit int) int {
+	oldest := limit
 	for _, mark := range st.Marks {
-		now = min(now, mark.Deal)
+		oldest = min(oldest, mark.Deal)
 	}
-	return now
+	return oldest
 }
 
 // ByLane merges the bookmarks of all ranks into a list for each lane. It uses only the bookmarks of
@@ -83,17 +95,19 @@ func (st Start) Deal(now int) int {
 //   - A jump removes all bookmarks before it, since they describe rows from before the change.
 //   - The longest backlog wins, and is attached to the lane's first bookmark.
 func (st Start) ByLane(lanes int) []List {
-	// Samples only serves as a number above every deal.
-	deal := st.Deal(Samples)
+	deal := st.Deal(math.MaxInt)
 	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.Deal != deal || m.Lane >= lanes })
 	all := make([]List, lanes)
 	backlogs := make([]*Backlog, lanes)
 	for _, mark := range marks {
-		i, taken := all[mark.Lane].Search(mark.Before)
-		if !taken || !mark.IsJump() && !all[mark.Lane][i].Record.isBetterThan(mark.Record) {
+		i, exists := all[mark.Lane].Search(mark.Before)
+		if !exists || mark.supersedes(all[mark.Lane][i]) {
 			all[mark.Lane] = all[mark.Lane].With(mark)
 		}
-		if longest := backlogs[mark.Lane]; mark.Backlog != nil && (longest == nil || mark.Backlog.isLongerThan(longest)) {
+		if mark.Backlog == nil {
+			continue
+		}
+		if longest := backlogs[mark.Lane]; longest == nil || mark.Backlog.isLongerThan(longest) {
 			backlogs[mark.Lane] = mark.Backlog
 		}
 	}
@@ -108,6 +122,11 @@ func (st Start) ByLane(lanes int) []List {
 		}
 	}
 	return all
+}
+
+// supersedes reports whether b should replace a bookmark that starts at the same row.
+func (b Bookmark) supersedes(other Bookmark) bool {
+	return !b.IsJump() && !other.Record.isBetterThan(b.Record)
 }
 
 // Validate fails if a bookmark points into a backlog that the cursor doesn't have. lanes is the highest
@@ -132,13 +151,12 @@ func (st Start) IsRedealt() bool { return st.Deal(st.Deals) < st.Deals }
 // row 50 was in the files. So a jump must begin at row 15, and the skipped steps then drop rows 15 to 49
 // of the changed stream.
 //
-// This method handles a skip after saving, which Bookmark.Passed reveals. [Start.Delivered] handles a skip
-// before saving, which shows only with exact coverage.
+// This method handles steps that were skipped after saving. [Start.Delivered] handles those skipped before.
 func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale {
 		return st
 	}
-	if st.IsRedealt() {
+	if st.IsRedealt() { // the new lanes start at row 0, so any progress comes from skipped steps
 		st.Skipped = slices.Max(st.Reached) > 0
 		return st
 	}
@@ -148,11 +166,13 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		last := marks[len(marks)-1]
-		// Steps were skipped if the cursor puts the lane beyond the Passed that its bookmark stores. Until is
-		// zero in a bookmark of v0.2.0, which stores no Passed, and in a jump. A recent jump can show a skip,
-		// but only a section's bookmark rewinds the lane.
-		st.Skipped = st.Skipped || (last.IsRecent || last.Until != FileRow{}) && last.Passed < st.Passed[lane]
-		if last.Until != (FileRow{}) && last.Passed < st.Passed[lane] {
+		storesPassed := last.IsRecent || last.HasWindowEnd() // bookmarks of v0.2.0 do not
+		if !storesPassed || last.Passed >= st.Passed[lane] {
+			continue
+		}
+		// The cursor's step puts the lane further than it was when the bookmark was saved.
+		st.Skipped = true
+		if last.HasWindowEnd() { // a lane whose last bookmark is a jump is not rewound
 			st.Passed[lane] = last.Passed
 			st.Reached[lane] = min(st.Reached[lane], max(last.Passed, last.End()))
 		}
@@ -170,8 +190,8 @@ func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	return min(st.Passed[lane], last.End()), min(st.Reached[lane], last.End())
 }
 
-// CanChange returns nil if the bookmarks tell which window each lane has reached, which an exact jump
-// needs. Otherwise its error tells the user what to do.
+// CanChange returns nil if the bookmarks are complete enough for every lane to jump exactly. Otherwise it
+// returns an error that tells the user what to do.
 func (st Start) CanChange() error {
 	if st.Coverage.Exact {
 		return nil
@@ -181,7 +201,7 @@ func (st Start) CanChange() error {
 	}
 	if st.Coverage.Stale {
 		return fault.Optionf("the stream positions in the saved state are out of date because the reader process had " +
-			"already exited when the state was saved; resume without the change and apply it at a later checkpoint, " + orGoOnNearby)
+			"already exited when the state was saved; resume without the change and apply it at a later checkpoint, " + allowChangesAdvice)
 	}
 	if st.IsRedealt() {
 		return nil
@@ -203,8 +223,12 @@ func (st Start) CanGoOn() error {
 	if st.LacksNeededRank() {
 		return errNeedsAllRanks
 	}
+	if st.Coverage.Exact {
+		return nil
+	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
-		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 && !st.Coverage.Exact {
+		isMissing := st.needs(lane) && len(marks) == 0
+		if isMissing && st.Reached[lane] > 0 {
 			return errNeedsAllRanks
 		}
 	}
@@ -213,6 +237,6 @@ func (st Start) CanGoOn() error {
 
 var errNeedsAllRanks = fault.Optionf("the saved state does not contain the position of every stream lane, " +
 	"which is required to resume a stream that has changed; resume from the unmodified saved states of all ranks (if " +
-	"you already do, run one step with the change before skipping any steps), " + orGoOnNearby)
+	"you already do, run one step with the change before skipping any steps), " + allowChangesAdvice)
 
-const orGoOnNearby = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"
+const allowChangesAdvice = "or set Config.AllowChanges to resume from an approximate position, which may repeat or skip documents"

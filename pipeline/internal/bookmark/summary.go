@@ -2,42 +2,48 @@ package bookmark
 
 import "slices"
 
-// Summary reports a stream's progress and losses, according to the bookmarks of all ranks. A number is -1
-// if it is unknown.
+// Summary reports how far a stream has been read, and how many documents it has dropped. A field is -1 if it is unknown.
+//
+// It is computed from the bookmarks (saved positions) of all lanes. A lane is one of the stream's independent
+// sequences of rows, and a pass is one reading of a lane's files.
 type Summary struct {
 	Passes           int // the passes that the slowest lane has completed
-	LeftOut, TooLong int // numbers of documents: see Losses
+	LeftOut, TooLong int // the documents that were skipped after a change, and those dropped for their length
 }
 
-// HasRecords reports whether every bookmarked section has a record that accounts for its pending rows.
-// lanes is the number of lanes.
+// HasRecords reports whether every bookmark that has rows also has a [Record] of which of them are
+// undelivered. lanes is the number of lanes.
 func HasRecords(marks []Bookmark, lanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
 		return !b.IsJump() && (b.Record == nil || b.Record.Omitted.Uncounted > 0)
 	}
-	return !slices.ContainsFunc(Start{Marks: marks}.ByLane(lanes), func(laneMarks List) bool { return slices.ContainsFunc(laneMarks, lacksRecord) })
+	st := Start{Marks: marks}
+	for _, laneMarks := range st.ByLane(lanes) {
+		if slices.ContainsFunc(laneMarks, lacksRecord) {
+			return false
+		}
+	}
+	return true
 }
 
 // Summarize returns the Summary of a stream. lanes lists the numbers of lanes that the run has had, with
 // the current one last. passed has the number of rows that each current lane has delivered.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 	st := Start{Marks: marks, Deals: len(lanes) - 1}
-	// A deal is one division of the files among lanes, and an index in lanes. Just after the number of lanes
-	// has changed, the bookmarks are still from an earlier deal. passed doesn't describe those lanes, so their
-	// delivered rows come from the bookmarks.
-	deal := st.Deal(st.Deals)
+	deal := st.Deal(st.Deals) // the bookmarks were saved with lanes[deal] lanes
 	var sum Losses
 	var passes []int
 	for lane, laneMarks := range st.ByLane(lanes[deal]) {
-		var rows int
+		var rows int // the number of rows that the lane has delivered
 		if deal == st.Deals {
 			rows = passed[lane]
 		} else if len(laneMarks) > 0 {
+			// The number of lanes has just changed, so passed does not apply to these bookmarks.
 			rows = laneMarks[0].Passed
 		}
 		pass := -1 // stays unknown if the lane's bookmarks are missing
 		for _, mark := range laneMarks {
-			if mark.Before <= rows { // a section that begins with the next row counts, as after a jump
+			if mark.Before <= rows { // includes a bookmark that starts at the very next row
 				pass = max(pass, mark.Pass)
 			}
 		}
@@ -46,7 +52,8 @@ func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 		}
 		passes = append(passes, pass)
 		if len(laneMarks) > 0 {
-			sum = sum.Plus(laneMarks[len(laneMarks)-1].Losses).Plus(laneMarks[len(laneMarks)-1].OwnLosses)
+			last := laneMarks[len(laneMarks)-1]
+			sum = sum.Plus(last.Losses).Plus(last.OwnLosses)
 		}
 	}
 	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.LeftOut, TooLong: sum.TooLong}

@@ -12,13 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// groupGiven makes the buckets of GivenLengths. It also returns a checksum of the lengths.
+// groupGiven implements the GivenLengths strategy, in which the user supplies a length for each row, such as
+// the duration of an audio clip. It sorts the rows by length, and divides them into buckets (batches) such
+// that the number of rows times the longest length is at most GivenSize. It also returns a checksum of the
+// lengths.
 func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err error) {
 	lengths, err := c.Given(ctx)
 	if err != nil {
 		return g, 0, err
 	}
-	least := 1.0 // a length of 0 counts as this, or a bucket could have any number of rows
+	least := 1.0 // zero lengths are raised to this value, or a bucket could have unlimited rows
 	for row, length := range lengths {
 		if err := checkLength(row, length, c.GivenSize); err != nil {
 			return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
@@ -28,13 +31,16 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 		}
 	}
 	g.pieces = sortedByLength(lengths)
-	first, longest := 0, least
+	first := 0       // the index of the current bucket's first row
+	longest := least // the longest length in the current bucket
 	for i, p := range g.pieces {
 		rows := i - first + 1
 		longest = max(longest, lengths[p.document])
-		if rows > 1 && (float64(rows)*longest > c.GivenSize || rows > MaxSize) {
+		overflows := float64(rows)*longest > c.GivenSize || rows > MaxSize
+		if overflows && rows > 1 { // start a new bucket with this row
 			g.ends = append(g.ends, i)
-			first, longest = i, max(least, lengths[p.document])
+			first = i
+			longest = max(least, lengths[p.document])
 		}
 	}
 	g.ends = append(g.ends, len(g.pieces))
@@ -55,8 +61,8 @@ func checkLength(row int, length, size float64) error {
 	return nil
 }
 
-// sortedByLength is longestFirst for fractional lengths. It tells apart lengths that differ by a
-// 65,536th of the longest, so a counting sort is enough.
+// sortedByLength returns the rows from longest to shortest. It rounds the lengths to 65,536 levels, so that it
+// can use a counting sort. Rows on the same level are shuffled with a fixed seed.
 func sortedByLength(lengths []float64) []piece {
 	const levels = 1 << 16
 	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64)
@@ -65,11 +71,13 @@ func sortedByLength(lengths []float64) []piece {
 	for _, length := range lengths {
 		next[level(length)]++
 	}
-	sorted := make([]piece, toStarts(next))
-	for document := range (sampler.Distributed{Order: sampler.Shuffled(len(lengths))}).Epoch(0, 0) {
-		at := &next[level(lengths[document])]
-		sorted[*at] = piece{document: uint32(document)}
-		*at++
+	total := toStarts(next) // next is now the next free index for each level
+	sorted := make([]piece, total)
+	shuffled := sampler.Distributed{Order: sampler.Shuffled(len(lengths))}
+	for document := range shuffled.Epoch(0, 0) {
+		l := level(lengths[document])
+		sorted[next[l]] = piece{document: uint32(document)}
+		next[l]++
 	}
 	return sorted
 }

@@ -15,18 +15,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file computes and caches the assignment of documents to groups. A group is a packed row, or a bucket of
+// rows with similar lengths. Documents are grouped within windows, which are ranges of consecutive documents,
+// so that each window can be planned separately and on demand.
+
 // Config describes the documents, and how to group them.
 type Config struct {
 	Strategy Strategy
-	Size     int // the most tokens in a group
-	// Drop leaves out the documents that are longer than Size. Otherwise, if Split is set, it is called
-	// for each of them, and may refuse it.
+	Size     int // the maximum number of tokens in a group
+	// Drop omits the documents that are longer than Size. Otherwise, if Split is set, it is called for each of
+	// them, and may return an error to forbid splitting it.
 	Drop  bool
 	Split func(ctx context.Context, document, tokens int) error
 
-	Name    string // of the data, for messages
-	Version string // changes if the documents do
-	Shards  []int  // the number of documents in each
+	Name    string // the name of the dataset, for messages
+	Version string // a cache key that changes whenever the documents change
+	Shards  []int  // the number of documents in each shard
 	// Lengths returns the lengths of the documents from first to end-1.
 	Lengths func(ctx context.Context, first, end int) ([]int, error)
 	// Stored is called if the counts aren't cached. It may return a histogram of the lengths in each
@@ -38,15 +42,15 @@ type Config struct {
 	GivenSize float64
 	Given     func(ctx context.Context) ([]float64, error)
 
-	Options  shards.Options // for Cache, CacheSize, Progress and PadMultiple
-	InMemory bool           // whether the plan does without the cache, and so without Version
+	Options  shards.Options // provides Cache, CacheSize, Progress and PadMultiple
+	InMemory bool           // whether to bypass the cache; Version is then unused
 }
 
 // Piece is a run of tokens from a document. It starts at Offset, and ends with the document or when its
 // group is full.
 type Piece struct{ Document, Offset int }
 
-// Plan is the groups of all documents. Several goroutines may use it at once.
+// Plan assigns all documents to groups. It is safe for concurrent use.
 type Plan struct {
 	Counts
 	cfg     Config
@@ -55,15 +59,15 @@ type Plan struct {
 }
 
 // Counts has the number of groups and of tokens in each window. For GivenLengths, Tokens has a
-// checksum of the lengths, so that a saved position notices other ones.
+// checksum of the lengths instead, so that a resumed run can detect a change.
 type Counts struct {
 	Groups, Tokens []int
-	TooLong        int `json:",omitempty"` // the documents of all windows that Config.Drop leaves out
+	TooLong        int `json:",omitempty"` // the documents of all windows that Config.Drop omits
 }
 
 // window is a range of documents that are grouped together.
 type window struct {
-	first, end int   // its documents
+	first, end int   // the window contains the documents first to end-1
 	shards     []int // the shards that lie wholly within it
 	starts     []int // its first document in each shard
 	firstGroup int   // the number of its first group in the plan
@@ -86,7 +90,7 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 	return p, nil
 }
 
-// Lengths returns the length of each document, and the room in a group. It reads the lengths again.
+// Lengths returns the length of each document, and the capacity of a group. It reads the lengths again.
 func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
 	if p.cfg.Strategy == GivenLengths {
 		lengths, err = p.cfg.Given(ctx)
@@ -116,7 +120,8 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 	}
 	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
 	err := cachedir.Ensure(ctx, lock, func() error { return p.store.loadCounts(&p.Counts) }, count)
-	if err != nil && !counted && ctx.Err() == nil { // the cache can't be written
+	cacheFailed := err != nil && !counted
+	if cacheFailed && ctx.Err() == nil { // count without the cache, which may be read-only
 		return count(err)
 	}
 	return err
@@ -129,24 +134,26 @@ func (p *Plan) report(progress shards.Progress) {
 	}
 }
 
-// windows divides the documents into windows. It joins small shards, since each window ends with a row
-// that isn't full, but only up to 1/512 of the documents, so that machines have enough windows to
-// share. It splits huge shards, which would take much memory to plan.
+// windows divides the documents into windows, by default one per shard. Huge shards are split, because
+// planning them would take too much memory. Small shards are joined, because each window ends with a partly
+// empty row. A joined window has at most 1/512 of the documents, so that there are enough windows to
+// distribute among machines.
 func (c Config) windows() (all []*window) {
 	documents := 0
 	for _, n := range c.Shards {
 		documents += n
 	}
-	largest := 1 << 21
-	joined := min(4*c.Size, documents/512, largest)
-	if c.Strategy == Buckets || c.Strategy == GivenLengths {
-		joined, largest = math.MaxInt32, math.MaxInt32
+	maxDocuments := 1 << 21                                  // larger shards are split
+	maxJoined := min(4*c.Size, documents/512, maxDocuments)  // shards are joined up to this size
+	if c.Strategy == Buckets || c.Strategy == GivenLengths { // buckets sort all documents in a single window
+		maxJoined, maxDocuments = math.MaxInt32, math.MaxInt32
 	}
-	at := 0
+	at := 0 // the next document
 	for shard, n := range c.Shards {
 		for end := at + n; at < end; {
-			taken := min(largest, end-at)
-			if len(all) == 0 || at+taken-all[len(all)-1].first > joined {
+			taken := min(maxDocuments, end-at)
+			canJoin := len(all) > 0 && at+taken-all[len(all)-1].first <= maxJoined
+			if !canJoin {
 				all = append(all, &window{first: at})
 			}
 			w := all[len(all)-1]
@@ -172,13 +179,16 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	p.Counts = Counts{Groups: make([]int, len(p.windows)), Tokens: make([]int, len(p.windows))}
 	var done, documents, tooLong atomic.Int64
 	err = parallel.For(ctx, len(p.windows), min(8, 2*cores.Of(ctx)), func(ctx context.Context, i int) (err error) {
-		w, dropped := p.windows[i], 0
-		if stored != nil && len(w.shards) == len(w.starts) {
+		w := p.windows[i]
+		dropped := 0
+		hasOnlyWholeShards := len(w.shards) == len(w.starts)
+		if stored != nil && hasOnlyWholeShards {
 			p.Groups[i], p.Tokens[i], dropped, err = p.countStored(w, stored)
 		} else {
 			var g grouping
 			g, p.Tokens[i], err = p.planWindow(ctx, i)
-			p.Groups[i], dropped = len(g.ends), g.tooLong
+			p.Groups[i] = len(g.ends)
+			dropped = g.tooLong
 		}
 		tooLong.Add(int64(dropped))
 		p.report(shards.Progress{Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
@@ -188,6 +198,7 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	return err
 }
 
+// countStored computes the counts of a window from the length histograms of its shards, without reading documents.
 func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens, tooLong int, err error) {
 	all := map[int]int{}
 	for _, shard := range w.shards {
@@ -213,7 +224,9 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
 		return g, 0, err
 	}
-	if p.Groups[i] > 0 && (len(g.ends) != p.Groups[i] || tokens != p.Tokens[i]) {
+	alreadyCounted := p.Groups[i] > 0
+	matchesCounts := len(g.ends) == p.Groups[i] && tokens == p.Tokens[i]
+	if alreadyCounted && !matchesCounts {
 		return g, 0, fmt.Errorf("pipeline: %s: the lengths of rows %d to %d do not match the stored lengths; "+
 			"rewrite the dataset or rebuild its index", p.cfg.Name, w.first, w.end-1)
 	}
@@ -248,8 +261,8 @@ func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, e
 	return g, tokens, nil
 }
 
-// dropTooLong applies Config.Drop and Config.Split to the documents from first on. It sets the length of a
-// dropped one to 0, and counts them.
+// dropTooLong applies Config.Drop and Config.Split. It sets the length of each dropped document to 0, and
+// returns how many it dropped. first is the number of the document that lengths[0] describes.
 func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
 	for i, n := range lengths {
 		switch {
@@ -266,8 +279,8 @@ func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (drop
 	return dropped, nil
 }
 
-// Units returns the number of groups in each run of windows that are fetched together. units has
-// the number of documents in each unit: see shards.Table.Units.
+// Units converts the sizes of a dataset's units from documents to groups. A unit is a range of shards that can
+// only be fetched together (see shards.Table.Units). Units that share a window are merged.
 func (p *Plan) Units(units []int) []int {
 	documents := make([]int, len(p.windows))
 	for i, w := range p.windows {
@@ -276,6 +289,7 @@ func (p *Plan) Units(units []int) []int {
 	return runs.Join(p.Groups, documents, units)
 }
 
+// windowOf returns the index of the window that contains a group.
 func (p *Plan) windowOf(group int) int {
 	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].firstGroup > group }) - 1
 }
@@ -313,7 +327,8 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if err != nil {
 		return nil, err
 	}
-	first, k := 0, group-w.firstGroup
+	k := group - w.firstGroup
+	first := 0
 	if k > 0 {
 		first = g.ends[k-1]
 	}

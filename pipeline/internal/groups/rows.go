@@ -1,10 +1,11 @@
 package groups
 
-// Segment is a Piece with its length.
+// Segment is the part of a document that lies in one packed row: Length tokens, starting at Offset.
 type Segment struct{ Document, Offset, Length int }
 
-// Rows packs documents with these lengths into rows of size tokens, by BestFit or Concat. It stores
-// nothing, and suits documents that are in memory.
+// Rows packs documents with the given lengths into rows of size tokens, and returns the segments of each row.
+// s must be BestFit or Concat. Unlike a [Plan], it caches nothing, and is meant for documents that are in
+// memory.
 func (s Strategy) Rows(lengths []int, size int) [][]Segment {
 	g, _ := s.group(lengths, size, 0) // only buckets can fail
 	segments := make([]Segment, len(g.pieces))

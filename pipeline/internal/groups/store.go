@@ -16,7 +16,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// store keeps a plan in an entry of the cache, or in memory if that can't be written.
+// store keeps a packing plan in a cache directory, or in memory if the cache cannot be written. A plan
+// consists of windows (ranges of documents). Each window has groups (packed rows or buckets), and each group
+// is a list of pieces of documents.
 //
 // about.json has the counts. The file of a window begins with a header for each group: the offset of
 // its pieces in the file (uint64), their number (uint32) and their CRC-32C (uint32). The pieces follow,
@@ -52,7 +54,12 @@ func openStore(cfg Config, windows int) (*store, error) {
 		return nil, err
 	}
 	key := sha256.Sum256(fmt.Appendln(nil, cachedir.Version, cfg.Strategy, cfg.Size, cfg.Version, cfg.Shards))
-	s := &store{dir: filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])), source: cachedir.Absolute(cfg.Name), opts: cfg.Options, windows: make([]atomic.Pointer[io.ReaderAt], windows)}
+	s := &store{
+		dir:     filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])),
+		source:  cachedir.Absolute(cfg.Name),
+		opts:    cfg.Options,
+		windows: make([]atomic.Pointer[io.ReaderAt], windows),
+	}
 	s.account, err = cachedir.OpenAccount(s.dir, cfg.Options.CacheSize)
 	return s, err
 }
@@ -68,12 +75,18 @@ func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("wi
 
 func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
 
-// lock returns the lock for counting.
+// lock returns the lock that lets only one process on a machine compute the counts.
 func (s *store) lock(waiting func(why string)) cachedir.Lock {
-	return cachedir.Lock{Dir: filepath.Join(s.dir, cachedir.BuildLock), CreateParent: s.create, Waiting: waiting, Warn: s.opts.Warn, Timeout: s.opts.Timeout}
+	return cachedir.Lock{
+		Dir:          filepath.Join(s.dir, cachedir.BuildLock),
+		CreateParent: s.create,
+		Waiting:      waiting,
+		Warn:         s.opts.Warn,
+		Timeout:      s.opts.Timeout,
+	}
 }
 
-// loadCounts fails unless the cache has the counts.
+// loadCounts reads the counts from the cache. It returns an error if they are missing or corrupt.
 func (s *store) loadCounts(to *Counts) error {
 	var c Counts
 	if err := cachedir.ReadJSON(s.aboutFile(), &c); err != nil {
@@ -89,7 +102,7 @@ func (s *store) loadCounts(to *Counts) error {
 
 func (s *store) saveCounts(c Counts) {
 	if s.create() == nil {
-		_ = cachedir.WriteJSON(s.aboutFile(), c) // it only saves time
+		_ = cachedir.WriteJSON(s.aboutFile(), c) // on failure, the next process computes the counts again
 	}
 }
 
@@ -101,16 +114,18 @@ func (s *store) save(i int, g grouping) {
 		return
 	}
 	size := int64(len(data))
-	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size}) // if it doesn't fit, the tables keep fewer chunks
+	// The file is written even if it exceeds the cache size limit. Less decoded data is cached in that case.
+	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size})
 	var memory *io.ReaderAt
-	if s.create() != nil || cachedir.WriteFile(s.file(i), data) != nil {
-		memory, size = new(io.ReaderAt(bytes.NewReader(data))), 0
+	if s.create() != nil || cachedir.WriteFile(s.file(i), data) != nil { // fall back to memory
+		memory = new(io.ReaderAt(bytes.NewReader(data)))
+		size = 0
 	}
 	s.account.Settle(s.file(i), size, false)
 	s.replace(i, memory)
 }
 
-// load returns the pieces of group k in a window, or nil if they are missing or damaged.
+// load returns the pieces of group k in window i, or nil if they are missing or corrupt.
 func (s *store) load(i, k int) []piece {
 	if r := s.windows[i].Load(); r != nil {
 		return decode(*r, k)
@@ -130,6 +145,7 @@ func (s *store) load(i, k int) []piece {
 	return decode(f, k)
 }
 
+// replace sets the reader of window i, which may be nil, and closes the previous one.
 func (s *store) replace(i int, r *io.ReaderAt) {
 	if old := s.windows[i].Swap(r); old != nil {
 		if f, ok := (*old).(*os.File); ok {
@@ -148,11 +164,14 @@ func (s *store) close() {
 	}
 }
 
+// encode returns the contents of a window's file, in the format described at [store].
 func (g grouping) encode() []byte {
 	data := make([]byte, headerBytes*len(g.ends), headerBytes*len(g.ends)+pieceBytes*len(g.pieces))
-	first, le := 0, binary.LittleEndian
+	le := binary.LittleEndian
+	first := 0
 	for k, end := range g.ends {
-		header, at := data[headerBytes*k:], len(data)
+		header := data[headerBytes*k:]
+		at := len(data)
 		for _, p := range g.pieces[first:end] {
 			data = le.AppendUint32(le.AppendUint32(data, p.document), p.offset)
 		}
@@ -164,16 +183,20 @@ func (g grouping) encode() []byte {
 	return data
 }
 
-// decode reads group k from what encode has returned. It returns nil if that is damaged.
+// decode reads group k from the output of encode. It returns nil if the data is corrupt.
 func decode(r io.ReaderAt, k int) []piece {
-	header, le := make([]byte, headerBytes), binary.LittleEndian
+	le := binary.LittleEndian
+	header := make([]byte, headerBytes)
 	_, err := r.ReadAt(header, int64(headerBytes*k))
 	n := le.Uint32(header[8:])
 	if err != nil || n == 0 || n > MaxSize {
 		return nil
 	}
 	data := make([]byte, pieceBytes*n)
-	if _, err := r.ReadAt(data, int64(le.Uint64(header))); err != nil || crc32.Update(uint32(k), castagnoli, data) != le.Uint32(header[12:]) {
+	if _, err := r.ReadAt(data, int64(le.Uint64(header))); err != nil {
+		return nil
+	}
+	if crc32.Update(uint32(k), castagnoli, data) != le.Uint32(header[12:]) {
 		return nil
 	}
 	pieces := make([]piece, n)

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Strategy says how documents become groups. Saved positions rely on the groups, so a change
-// needs a new name.
+// Strategy is an algorithm that divides documents into groups. A group is a packed row, or a bucket of rows
+// with similar lengths. Saved states depend on the exact groups, so a changed algorithm needs a new name.
 type Strategy string
 
 // The strategies.
@@ -19,18 +19,18 @@ const (
 	Concat  Strategy = "concat"   // all documents end to end, split wherever a row ends
 	Buckets Strategy = "buckets"  // batches of documents of similar length, the longest first
 
-	GivenLengths Strategy = "buckets_by_given_lengths" // Buckets for lengths that needn't count tokens
+	GivenLengths Strategy = "buckets_by_given_lengths" // like Buckets, but with lengths that the user supplies
 )
 
-// piece is a Piece within a window.
+// piece is a part of a document: the document's index in the list of lengths, and the first token of the part.
 type piece struct{ document, offset uint32 }
 
-// grouping is the groups of a window.
+// grouping is the result of a strategy: the pieces of all groups, one group after another.
 type grouping struct {
 	pieces []piece
-	ends   []int // of each group in pieces
+	ends   []int // the index in pieces at which each group ends
 
-	tooLong int // see Counts
+	tooLong int // the number of documents that were dropped for their length
 }
 
 // group makes groups of up to size tokens. first is the number of the first document, for errors.
@@ -51,7 +51,7 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 // count returns how many rows BestFit or Concat would make, and their tokens, from a histogram:
 // documents[n] is the number of documents of length n.
 func (s Strategy) count(documents map[int]int, size int) (rows, tokens int) {
-	items := make([]int, size+1)
+	items := make([]int, size+1) // the number of pieces of each length, after splitting long documents
 	for n, count := range documents {
 		tokens += n * count
 		items[size] += n / size * count
@@ -63,41 +63,52 @@ func (s Strategy) count(documents map[int]int, size int) (rows, tokens int) {
 	return bestfit.Count(items), tokens
 }
 
+// concat implements the Concat strategy.
 func concat(lengths []int, size int) (g grouping) {
-	free := 0
+	free := 0 // the space left in the current row
 	for document, n := range lengths {
 		for offset := 0; offset < n; {
 			if free == 0 {
-				free, g.ends = size, append(g.ends, 0)
+				g.ends = append(g.ends, 0) // start a new row
+				free = size
 			}
 			g.pieces = append(g.pieces, piece{uint32(document), uint32(offset)})
 			g.ends[len(g.ends)-1] = len(g.pieces)
 			taken := min(free, n-offset)
-			offset, free = offset+taken, free-taken
+			offset += taken
+			free -= taken
 		}
 	}
 	return g
 }
 
+// bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
 	sorted, ends := longestFirst(lengths, size)
-	sorted = sorted[:ends[size-1]] // without empty documents
-	rows, rowOf := bestfit.NewRows(size), make([]uint32, 0, len(sorted))
-	for short, end := range ends[:size] {
+	sorted = sorted[:ends[size-1]] // drop the empty documents, which come last
+
+	// Assign each piece to a row.
+	rows := bestfit.NewRows(size)
+	rowOf := make([]uint32, 0, len(sorted))
+	for shortfall, end := range ends[:size] {
+		length := size - shortfall
 		for len(rowOf) < end {
-			rowOf = append(rowOf, uint32(rows.Add(size-short)))
+			rowOf = append(rowOf, uint32(rows.Add(length)))
 		}
 	}
-	g := grouping{pieces: make([]piece, len(sorted)), ends: make([]int, rows.Len())}
+
+	// Order the pieces by row, with a counting sort.
+	next := make([]int, rows.Len())
 	for _, row := range rowOf {
-		g.ends[row]++
+		next[row]++
 	}
-	toStarts(g.ends) // the loop below advances each start to its end
+	toStarts(next)
+	pieces := make([]piece, len(sorted))
 	for i, row := range rowOf {
-		g.pieces[g.ends[row]] = sorted[i]
-		g.ends[row]++
+		pieces[next[row]] = sorted[i]
+		next[row]++
 	}
-	return g
+	return grouping{pieces: pieces, ends: next} // each index has advanced to the end of its row
 }
 
 // paddedLengths returns the lengths that count against the size of a bucket: see
@@ -118,40 +129,50 @@ func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 	return padded, nil
 }
 
+// buckets implements the Buckets strategy. A bucket's first row is its longest, and determines how many rows fit.
 func buckets(lengths []int, size int) (g grouping) {
 	g.pieces, _ = longestFirst(lengths, max(1, slices.Max(lengths)))
 	for end := 0; end < len(g.pieces); {
-		end = min(len(g.pieces), end+size/max(1, lengths[g.pieces[end].document]))
+		longest := max(1, lengths[g.pieces[end].document])
+		end = min(len(g.pieces), end+size/longest)
 		g.ends = append(g.ends, end)
 	}
 	return g
 }
 
-// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces by a counting sort.
-// Those with size-k tokens end at sorted[ends[k]]. Pieces of equal length are shuffled with a fixed seed,
-// since neighbors in the data are often alike.
+// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces from longest to
+// shortest. Pieces of equal length are shuffled with a fixed seed, since neighbors in the data are often
+// similar.
+//
+// It is a counting sort by shortfall, which is size minus the length of a piece. ends[k] is the index in
+// sorted at which the pieces with shortfall k end. An empty document counts as one empty piece.
 func longestFirst(lengths []int, size int) (sorted []piece, ends []int) {
-	ends = make([]int, size+1)
+	next := make([]int, size+1)
 	for _, n := range lengths {
 		for offset := 0; offset < max(1, n); offset += size {
-			ends[max(0, size-(n-offset))]++
+			shortfall := max(0, size-(n-offset))
+			next[shortfall]++
 		}
 	}
-	sorted = make([]piece, toStarts(ends))
-	for document := range (sampler.Distributed{Order: sampler.Shuffled(len(lengths))}).Epoch(0, 0) {
-		for offset, n := 0, lengths[document]; offset < max(1, n); offset += size {
-			next := &ends[max(0, size-(n-offset))]
-			sorted[*next] = piece{uint32(document), uint32(offset)}
-			*next++
+	total := toStarts(next) // next is now the next free index for each shortfall
+	sorted = make([]piece, total)
+	shuffled := sampler.Distributed{Order: sampler.Shuffled(len(lengths))}
+	for document := range shuffled.Epoch(0, 0) {
+		n := lengths[document]
+		for offset := 0; offset < max(1, n); offset += size {
+			shortfall := max(0, size-(n-offset))
+			sorted[next[shortfall]] = piece{uint32(document), uint32(offset)}
+			next[shortfall]++
 		}
 	}
-	return sorted, ends
+	return sorted, next
 }
 
 // toStarts replaces each count by the sum of those before it, and returns the sum of all.
 func toStarts(counts []int) (sum int) {
 	for i, n := range counts {
-		counts[i], sum = sum, sum+n
+		counts[i] = sum
+		sum += n
 	}
 	return sum
 }

@@ -19,18 +19,18 @@ type Config struct {
 	Whole   bool               // shards.Options.Whole: the program decodes the images itself
 	Pad     map[string]float64 // shards.Options.Pad, which must not name a mask
 	Workers int
-	Alloc   batch.Allocator // for the finished batches
+	Alloc   batch.Allocator // allocates the decoded batches
 	Warn    func(string)
 }
 
-// BatchDecoder decodes the image columns of batches. Several goroutines may use it at once.
+// BatchDecoder converts batches of image files into batches of pixels. It is safe for concurrent use.
 type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []shards.Column
 
-	aligner    *aligner // nil unless images are resized, cropped or flipped
-	checkMasks func(files *batch.Batch)
-	decoders   []columnDecoder // in the order in which they run
+	aligner    *aligner                 // nil unless images are resized, cropped or flipped
+	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
+	decoders   []columnDecoder          // in the order in which they run
 }
 
 // columnDecoder returns a copy of a batch in which one column has pixels instead of files.
@@ -39,8 +39,9 @@ type columnDecoder struct {
 	decode func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error)
 }
 
-// NewBatchDecoder returns the BatchDecoder for batches with these columns. It fails if the options don't fit the
-// columns, and gives the warnings that need no rows.
+// NewBatchDecoder returns a BatchDecoder for batches with the given columns. It returns an error if the
+// options do not match the columns. It also issues the warnings that depend only on the names and types of the
+// columns.
 func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error) {
 	decoders, err := cfg.Images.Decoders(cfg.Seed, columns)
 	if err != nil {
@@ -61,7 +62,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		s.Columns = append(s.Columns, columns...)
 		return s, nil
 	}
-	var masks, photos []images.Decoder
+	var masks, others []images.Decoder
 	for _, c := range columns {
 		d, ok := decoders[c.Name]
 		if !ok {
@@ -80,11 +81,12 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		if d.Mode == images.Labels {
 			masks = append(masks, d)
 		} else {
-			photos = append(photos, d)
+			others = append(others, d)
 		}
 	}
-	s.checkMasks = newMaskCheck(photos, cfg.Images.Columns, warnings)
-	s.decoders = columnDecoders(cfg, slices.Concat(masks, photos)) // masks need the files of their photos
+	s.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
+	// Masks are decoded first, because they need the size from the still encoded file of their image.
+	s.decoders = columnDecoders(cfg, slices.Concat(masks, others))
 	return s, nil
 }
 
@@ -94,8 +96,9 @@ func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) 
 	if err != nil {
 		return nil, err
 	}
-	kinds := []string{"image", "size"}
-	if c.Kind == "bool" && d.Type == 0 && len(fields) == 1 {
+	kinds := []string{"image", "size"}              // the second column exists only if the images keep their original sizes
+	staysBoolean := c.Kind == "bool" && d.Type == 0 // a boolean mask that is not converted
+	if staysBoolean && len(fields) == 1 {
 		kinds[0] = c.Kind
 	}
 	columns := make([]shards.Column, len(fields))
@@ -128,8 +131,8 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
 func (s *BatchDecoder) Decodes() bool { return len(s.decoders) > 0 }
 
-// Frames compares the images in one row of a batch of files, and warns of columns that don't follow
-// their photo. The result is valid as long as the batch.
+// Frames determines the reference sizes (frames) through which the images of one row share a random crop. It
+// also warns about columns that would be misaligned. The result is valid until the batch is released.
 func (s *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
 	return s.aligner.frames(files, row)
 }
@@ -144,7 +147,7 @@ func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 		rows[row] = s.Frames(files, row)
 	}
 	epoch := files.Epoch
-	files.Epoch = randomEpoch // the decoders take it from the batch
+	files.Epoch = randomEpoch // the decoders read the epoch from the batch
 	defer func() { files.Epoch = epoch }()
 	in := files
 	frames := make([]image.Point, len(rows))

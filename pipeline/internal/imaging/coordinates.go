@@ -3,7 +3,6 @@ package imaging
 import (
 	"bytes"
 	"image"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
@@ -11,14 +10,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file guesses whether a column refers to the pixels of a photo, as masks, boxes and keypoints do.
-// It goes by names, types and values.
+// This file guesses whether a column refers to the pixels of an image, as masks, boxes and keypoints do, from
+// its name, type and values. Cropping or flipping only the image would silently invalidate such a column.
 
 // These match the names of columns and fields. The name of a field is its path, such as "objects.bbox".
 var (
-	// Names that usually refer to the pixels of a photo.
+	// Names that usually refer to the pixels of an image.
 	spatialName = lazy.Regexp(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
-	// One number of a box or a point. Only one of its numbers matches, so it gives one warning.
+	// A single coordinate of a box or a point. Only one coordinate of each matches, to avoid duplicate warnings.
 	scalarName = lazy.Regexp(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
 	// A list of coordinates.
 	listName = lazy.Regexp(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
@@ -33,7 +32,7 @@ var (
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
-// isCoordinates reports whether numbers with this name and so many dimensions refer to pixels.
+// isCoordinates reports whether a numeric field with the given name and number of dimensions refers to pixels.
 func isCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
 	switch {
@@ -59,25 +58,30 @@ func isSpatial(c shards.Column) bool {
 	return false
 }
 
-// isIntegerGrid reports whether a column may have a class for each pixel. It ignores the name.
+// isIntegerGrid reports whether a column is a multidimensional integer array that may contain a class per pixel.
 func isIntegerGrid(c shards.Column) bool {
-	oneList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
-	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName().MatchString(c.Name)
+	isInteger := c.Type < batch.Float16
+	if !isInteger || len(c.Shape) < 2 {
+		return false
+	}
+	isSingleList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1 // the shape is [1, n]
+	return !isSingleList && !tokensName().MatchString(c.Name)
 }
 
 // hasSides reports whether the shape of an array has the height and the width of an image.
 func hasSides(shape []int, size image.Point) bool {
 	for i := 1; i < len(shape); i++ {
-		if shape[i] == size.X && slices.Contains([]int{size.Y, -1}, shape[i-1]) {
+		heightMatches := shape[i-1] == size.Y || shape[i-1] == -1 // -1 is a dimension of variable length
+		if heightMatches && shape[i] == size.X {
 			return true
 		}
 	}
 	return false
 }
 
-// findCoordinates searches the first of some values in the encoding of package value. It returns the
-// name of the first field that has coordinates, or "". lists is the number of lists around the value
-// within its field, and depth is its total nesting depth.
+// findCoordinates searches a nested value for a field that contains coordinates, and returns the field's name,
+// or "". The value is the first one in values, in the encoding of package value. lists is the number of lists
+// around the value within its field, and depth is its total nesting depth.
 func findCoordinates(name string, values []byte, lists, depth int) string {
 	tag, body, _, _ := value.Next(values) // a malformed value has no tag
 	const deepest = 16
@@ -90,7 +94,8 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 	case value.Numbers:
 		return nameIf(name, isCoordinates(name, lists+1))
 	case value.Tensor:
-		return nameIf(name, isCoordinates(name, lists+countValues(body)-2)) // its type and its bytes come first
+		dimensions := countValues(body) - 2 // a tensor is encoded as its type, its bytes, and then each dimension
+		return nameIf(name, isCoordinates(name, lists+dimensions))
 	case value.JSON, value.Text, value.Bytes:
 		return findInText(name, body, depth+1)
 	case value.Fixed:

@@ -18,8 +18,8 @@ var imageLibraries = []imageLibrary{
 	{"libwebp", "WebP", images.WebPLibrary},
 }
 
-// LibraryAdvice returns a clause that names the optional decoding libraries that this machine lacks,
-// or "". It continues the advice of pipeline.Stats.Bottleneck.
+// LibraryAdvice returns advice to install the optional decoding libraries that are missing on this machine, or
+// "" if none is missing. The text is appended to the advice of pipeline.Stats.Bottleneck.
 func LibraryAdvice() string { return libraryAdvice(imageLibraries) }
 
 func libraryAdvice(libraries []imageLibrary) string {

@@ -12,7 +12,7 @@ func TestLibraryAdvice(t *testing.T) {
 	if got := libraryAdvice([]imageLibrary{found}); got != "" {
 		t.Errorf("got %q with all libraries", got)
 	}
-	want := "; if you read such files, install libdeflate for PNG (see shardfeed doctor)"
+	want := "; to decode images faster, install libdeflate for PNG (see shardfeed doctor)"
 	if got := libraryAdvice([]imageLibrary{found, missing}); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

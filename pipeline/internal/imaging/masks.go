@@ -14,23 +14,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// This file warns if a segmentation mask is decoded like a photo. It changes no pixel.
+// This file warns if a segmentation mask is decoded like an ordinary image. It does not affect the output.
 //
-// A mask's pixels are class numbers. Converting them to RGB or interpolating them gives other numbers, and
-// training goes wrong without an error. The mode "labels" keeps the numbers, and crops the mask like its
-// photo. So the checks here look for columns that seem to be masks, but have another mode.
+// A mask's pixels are class IDs. Converting them to RGB or interpolating them changes the IDs, which silently
+// corrupts training. Mode "labels" preserves the IDs, and crops the mask like its image. So the checks here
+// look for columns that seem to be masks, but have a different mode.
 
-// warnOfWholeRowMasks checks the columns of a program that decodes the images itself
-// (shards.Options.Whole). Only their names tell which are masks. If all columns have the same options,
-// and these only crop and flip, a mask keeps its numbers and lines up with its photo. Any other option
-// causes a warning.
+// warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
+// masks can only be recognized by name. byColumn contains the per-column options. A mask is safe if all
+// columns share the same options, and these only crop and flip. Any other option causes a warning.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
-		mayAlter := len(byColumn) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
-		if c.Kind == "image" && mayAlter && spatialName().MatchString(c.Name) && d.Mode != images.Labels && !modeIsDeliberate(d, byColumn) {
+		looksLikeMask := c.Kind == "image" && spatialName().MatchString(c.Name)
+		if !looksLikeMask || d.Mode == images.Labels {
+			continue
+		}
+		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1
+		mayAlter := changesFormat || d.Interpolation != "" || len(byColumn) > 0
+		if mayAlter && !modeIsDeliberate(d, byColumn) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
-				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, asLabels))
+				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, labelsAdvice))
 		}
 	}
 }
@@ -40,17 +44,15 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 // in any mode. Depth maps hold no classes, so they may be interpolated.
 func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
 	hasClasses := spatialName().MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
-	return byColumn[d.Column].Mode != "" && !(hasClasses && interpolates(d))
+	if hasClasses && interpolates(d) {
+		return false
+	}
+	return byColumn[d.Column].Mode != ""
 }
 
-// newMaskCheck returns a function that checks the first row of a batch of image files. decoders has the
-// columns whose mode isn't "labels". A mask needs a photo, so a single column is never reported. Of
-// several, the function warns of a column in two cases:
-//
-//   - Its file has one channel, and another column seems to be the photo. That is a column whose file
-//     doesn't have one channel. If no column is named like a mask, it may also be the first column.
-//   - It is named like a mask, and it has one channel, or is interpolated, or some column has options of
-//     its own.
+// newMaskCheck returns a function that looks for masks in the first row of a batch of image files. decoders
+// has the columns whose mode is not "labels". A mask always accompanies an image, so a single column is never
+// reported.
 func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
 	return func(files *batch.Batch) {
 		if len(decoders) < 2 || len(files.Samples) == 0 {
@@ -70,24 +72,34 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 			if resized {
 				change += " and resized with interpolation"
 			}
-			besidePhoto := slices.Contains(oneChannel, false) || i > 0 && !anyNamed
-			byPixels := oneChannel[i] && besidePhoto
-			byName := spatialName().MatchString(d.Column) && (oneChannel[i] || resized || len(byColumn) > 0)
+			// A single-channel file is suspect if another column is the actual image. That is a color column
+			// or, if the names give no hint, the first column.
+			hasColorColumn := slices.Contains(oneChannel, false)
+			followsFirstImage := i > 0 && !anyNamed
+			byPixels := oneChannel[i] && (hasColorColumn || followsFirstImage)
+			// A column that is named like a mask is suspect if decoding may alter or misalign it.
+			mayAlter := oneChannel[i] || resized || len(byColumn) > 0
+			byName := mayAlter && spatialName().MatchString(d.Column)
 			if byPixels || byName {
 				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
-					"which can alter the class IDs; %s", d.Column, change, asLabels))
+					"which can alter the class IDs; %s", d.Column, change, labelsAdvice))
 			}
 		}
 	}
 }
 
 // isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for a gray
-// JPEG file, which is almost always a photo.
+// JPEG file, which is almost never a mask.
 func isGrayOrPalette(file []byte) bool {
+	// These are the signatures of PGM, PBM and GIF files.
 	if bytes.HasPrefix(file, []byte("P5")) || bytes.HasPrefix(file, []byte("P4")) || bytes.HasPrefix(file, []byte("GIF8")) {
 		return true
 	}
 	header, format, err := image.DecodeConfig(bytes.NewReader(file))
-	_, palette := header.ColorModel.(color.Palette)
-	return err == nil && format != "jpeg" && (palette || header.ColorModel == color.GrayModel || header.ColorModel == color.Gray16Model)
+	if err != nil || format == "jpeg" {
+		return false
+	}
+	_, isPalette := header.ColorModel.(color.Palette)
+	isGray := header.ColorModel == color.GrayModel || header.ColorModel == color.Gray16Model
+	return isPalette || isGray
 }

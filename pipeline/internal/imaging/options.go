@@ -19,6 +19,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
+// This file validates the image options, and turns them into a decoder for each column. One column is the
+// row's primary image. A column in mode "labels" is a segmentation mask, and gets the primary image's crop and
+// flip.
+
 // Options has the fields of pipeline.Images, which documents them. Messages use that public name.
 type Options struct {
 	Height, Width int
@@ -39,10 +43,11 @@ type Options struct {
 // moves reports whether the options resize or flip images, which changes the coordinates of pixels.
 func (o Options) moves() bool { return o.Height > 0 || o.Flip }
 
-// ChangesPixels reports whether the options ask for another size, mode or type, for a flip or an
-// augmentation, or name any column.
+// ChangesPixels reports whether the options resize, flip, convert or augment images, or have per-column entries.
 func (o Options) ChangesPixels() bool {
-	return o.moves() || o.Mode != "" || o.Type != 0 || len(o.Augment) > 0 || len(o.Columns) > 0
+	converts := o.Mode != "" || o.Type != 0
+	transforms := o.moves() || len(o.Augment) > 0
+	return converts || transforms || len(o.Columns) > 0
 }
 
 // forColumn returns the options of a column, and reports whether o.Columns names it.
@@ -69,20 +74,24 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	if err := o.checkColumns(columns); err != nil {
 		return nil, err
 	}
-	all, photo := map[string]images.Decoder{}, o.photoColumn(columns)
-	photoOptions, _ := o.forColumn(photo)
-	if _, err := photoOptions.decoder(seed); err != nil { // checked first, so that the error doesn't name a mask
-		return nil, fmt.Errorf("pipeline: column %q: %w", photo, err)
+	all := map[string]images.Decoder{}
+	primary := o.primaryColumn(columns)
+	primaryOptions, _ := o.forColumn(primary)
+	// Masks inherit these options. Validate them first, so that an error names the column that sets them.
+	if _, err := primaryOptions.decoder(seed); err != nil {
+		return nil, fmt.Errorf("pipeline: column %q: %w", primary, err)
 	}
 	for _, c := range columns {
 		own, named := o.forColumn(c.Name)
-		if own.Encoded || !named && !mayHaveImages(c) {
+		applies := named || mayHaveImages(c)
+		if !applies || own.Encoded {
 			continue
 		}
 		d, err := own.decoder(seed)
-		if own.Mode == images.Labels && (photo != "" || photoOptions.moves()) {
-			d, err = own.maskDecoder(photoOptions, seed)
-			d.Photo = photo
+		inheritsGeometry := primary != "" || primaryOptions.moves()
+		if own.Mode == images.Labels && inheritsGeometry {
+			d, err = own.maskDecoder(primaryOptions, seed)
+			d.Photo = primary
 		}
 		if err != nil {
 			return nil, fmt.Errorf("pipeline: column %q: %w", c.Name, err)
@@ -98,7 +107,7 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 
 func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind == "value" }
 
-// checkColumns refuses options that can't have an effect.
+// checkColumns returns an error for options that cannot apply to the columns.
 func (o Options) checkColumns(columns []shards.Column) error {
 	if shared, _ := o.forColumn(""); shared.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
 		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
@@ -111,11 +120,16 @@ func (o Options) checkColumns(columns []shards.Column) error {
 				name, columns)
 		}
 		c := columns[i]
-		if c.Kind == "number" && len(c.Shape) == 1 && o.Columns[name].Mode == images.Labels {
+		isMask := o.Columns[name].Mode == images.Labels
+		isFlatList := c.Kind == "number" && len(c.Shape) == 1
+		if isMask && isFlatList {
 			return fmt.Errorf("pipeline: the masks in column %v are flat lists with no height or width; "+
 				"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
 		}
-		if arrays := len(c.Shape) > 1 || c.Kind == "json"; !mayHaveImages(c) && c.Kind != "binary" && !(arrays && o.Columns[name].Mode == images.Labels) {
+		hasFiles := mayHaveImages(c) || c.Kind == "binary"
+		hasArrays := len(c.Shape) > 1 || c.Kind == "json"
+		isArrayMask := isMask && hasArrays
+		if !hasFiles && !isArrayMask {
 			return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
 				"arrays are supported only in mode \"labels\", and must have a height and a width", name)
 		}
@@ -123,20 +137,22 @@ func (o Options) checkColumns(columns []shards.Column) error {
 	return nil
 }
 
-// checkAugment refuses an Augment that would have no effect, would change a mask, or would move pixels
+// checkAugment rejects an Augment that would have no effect, would change a mask, or would move pixels
 // that other columns of the row refer to.
 func (o Options) checkAugment(columns []shards.Column, decoders map[string]images.Decoder) error {
 	sharedIsUsed := false
 	for _, c := range columns {
 		own, named := o.forColumn(c.Name)
-		if len(own.Augment) == 0 || !named && !mayHaveImages(c) {
+		applies := named || mayHaveImages(c)
+		if !applies || len(own.Augment) == 0 {
 			continue
 		}
 		if own.Encoded {
 			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
 				"which disables decoding; remove one of the two options", c.Name)
 		}
-		if !named && len(decoders) > 1 && isTargetImage(c.Name) {
+		looksLikeMask := len(decoders) > 1 && isTargetImage(c.Name)
+		if looksLikeMask && !named {
 			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+
 				"which Images.Augment would alter; set separate options for the column in Images.Columns, "+
 				"such as mode \"labels\"", c.Name)
@@ -148,7 +164,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 		}
 		for _, other := range columns {
 			_, decoded := decoders[other.Name]
-			if other.Name != c.Name && (decoded || other.Kind == "image" || isSpatial(other)) {
+			refersToPixels := decoded || other.Kind == "image" || isSpatial(other)
+			if other.Name != c.Name && refersToPixels {
 				return fault.Optionf("pipeline: the Images.Augment operation %s moves the pixels of column %q, "+
 					"which would misalign it with column %q; remove the operation, or do not load column %[3]q",
 					op, c.Name, other.Name)
@@ -162,12 +179,18 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 	return nil
 }
 
-// photoColumn returns the name of the column that masks follow, or "". It prefers a column that is
+// primaryColumn returns the name of the column that masks follow, or "". It prefers a column that is
 // resized or flipped, then one whose name doesn't suggest a mask, and then the first.
-func (o Options) photoColumn(columns []shards.Column) (name string) {
+func (o Options) primaryColumn(columns []shards.Column) (name string) {
 	best := 0
 	for _, c := range columns {
 		own, named := o.forColumn(c.Name)
+		isNamedBinary := named && c.Kind == "binary"
+		hasFiles := c.Kind == "image" || isNamedBinary
+		decodesAsImage := own.Mode != images.Labels && !own.Encoded
+		if !hasFiles || !decodesAsImage {
+			continue
+		}
 		score := 1
 		if own.moves() {
 			score += 2
@@ -175,48 +198,50 @@ func (o Options) photoColumn(columns []shards.Column) (name string) {
 		if !spatialName().MatchString(c.Name) {
 			score++
 		}
-		if files := c.Kind == "image" || named && c.Kind == "binary"; files && own.Mode != images.Labels && !own.Encoded && score > best {
+		if score > best {
 			name, best = c.Name, score
 		}
 	}
 	return name
 }
 
-// maskDecoder returns the decoder of a mask, which gets the crop and the flip of its photo. It fails if
-// the mask's own options ask for another crop or flip.
-func (o Options) maskDecoder(photo Options, seed uint64) (images.Decoder, error) {
+// maskDecoder returns the decoder of a mask, which gets the crop and the flip of the primary image. It returns
+// an error if the mask's own options conflict with those.
+func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
+	hasOwnSize := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
+	mayHaveOwnSize := primary.Height != 0 && primary.Resize == 0 // the crop can then be scaled to any size
 	for _, option := range []struct {
 		name    string
 		differs bool
 	}{
-		{"Crop", o.Crop != "" && o.Crop != cmp.Or(photo.Crop, "center")},
-		{"Scale", o.Scale != nil && !slices.Equal(o.Scale, photo.Scale)},
-		{"Ratio", o.Ratio != nil && !slices.Equal(o.Ratio, photo.Ratio)},
-		{"Resize", o.Resize != 0 && o.Resize != photo.Resize},
-		{"Flip", o.Flip && !photo.Flip},
-		{"Height", o.Height != 0 && (o.Height != photo.Height || o.Width != photo.Width) && (photo.Height == 0 || photo.Resize != 0)},
+		{"Crop", o.Crop != "" && o.Crop != cmp.Or(primary.Crop, "center")},
+		{"Scale", o.Scale != nil && !slices.Equal(o.Scale, primary.Scale)},
+		{"Ratio", o.Ratio != nil && !slices.Equal(o.Ratio, primary.Ratio)},
+		{"Resize", o.Resize != 0 && o.Resize != primary.Resize},
+		{"Flip", o.Flip && !primary.Flip},
+		{"Height", hasOwnSize && !mayHaveOwnSize},
 	} {
 		if option.differs {
 			return images.Decoder{}, fmt.Errorf("Images.%s differs between the mask and its image; "+
 				"set the option only for the image, because masks are cropped and flipped along with it", option.name)
 		}
 	}
-	o.Crop, o.Scale, o.Ratio = photo.Crop, photo.Scale, photo.Ratio
-	o.Resize = photo.Resize
-	o.Flip = photo.Flip
+	o.Crop, o.Scale, o.Ratio = primary.Crop, primary.Scale, primary.Ratio
+	o.Resize = primary.Resize
+	o.Flip = primary.Flip
 	if o.Height == 0 && o.Width == 0 {
-		o.Height, o.Width = photo.Height, photo.Width
+		o.Height, o.Width = primary.Height, primary.Width
 	}
 	d, err := o.decoder(seed)
-	if crop := d.Crop; crop != nil { // the crop depends on the target size, so use the photo's
+	if crop := d.Crop; crop != nil { // the crop depends on the output size, so use the primary image's size
 		d.Crop = func(epoch, sample int, from, _ image.Point) image.Rectangle {
-			return crop(epoch, sample, from, image.Pt(photo.Width, photo.Height))
+			return crop(epoch, sample, from, image.Pt(primary.Width, primary.Height))
 		}
 	}
 	return d, err
 }
 
-// decoder is Decoder without the name of the package in errors.
+// decoder is like Decoder, but does not add the package prefix to errors.
 func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	d := images.Decoder{
 		Height: o.Height, Width: o.Width, Resize: o.Resize, Interpolation: o.Interpolation, Upright: true,
@@ -233,8 +258,10 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	var scale, ratio [2]float64
 	copy(scale[:], o.Scale)
 	copy(ratio[:], o.Ratio)
+	hasSize := o.Height > 0 && o.Width > 0
+	hasNoSize := o.Height == 0 && o.Width == 0
 	switch {
-	case o.Height < 0 || o.Width < 0 || (o.Height == 0) != (o.Width == 0):
+	case !hasSize && !hasNoSize:
 		return d, fault.Optionf("invalid image size (Images.Height %d, Images.Width %d): both must be positive, "+
 			"or both must be unset", o.Height, o.Width)
 	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, o.Crop):
@@ -244,10 +271,10 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	case o.Crop != "random" && (o.Scale != nil || o.Ratio != nil):
 		return d, fault.Optionf("Images.Scale and Images.Ratio apply only to random crops; set Images.Crop to random, " +
 			"or remove them")
-	case o.Scale != nil && !(len(o.Scale) == 2 && 0 <= scale[0] && scale[0] <= scale[1] && 0 < scale[1] && scale[1] <= 1):
+	case o.Scale != nil && !isValidScale(o.Scale):
 		return d, fault.Optionf("invalid Images.Scale %v: must be the minimum and maximum fraction of the image area, "+
 			"between 0 and 1", o.Scale)
-	case o.Ratio != nil && !(len(o.Ratio) == 2 && 0 < ratio[0] && ratio[0] <= ratio[1] && ratio[1] <= math.MaxFloat32):
+	case o.Ratio != nil && !isValidRatio(o.Ratio):
 		return d, fault.Optionf("invalid Images.Ratio %v: must be the minimum and maximum aspect ratio (width/height), "+
 			"both greater than 0", o.Ratio)
 	case o.Crop == "random":
@@ -257,17 +284,33 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	case o.Crop != "none" && o.Height > 0 && o.Resize == 0:
 		d.Crop = images.Center(0)
 	}
-	// The decoder checks the fields that it shares with Images.
+	// Let the decoder validate the remaining options, and rewrite its error to use the public option names.
 	if _, err := decodedFields(d, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{-1}}); err != nil {
-		return d, errors.New(strings.ReplaceAll(strings.TrimPrefix(err.Error(), "images: "), "Decoder.", "Images."))
+		message := strings.TrimPrefix(err.Error(), "images: ")
+		return d, errors.New(strings.ReplaceAll(message, "Decoder.", "Images."))
 	}
 	return d, nil
 }
 
-// decodedFields returns the fields that a decoder makes from the field f: the pixels, and the sizes if
-// the images keep theirs.
+// isValidScale reports whether scale is a range of area fractions that allows a non-empty crop.
+func isValidScale(scale []float64) bool { return isRange(scale, 1) && scale[1] > 0 }
+
+// isValidRatio reports whether ratio is a range of positive aspect ratios.
+func isValidRatio(ratio []float64) bool { return isRange(ratio, math.MaxFloat32) && ratio[0] > 0 }
+
+// isRange reports whether bounds is a minimum and a maximum between 0 and limit.
+func isRange(bounds []float64, limit float64) bool {
+	if len(bounds) != 2 {
+		return false
+	}
+	return 0 <= bounds[0] && bounds[0] <= bounds[1] && bounds[1] <= limit
+}
+
+// decodedFields returns the fields that a decoder makes from the field f: the pixels and, if the images are
+// not resized, their sizes.
 func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
-	d.Column, d.Photo = f.Name, ""
+	d.Column = f.Name
+	d.Photo = ""
 	layout, err := batch.NewLayout([]batch.Field{f}, 0)
 	if err == nil {
 		layout, err = d.Layout(layout)

@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// asLabels is the advice for a column of masks.
-const asLabels = `set mode="labels" for the column in Config.Images`
+// labelsAdvice is the advice that ends a warning about a column of segmentation masks.
+const labelsAdvice = `set mode="labels" for the column in Config.Images`
 
-// columnWarnings gives at most one warning for each column. Several goroutines may use it at once.
+// columnWarnings issues at most one warning for each column. It is safe for concurrent use.
 type columnWarnings struct {
 	to      func(string)
 	columns once.Keys

@@ -1,12 +1,15 @@
-// Package keep describes the columns of Packing.Keep, for streams and for counted rows.
+// Package keep validates the columns of Packing.Keep, called kept columns, for both streams and indexed datasets.
 //
-// A kept column has any number of items for each document, such as the patches of its images. A packed
-// batch has them end to end. Documents without items say nothing about the type and shape of an item,
-// and a stream may begin with many of them. So unlike other columns, a kept one isn't fixed when the
-// data opens. [Fields] learns it from the first document that has items, and refuses any other.
+// Packing joins tokenized documents into rows. A kept column carries other data of each document along, such
+// as the patches of its images. A document may have any number of such items, and a packed batch concatenates
+// them.
 //
-// The column [Positions] is special. Its items are the positions of the tokens, so it has one for each
-// token, or none. An item is one integer, or one for each axis.
+// A document without items reveals neither their type nor their shape, and a stream may begin with many such
+// documents. So [Fields] learns both from the first document that has items, and rejects later ones that
+// differ.
+//
+// The column [Positions] is special: a document has either one item per token or none. An item is one integer,
+// or one integer for each axis of a multidimensional position.
 package keep
 
 import (
@@ -25,8 +28,8 @@ const Kind = "kept"
 // Positions is the name of the column with the positions of the tokens.
 const Positions = "position_ids"
 
-// TokenTypes are the columns in which the processors of transformers mark the tokens of images. Plain text
-// may lack them, and has 0 there. They have a value for each token, so they needn't be kept.
+// TokenTypes are the columns in which Hugging Face processors mark image tokens. They default to 0 in
+// text-only documents. They have one value per token, so they are packed without being listed in Packing.Keep.
 var TokenTypes = []string{"token_type_ids", "mm_token_type_ids"}
 
 // TooLongAdvice completes the error for a document with kept values that doesn't fit into a row.
@@ -37,19 +40,23 @@ const TooLongAdvice = "a document with values in kept columns cannot be split ac
 const FillAdvice = "if a per-token column is missing from some documents, " +
 	"set a fill value for it in Options.Fill (only in the sources that have the column)"
 
-// maxAxes is the most axes that the feed can describe to Python.
+// maxAxes is the maximum number of dimensions that the reader process can describe to Python.
 const maxAxes = 8
 
-// Check fails if a column can't be kept. Bytes can, since shards store lists of uint8 as bytes.
+// Check returns an error if a column cannot be kept. Binary columns are allowed, because shards store lists of
+// uint8 as bytes.
 func Check(c shards.Column) error {
+	isNumeric := c.Kind == "number" || c.Kind == "bool" || c.Kind == "binary"
+	isInteger := c.Type < batch.Float16
+	isValidPositions := isInteger && (len(c.Shape) == 1 || len(c.Shape) == 2)
 	switch {
-	case c.Kind != "number" && c.Kind != "bool" && c.Kind != "binary":
+	case !isNumeric:
 		return fault.Optionf("column %q contains %s values, but Packing.Keep supports only numbers and arrays; "+
 			"convert the column in a transform", c.Name, c.Kind)
 	case len(c.Shape) > maxAxes:
 		return fault.Optionf("column %q has %d dimensions, but Packing.Keep supports at most %d; "+
 			"flatten some of the dimensions", c.Name, len(c.Shape), maxAxes)
-	case c.Name == Positions && (c.Type >= batch.Float16 || len(c.Shape) < 1 || len(c.Shape) > 2):
+	case c.Name == Positions && !isValidPositions:
 		return fmt.Errorf("invalid position column %v: must contain one integer or one vector of integers per token", c.Field)
 	}
 	return nil
@@ -74,8 +81,8 @@ func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) 
 	return items.Data, items.Rows
 }
 
-// LengthVote compares the length of a list with the number of tokens in its row. It returns 1 if they are equal,
-// -1 if they differ, and 0 if both are empty.
+// LengthVote is one document's vote on whether a column has one value per token. It returns 1 if the length of
+// the document's list equals its number of tokens, -1 if they differ, and 0 if both are zero.
 func LengthVote(length, tokens int) int {
 	if length != tokens {
 		return -1
@@ -83,29 +90,33 @@ func LengthVote(length, tokens int) int {
 	return min(1, length)
 }
 
-// IsFilled reports whether the user has given a value for the nulls of a column. They then count as that.
+// IsFilled reports whether Options.Fill has a replacement value for the nulls of a column.
 func IsFilled(column string, opts shards.Options) bool {
 	_, named := opts.Fill[column]
 	_, all := opts.Fill["*"]
 	return named || all
 }
 
-// CheckNull fails if a document has a null, other than in place of all its values in a kept column or in TokenTypes.
-// Data with kept columns is opened with Options.Nulls, which would turn the others into zeros.
+// CheckNull returns an error if a document has a null that would silently become zero. The check is needed
+// because data with kept columns is opened with Options.Nulls. A null is allowed if it has a fill value, or if
+// it stands for the entire value of a column that documents may omit.
 func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
-	if !null.Any() || IsFilled(column, opts) || null.Row && (slices.Contains(kept, column) || slices.Contains(TokenTypes, column)) {
+	if !null.Any() || IsFilled(column, opts) {
+		return nil
+	}
+	mayBeOmitted := slices.Contains(kept, column) || slices.Contains(TokenTypes, column)
+	if null.Row && mayBeOmitted {
 		return nil
 	}
 	return fault.Optionf("column %q contains a null value; set a replacement value with Options.Fill", column)
 }
 
-// Fields remembers the type and shape of the kept columns. The zero value knows none. Several
-// goroutines may use it at once.
+// Fields records the type and shape of each kept column. The zero value is ready to use, and is safe for concurrent use.
 type Fields struct {
-	known sync.Map // of batch.Field, by name
+	known sync.Map // maps a column name to its batch.Field
 }
 
-// Learn takes the field of a document that has items. It fails if an earlier one has had another.
+// Learn records the field of a document that has items. It returns an error if an earlier document's differs.
 func (all *Fields) Learn(f batch.Field) error {
 	f = Ragged(f)
 	stored, _ := all.known.LoadOrStore(f.Name, f)

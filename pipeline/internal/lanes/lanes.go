@@ -6,50 +6,55 @@ import (
 	"slices"
 )
 
-// RankBytes is the most that a rank downloads for its first batch.
+// This file chooses how many lanes each source gets. A lane reads one unit at a time, which is a shard or a
+// set of shards that must be fetched together. More lanes shuffle better, but the first batch must wait for
+// one unit of every lane. So lanes are added greedily until that cost reaches a limit.
+
+// RankBytes is the maximum number of bytes that a rank should download for its first batch.
 const RankBytes = 2_000_000_000
 
 const (
 	firstBatchDivisor = 4    // the first batch may need 1/4 of the rows and bytes
-	maxLanes          = 1024 // unless there are more ranks
-	enoughLanes       = 64   // to train well on sorted data
+	maxLanes          = 1024 // the maximum target, unless the world size is larger
+	enoughLanes       = 64   // this many lanes shuffle sorted data well enough for training
 )
 
 // Source is data that gets lanes of its own.
 type Source struct {
-	Share float64 // of all samples
-	Rows  []int   // of each unit
-	Bytes []int64 // of each unit, in any order; nil if nothing is stored
+	Share float64 // the source's fraction of all samples
+	Rows  []int   // the number of rows in each unit
+	Bytes []int64 // the size of each unit, in any order; nil if the source has no files
 }
 
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
 // batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
 	var all []*choice
-	var limit, spent cost
+	var total, spent cost // the cost of all data, and of the lanes chosen so far
 	for _, s := range sources {
 		c := &choice{Source: s, lanes: 1, rows: sumsOfLargest(s.Rows), bytes: sumsOfLargest(s.Bytes)}
-		c.wanted = min(global, max(world, int(math.Ceil(s.Share*float64(min(global, maxLanes))))))
+		rowsPerBatch := int(math.Ceil(s.Share * float64(min(global, maxLanes))))
+		c.wanted = min(global, max(world, rowsPerBatch))
 		if s.Share == 0 {
 			c.wanted = 1
 		}
-		limit = limit.plus(c.cost(math.MaxInt32, 1), 1)
-		spent = spent.plus(c.cost(1, world), 1)
+		total = total.plus(c.cost(math.MaxInt32, 1)) // unlimited lanes need every unit
+		spent = spent.plus(c.cost(1, world))
 		all = append(all, c)
 	}
-	limit = cost{rows: limit.rows / firstBatchDivisor, bytes: limit.bytes / firstBatchDivisor, rankBytes: RankBytes}
+	limit := cost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
 	if limit.bytes > 0 && len(sources) > 1 {
-		limit.rows = math.MaxInt64 // the rows of different sources don't compare
+		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
 	}
 	for c := neediest(all); c != nil; c = neediest(all) {
 		next := min(global, nextLaneCount(c.lanes, world))
-		then := spent.plus(c.cost(c.lanes, world), -1).plus(c.cost(next, world), 1)
-		if then.exceeds(limit, spent) {
-			c.wanted = c.lanes
+		newCost := spent.minus(c.cost(c.lanes, world)).plus(c.cost(next, world))
+		if newCost.exceeds(limit, spent) {
+			c.wanted = c.lanes // stop adding lanes to this source
 			continue
 		}
 		c.lanes = next
-		spent = then
+		spent = newCost
 	}
 	chosen := make([]int, len(all))
 	for i, c := range all {
@@ -58,20 +63,24 @@ func Choose(sources []Source, global, world int) []int {
 	return chosen
 }
 
-// TooFew reports whether this many lanes in all spoil training on sorted data.
+// TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
 func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
 
 // choice is the state of one source during Choose.
 type choice struct {
 	Source
-	lanes, wanted int
-	rows, bytes   []int64 // of the largest 0, 1, 2… units together
+	lanes, wanted int     // the current and the target number of lanes
+	rows, bytes   []int64 // element n is the total size of the n largest units
 }
 
 // neediest returns the source with the largest share per lane, among those that want more lanes, or nil.
 func neediest(all []*choice) (best *choice) {
 	for _, c := range all {
-		if c.lanes < c.wanted && (best == nil || c.Share*float64(best.lanes) > best.Share*float64(c.lanes)) {
+		if c.lanes >= c.wanted {
+			continue
+		}
+		// This compares Share/lanes without dividing.
+		if best == nil || c.Share*float64(best.lanes) > best.Share*float64(c.lanes) {
 			best = c
 		}
 	}
@@ -91,31 +100,38 @@ func nextLaneCount(lanes, world int) int {
 	return next
 }
 
-// cost is what the first batch needs.
+// cost is the amount of data that must be fetched for the first batch.
 type cost struct {
-	rows, bytes int64 // of the units of all ranks
-	rankBytes   int64 // bytes of one rank
+	rows, bytes int64 // the totals over all ranks
+	rankBytes   int64 // the bytes that a single rank fetches
 }
 
+// cost returns the source's worst-case cost with the given number of lanes.
 func (c *choice) cost(lanes, world int) cost {
 	if c.Share == 0 {
 		return cost{}
 	}
-	ofRank := (lanes + world - 1) / world
+	lanesPerRank := (lanes + world - 1) / world
 	if lanes%world != 0 && world%lanes != 0 {
-		ofRank++ // its slots begin within a lane
+		lanesPerRank++ // a rank's part of the batch may start in the middle of a lane
 	}
-	return cost{sumOfFirst(c.rows, lanes), sumOfFirst(c.bytes, lanes), sumOfFirst(c.bytes, ofRank)}
+	return cost{sumOfFirst(c.rows, lanes), sumOfFirst(c.bytes, lanes), sumOfFirst(c.bytes, lanesPerRank)}
 }
 
-func (c cost) plus(d cost, times int64) cost {
-	return cost{c.rows + times*d.rows, c.bytes + times*d.bytes, c.rankBytes + times*d.rankBytes}
+func (c cost) plus(d cost) cost {
+	return cost{c.rows + d.rows, c.bytes + d.bytes, c.rankBytes + d.rankBytes}
 }
 
-// exceeds reports whether a part of c is above the limit and has grown since before. One lane for each
-// source may be above the limit already.
+func (c cost) minus(d cost) cost {
+	return cost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
+}
+
+// exceeds reports whether any field of c is above both the limit and its previous value. The second condition
+// matters because the initial single lane per source may already exceed the limit.
 func (c cost) exceeds(limit, before cost) bool {
-	return c.rows > max(limit.rows, before.rows) || c.bytes > max(limit.bytes, before.bytes) || c.rankBytes > max(limit.rankBytes, before.rankBytes)
+	return c.rows > max(limit.rows, before.rows) ||
+		c.bytes > max(limit.bytes, before.bytes) ||
+		c.rankBytes > max(limit.rankBytes, before.rankBytes)
 }
 
 // sumsOfLargest returns the sums of the largest 0, 1, 2… sizes.

@@ -8,17 +8,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Limit is the most sources that are opened at once. Each may have dozens of connections.
+// Sources are opened in parallel, but their hooks (callbacks for warnings and progress) must run in source
+// order. A source's turn begins when all earlier sources are open. Until then, its hook calls are queued.
+
+// Limit is the maximum number of sources that are opened at once. Each may use dozens of connections.
 const Limit = 16
 
-// group is the sources of one call of Each.
+// group tracks the sources of one call of Each.
 type group struct {
-	parent     *turn         // of the source that consists of these, or nil
+	parent     *turn         // in a nested call of Each, the turn of the enclosing source; otherwise nil
 	goroutines chan struct{} // a semaphore for the extra goroutines; nested groups share it
 
-	mu      sync.Mutex // is held while a hook runs
+	mu      sync.Mutex // held while a hook runs
 	turns   []*turn
-	current int // the first source that isn't open
+	current int // the source whose turn it is: the first one that is not open yet
 }
 
 // turn is the state of one source.
@@ -29,13 +32,13 @@ type turn struct {
 
 	done bool
 	err  error
-	held []call
+	held []call // the hook calls that are queued until the turn begins
 }
 
 // call is a call of a hook.
 type call struct {
 	run      func()
-	progress bool // whether a newer call of this kind replaces it
+	progress bool // whether this is a progress report, which a newer report may replace in the queue
 }
 
 type turnKey struct{}
@@ -51,11 +54,13 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 	}
 	g := new(group)
 	g.parent, _ = ctx.Value(turnKey{}).(*turn)
-	if g.goroutines, _ = ctx.Value(goroutinesKey{}).(chan struct{}); g.goroutines == nil {
+	g.goroutines, _ = ctx.Value(goroutinesKey{}).(chan struct{})
+	if g.goroutines == nil {
 		g.goroutines = make(chan struct{}, Limit-1)
 		ctx = context.WithValue(ctx, goroutinesKey{}, g.goroutines)
 	}
-	contexts, next := make([]context.Context, n), make(chan int, n)
+	contexts := make([]context.Context, n)
+	next := make(chan int, n)
 	for i := range n {
 		t := &turn{group: g, number: i}
 		contexts[i], t.cancel = context.WithCancel(context.WithValue(ctx, turnKey{}, t))
@@ -96,11 +101,12 @@ func (g *group) runParallel(n int, work func()) {
 	running.Wait()
 }
 
-// finish records the result of source i, and makes the held calls of those whose turn has come.
+// finish records the result of source i, and runs the queued calls of the sources whose turn has now begun.
 func (g *group) finish(i int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.turns[i].done, g.turns[i].err = true, err
+	g.turns[i].done = true
+	g.turns[i].err = err
 	if err != nil {
 		for _, t := range g.turns[i:] {
 			t.cancel()
@@ -118,7 +124,8 @@ func (g *group) finish(i int, err error) {
 	}
 }
 
-// report makes a call now, or queues it until the turn begins. If t is nil, it makes the call now.
+// report queues a call until t's turn begins, and then passes it on to the enclosing source. At the outermost
+// level, where t is nil, the call runs.
 func (t *turn) report(c call) {
 	if t == nil {
 		c.run()
@@ -126,7 +133,7 @@ func (t *turn) report(c call) {
 	}
 	g := t.group
 	g.mu.Lock()
-	if g.current == len(g.turns) { // all are open
+	if g.current == len(g.turns) { // all sources are open, so calls no longer need to be serialized
 		g.mu.Unlock()
 		g.parent.report(c)
 		return
@@ -136,13 +143,15 @@ func (t *turn) report(c call) {
 		g.parent.report(c)
 		return
 	}
-	if last := len(t.held) - 1; c.progress && last >= 0 && t.held[last].progress {
+	last := len(t.held) - 1
+	lastIsProgress := last >= 0 && t.held[last].progress
+	if c.progress && lastIsProgress {
 		t.held = slices.Delete(t.held, last, last+1)
 	}
 	t.held = append(t.held, c)
 }
 
-// Hooks returns options whose hooks wait for the turn in opts.Context, if that has one.
+// Hooks wraps the hooks of opts so that they wait for their turn. It does nothing unless opts.Context comes from Each.
 func Hooks(opts shards.Options) shards.Options {
 	t, _ := opts.Context.Value(turnKey{}).(*turn)
 	if t == nil {
@@ -155,6 +164,7 @@ func Hooks(opts shards.Options) shards.Options {
 	return opts
 }
 
+// inTurn wraps a hook so that its calls go through t.report.
 func inTurn[T any](t *turn, hook func(T), progress bool) func(T) {
 	if hook == nil {
 		return nil

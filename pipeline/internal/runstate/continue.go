@@ -11,8 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// EpochPosition is how far a run is: an epoch, and the number of its samples that all ranks
-// together have had. The end of an epoch is given as position 0 of the next one.
+// This file compares the saved state of a run with the current dataset, and builds the state to resume with.
+//
+// A mixture draws rows from several sources by weight. Its history is a list of stages: periods with fixed
+// sources, weights and epoch length. A component is one source's entry in a stage, and a source's facts
+// describe its rows. In a streaming order, a source is read as several parallel sequences of shards, called
+// lanes.
+
+// EpochPosition is a position in a run: an epoch, and the number of its samples that all ranks together have
+// consumed. The end of an epoch is represented as position 0 of the next one.
 type EpochPosition struct{ Epoch, Position int }
 
 // Next is the result of [State.Continue].
@@ -22,32 +29,33 @@ type Next struct {
 	Warnings []string
 }
 
-// ErrOther marks an error of Continue that says only that the data or the order differs.
+// ErrOther is wrapped by the errors of Continue that report different data or a different order, and have no
+// more specific advice.
 var ErrOther = errors.New("restore the original dataset and options, or start a new run")
 
-// Continue returns the state with which a saved run goes on from a position, with the present data.
+// Continue returns the state with which a saved run resumes at the given position, with the current data.
 // It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.
 func (s State) Continue(data Data, at EpochPosition) (Next, error) {
 	c := &comparison{saved: s, now: New(data), data: data, sources: data.Sources(), at: at}
 	var err error
 	switch {
 	case c.now.Mixes():
-		err = c.mixture()
+		err = c.continueMixture()
 	case s.Mixes():
 		err = errors.New("the state was saved with a mixture, but the current dataset is not a mixture; " +
 			"to resume with a single source, create a mixture that contains only that source")
 	default:
-		err = c.alone()
+		err = c.continueSingle()
 	}
 	return c.Next, err
 }
 
-// comparison is the work of one call of Continue.
+// comparison holds the inputs and the result of one call of Continue.
 type comparison struct {
 	saved   State
-	now     State // that a new run would have; its sources are indexed as in data, not by saved IDs
+	now     State // the state that a new run would have; its sources are indexed as in data, not by saved IDs
 	data    Data
-	sources []view.Source // of data
+	sources []view.Source // the result of data.Sources
 	at      EpochPosition
 	Next    // the result so far
 }
@@ -61,39 +69,39 @@ func (c *comparison) warn(format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
 }
 
-// alone continues a run that reads no mixture. Its epochs don't depend on each other, so it needs
-// no history. It keeps the saved lanes, except between epochs if the data has grown or the order
-// must change its lanes, as for another global batch.
-func (c *comparison) alone() error {
-	then, now := c.saved.Sources[0], c.now.Sources[0]
+// continueSingle resumes a run over a single dataset. Its epochs are independent, so it needs no history. It
+// keeps the saved number of lanes if it can. New lanes are chosen only between epochs, if the dataset has
+// grown or an option such as the global batch size requires it.
+func (c *comparison) continueSingle() error {
+	saved, now := c.saved.Sources[0], c.now.Sources[0]
 	c.State = c.now
-	if !slices.Equal(then.Facts, now.Facts) {
-		if err := c.checkGrowth("the dataset", then, now, c.at.Position > 0); err != nil {
+	if !slices.Equal(saved.Facts, now.Facts) {
+		if err := c.checkGrowth("the dataset", saved, now, c.at.Position > 0); err != nil {
 			return err
 		}
 		order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), nil)
-		if err == nil && then.Order.Family != order.Family {
-			err = otherOrder("the dataset", then.Order, order)
+		if err == nil && saved.Order.Family != order.Family {
+			err = orderChangedError("the dataset", saved.Order, order)
 		}
 		return err
 	}
-	c.notePaths("the dataset", then, now)
+	c.notePaths("the dataset", saved, now)
 	lanes := c.saved.last().Components[0].Lanes
 	order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), lanes)
 	switch {
 	case err != nil:
 		return err
-	case order == then.Order:
+	case order == saved.Order: // keep the saved lanes
 		c.Stages = c.saved.Stages
 		return nil
-	case c.at.Position == 0 && then.Order.differsInLanes(order):
+	case c.at.Position == 0 && saved.Order.equalExceptLanes(order): // use the new lanes
 		return nil
 	}
-	return c.checkOrder("the dataset", then.Order, order)
+	return c.checkOrder("the dataset", saved.Order, order)
 }
 
-// mixture continues a run with a mixture. If that has changed, it adds a stage.
-func (c *comparison) mixture() error {
+// continueMixture resumes a run with a mixture. If the mixture has changed, it adds a stage.
+func (c *comparison) continueMixture() error {
 	ids, err := c.match()
 	if err != nil {
 		return err
@@ -104,11 +112,11 @@ func (c *comparison) mixture() error {
 	stage.Components = slices.Clone(stage.Components)
 	for i, id := range ids {
 		stage.Components[i].ID = id
-		if id == len(c.Sources) {
+		if id == len(c.Sources) { // the next unused ID, so the source is new
 			c.add(i)
 			continue
 		}
-		if err := c.keep(i, id); err != nil {
+		if err := c.continueSource(i, id); err != nil {
 			return err
 		}
 		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, and lanes can't change then.
@@ -119,12 +127,12 @@ func (c *comparison) mixture() error {
 	c.noteStage(stage)
 	atStart := c.at == EpochPosition{}
 	switch {
-	case len(c.Changes) == 0:
+	case len(c.Changes) == 0: // keep the saved history, including anything that upTo has dropped
 		c.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.Sources[id].Grown = source.Grown
 		}
-		if atStart && c.otherBatch() {
+		if atStart && c.batchSizeChanged() { // nothing was read, so choose lanes for the new batch size
 			c.State = c.now
 		}
 	case atStart: // nothing was read, so there is no history to keep
@@ -135,20 +143,21 @@ func (c *comparison) mixture() error {
 			c.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
 		}
 	}
-	if !atStart && c.otherBatch() {
+	if !atStart && c.batchSizeChanged() {
 		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
 			"streamed; some rows may be repeated before all rows have been read")
 	}
-	return c.checkSlots()
+	return c.checkStreaming()
 }
 
-// upTo returns a copy of the state for a run at a position. A program may have set the position
-// back to before the last stage. The run then reads what a new run with the last stage's mixture
-// would, so the copy has only that stage.
+// upTo returns a copy of the state for a run at the given position. If the program has rewound to before the
+// last stage, the history is dropped: the copy describes a run that has used the last stage's mixture from the
+// start.
 func (s State) upTo(at EpochPosition) State {
 	s = State{slices.Clone(s.Sources), slices.Clone(s.Stages)}
 	last := s.last()
-	if cmp.Or(cmp.Compare(at.Epoch, last.Epoch), cmp.Compare(at.Position, last.Position)) >= 0 {
+	hasReachedLast := cmp.Or(cmp.Compare(at.Epoch, last.Epoch), cmp.Compare(at.Position, last.Position)) >= 0
+	if hasReachedLast {
 		return s
 	}
 	last.Epoch, last.Position = 0, 0
@@ -159,13 +168,14 @@ func (s State) upTo(at EpochPosition) State {
 	return s
 }
 
-// add adds the present source i as a new source. It warns if that looks like an old one under a new
-// name.
+// add adds the current source i as a new source. It warns if the source looks like a saved one that was renamed.
 func (c *comparison) add(i int) {
 	source := c.now.Sources[i]
 	c.Sources = append(c.Sources, source)
 	for id, old := range c.saved.Sources {
-		if old.Files != (Listing{}) && old.Files == source.Files && slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts) {
+		sameFiles := old.Files != (Listing{}) && old.Files == source.Files
+		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
+		if sameFiles && sameDescription {
 			c.warn("%s appears to contain the same data as %s in the saved state, "+
 				"but is treated as a new source and starts from its first row; to resume the source, use its original name",
 				source.label(i), old.label(id))
@@ -224,18 +234,19 @@ func (c *comparison) savedBatch() int {
 	return 0
 }
 
-func (c *comparison) otherBatch() bool { return c.savedBatch() > 0 && c.savedBatch() != c.data.Global }
+// batchSizeChanged reports whether the saved run streams, and used a different global batch size.
+func (c *comparison) batchSizeChanged() bool {
+	return c.savedBatch() > 0 && c.savedBatch() != c.data.Global
+}
 
-// checkSlots fails if a run with several stages gains its first source in a streaming order, or
-// loses its last. With such a source each slot of the global batch mixes by itself, and without one
-// the epoch mixes as a whole. sampler.Staged uses one way for all stages, so it would miscount the
-// earlier ones.
-func (c *comparison) checkSlots() error {
-	streams := false
-	for _, source := range c.sources {
-		streams = streams || source.Weight > 0 && len(source.OrderedSets()) > 0 && strings.HasPrefix(c.data.Order, "streaming")
-	}
-	if len(c.Stages) > 1 && streams != (c.savedBatch() > 0) {
+// checkStreaming returns an error if a run with several stages starts or stops using a streaming order.
+// Streaming mixtures draw from their sources by a different algorithm. sampler.Staged applies one algorithm to
+// all stages, so it would miscount the rows of the earlier ones.
+func (c *comparison) checkStreaming() error {
+	usesOrder := func(source view.Source) bool { return source.Weight > 0 && len(source.OrderedSets()) > 0 }
+	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.sources, usesOrder)
+	wasStreaming := c.savedBatch() > 0
+	if len(c.Stages) > 1 && isStreaming != wasStreaming {
 		return fmt.Errorf("cannot resume because either the saved or the current mixture uses a streaming order, "+
 			"but the other does not; %w", ErrOther)
 	}

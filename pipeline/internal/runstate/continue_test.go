@@ -30,23 +30,23 @@ func TestContinue(t *testing.T) {
 		{"no change", named, named, midway, 1, ""},
 		{"the same ratio", named, mixture(t, 8, weighted(web, 5), weighted(code, 5)), midway, 1, ""},
 		{"sources get names", nameless, named, midway, 1, ""},
-		{"weights", named, mixture(t, 8, weighted(web, 3), code), midway, 2, "has the weights [0.75 0.25]"},
-		{"weights at the start", named, mixture(t, 8, weighted(web, 3), code), start, 1, "has the weights"},
-		{"length", named, mixture(t, 12, web, code), midway, 2, "the epoch length was 8, and is 12"},
-		{"added", named, mixture(t, 8, math, web, code), midway, 2, `source "math" is added`},
-		{"removed", named, mixture(t, 8, code), midway, 2, `source "web" is removed`},
-		{"swapped", named, mixture(t, 8, code, web), midway, 2, "in another order"},
-		{"a first mixture", alone(web), named, midway, 2, "that was no mixture"},
-		{"grown", named, mixture(t, 8, grown, code), between, 2, `source "web" has 2 more rows`},
-		{"grown without a mixture", alone(web), alone(grown), between, 1, "the data has 2 more rows"},
+		{"weights", named, mixture(t, 8, weighted(web, 3), code), midway, 2, "weights changed from [0.5 0.5] to [0.75 0.25]"},
+		{"weights at the start", named, mixture(t, 8, weighted(web, 3), code), start, 1, "the mixture weights changed"},
+		{"length", named, mixture(t, 12, web, code), midway, 2, "the epoch length changed from 8 to 12"},
+		{"added", named, mixture(t, 8, math, web, code), midway, 2, `source "math" was added`},
+		{"removed", named, mixture(t, 8, code), midway, 2, `source "web" was removed`},
+		{"swapped", named, mixture(t, 8, code, web), midway, 2, "order of the sources has changed"},
+		{"a first mixture", alone(web), named, midway, 2, "from a single source to a mixture"},
+		{"grown", named, mixture(t, 8, grown, code), between, 2, `source "web" has grown by 2 rows`},
+		{"grown without a mixture", alone(web), alone(grown), between, 1, "the dataset has grown by 2 rows"},
 
 		{"grown midway", named, mixture(t, 8, grown, code), midway, 0, "only between epochs"},
-		{"grown under a selection", alone(web), selected, between, 0, "would move"},
-		{"shrunk", named, mixture(t, 8, files(t, "web", 4), code), between, 0, "has other rows"},
-		{"removed without names", nameless, mixture(t, 8, unnamed(web)), midway, 0, "only be added at the end"},
-		{"swapped without names", nameless, mixture(t, 8, unnamed(code), unnamed(web)), midway, 0, "keep them in their old order"},
-		{"another order", named, shuffled, between, 0, "had the order sequential/1(6), now keyed/1(6)"},
-		{"no more mixture", named, alone(web), between, 0, "that was a mixture"},
+		{"grown under a selection", alone(web), selected, between, 0, "would change the rows"},
+		{"shrunk", named, mixture(t, 8, files(t, "web", 4), code), between, 0, "has changed since the state was saved"},
+		{"removed without names", nameless, mixture(t, 8, unnamed(web)), midway, 0, "unnamed sources cannot be removed"},
+		{"swapped without names", nameless, mixture(t, 8, unnamed(code), unnamed(web)), midway, 0, "restore the original order or names"},
+		{"another order", named, shuffled, between, 0, "changed from sequential/1(6) to keyed/1(6)"},
+		{"no more mixture", named, alone(web), between, 0, "was saved with a mixture"},
 	} {
 		next, err := begin(t, c.then).saved(t).Continue(c.now, c.at)
 		got, stages := strings.Join(next.Changes, "; "), len(next.Stages)
@@ -117,12 +117,12 @@ func TestSourcesGoOnThroughRandomStages(t *testing.T) {
 func TestRefusedCursors(t *testing.T) {
 	const prefix = `keyed/1(6) over course/1 {"sources":[{"facts":["6 rows"]}],`
 	for order, want := range map[string]string{
-		`keyed/2(6)`:                                   "the order keyed/2",
-		`keyed/1(6) over course/2 {}`:                  `the format "course/2"`,
-		`my own order`:                                 "unknown order",
-		prefix + `"stages":[]}`:                        "it has no stage",
-		prefix + `"stages":[{"parts":[[1,1]]}]}`:       "source 1, which is unknown",
-		prefix + `"stages":[{"parts":[[0,-1]]}]}`:      "the part [0 -1]",
+		`keyed/2(6)`:                                   "unsupported sampling order keyed/2",
+		`keyed/1(6) over course/2 {}`:                  `unsupported format "course/2"`,
+		`my own order`:                                 "unknown sampling order",
+		prefix + `"stages":[]}`:                        "list of training stages is empty",
+		prefix + `"stages":[{"parts":[[1,1]]}]}`:       "unknown or duplicate source 1",
+		prefix + `"stages":[{"parts":[[0,-1]]}]}`:      "invalid mixture component [0 -1]",
 		prefix + `"stages":[{"parts":[[0,1]],"x":1}]}`: "unknown field",
 	} {
 		err := CheckVersion(order)

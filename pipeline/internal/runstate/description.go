@@ -7,8 +7,11 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// parseDescription returns the state for a cursor without JSON. order is the name of its order, and
-// description is its view.Set.Describe.
+// This file reconstructs a State from a cursor (a saved position) that stores no JSON. Such a cursor has only
+// the name of its sampling order, such as "keyed/1(60000)", and a description of the dataset. The description
+// is a list of facts, such as "source 1: 60000 rows", and the paths of the data.
+
+// parseDescription returns the state for an order name and a description from view.Set.Describe.
 func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
@@ -29,17 +32,22 @@ func parseDescription(order, description string) (State, error) {
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture is parseDescription for a mixture, whose last two facts are its weights and its
-// length. parts are the arguments in the name of the order: "WEIGHT×ORDER at OFFSET" for each
-// source whose weight isn't 0.
+// parseMixture is parseDescription for a mixture. parts are the arguments in the order's name: "WEIGHT×ORDER
+// at OFFSET" for each source whose weight is not 0.
 func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
+	// The facts of the sources are followed by the weights and the epoch length.
 	n := len(facts) - 2
-	if n < 1 || !facts[n].is(mixtureWeights) || !facts[n+1].is(epochLength) {
+	if n < 1 {
 		return State{}, ErrUnknown
 	}
-	s := State{Stages: []Stage{{Length: facts[n+1].count}}}
-	for id, share := range strings.Fields(facts[n].shares) {
-		source, component := Source{}, Component{ID: id}
+	weights, length := facts[n], facts[n+1]
+	if !weights.is(mixtureWeights) || !length.is(epochLength) {
+		return State{}, ErrUnknown
+	}
+	s := State{Stages: []Stage{{Length: length.count}}}
+	for id, share := range strings.Fields(weights.shares) {
+		var source Source
+		component := Component{ID: id}
 		if share != "0" {
 			if len(parts) == 0 {
 				return State{}, ErrUnknown
@@ -49,12 +57,14 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 			if weight < 0 || end < 0 {
 				return State{}, ErrUnknown
 			}
-			component.Weight, source.Order = weight, parseOrder(rest[:end])
+			component.Weight = weight
+			source.Order = parseOrder(rest[:end])
 			parts = parts[1:]
 		}
 		s.Sources = append(s.Sources, source)
 		s.Stages[0].Components = append(s.Stages[0].Components, component)
 	}
+	// Distribute the facts to their sources. Each fact with a table's row count corresponds to one path.
 	for _, fact := range facts[:n] {
 		id, text := cutSource(fact.text)
 		if id < 0 || id >= len(s.Sources) {

@@ -1,18 +1,17 @@
 // Package runstate records what a resume needs beyond the options: the chosen lanes, and past
-// changes of the mixture. It also decides whether a saved run may go on with the data that a
-// pipeline has now. It serves runs whose rows are all counted. Package streamstate does the same
+// changes of the mixture. It also decides whether a saved run may resume with the current data.
+// It serves runs whose rows are all counted. Package streamstate does the same
 // for runs with a stream.
 //
 // # What a cursor holds
 //
-// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It is the
-// same on all ranks, and has neither their number nor a position for each source. It needs none,
-// since the order is a pure function of the seed, the epoch and the position. What defines the
-// order is in one text, Cursor.Order.
+// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It is the same on all
+// ranks. It stores neither the world size nor a position for each source, since the order is a pure function
+// of the seed, the epoch and the position. One string, Cursor.Order, identifies the order.
 //
 // For most runs, the options define the order, and that text only describes it and the data, so
 // that a resume notices a difference. An example is "keyed/1(60000)". If the sources have names,
-// the order is "streaming:auto", or the mixture has changed, the text goes on with
+// the order is "streaming:auto", or the mixture has changed, the text continues with
 // " over course/1 " and a [State] as JSON. ("course/1" is the stored name of that format.)
 // [State.Text] writes the data's part of the text. [Parse] returns a State for either form: for the
 // first, it reads the description (description.go).
@@ -29,13 +28,13 @@
 // keeps the order that it has. Otherwise, it takes three steps:
 //
 //   - [Parse] reads the saved State.
-//   - [State.Continue] (continue.go) compares it with the present [Data], and returns the State
-//     with which the run goes on. It also lists the changes, which Resume refuses without
+//   - [State.Continue] (continue.go) compares it with the current [Data], and returns the State
+//     with which the run continues. It also lists the changes, which Resume rejects without
 //     Config.AllowChanges.
 //   - [State.Build] (order.go) makes the sampler.Order of that State.
 //
 // The number of ranks comes in only after that, when sampler.Distributed deals the positions of
-// each step to the ranks. The run goes on at the position step × global batch of the same order, so
+// each step to the ranks. The run continues at the position step × global batch of the same order, so
 // with the same global batch each step has the same rows on any number of ranks. Only the rows that
 // the tail pads or drops at the end of an epoch differ.
 //
@@ -46,18 +45,18 @@
 //
 // # Stages of a mixture
 //
-// Continue first finds the ID of each present source (match.go): by name if both mixtures have
+// Continue first finds the ID of each current source (match.go): by name if both mixtures have
 // names, and otherwise by position. It then checks that each known source still has its old rows
 // (source.go). If the weights, the epoch length or the sources differ, it appends a stage that
 // begins at the cursor's position. The earlier stages stay as they are. They are dropped only if
 // the run has read nothing yet, or if the program has set its position back to before the last
 // stage (State.upTo).
 //
-// Build hands all stages to sampler.Staged. That computes how many samples each stage has drawn
-// from each source, which takes only the stage's weights and extent, and not the files of sources
-// that were removed. Each source then resumes its own order at that count. So no row of a source
-// repeats until all of its rows have come. The exception is a new global batch in a streaming order:
-// that moves the lanes, and Continue warns that some rows may repeat early.
+// Build passes all stages to sampler.Staged, which computes how many samples each stage has drawn from each
+// source. This requires only the weights and the duration of each stage, and not the files of sources that
+// were removed. Each source then resumes its own order at that count, so no row is repeated until all rows of
+// its source have been read. The exception is a new global batch size in a streaming order: it moves the
+// lanes, and Continue warns that some rows may be repeated early.
 //
 // For example, web has 6 rows, code has 4 and math has 2. They are read in their stored order, in
 // epochs of 8 samples:
@@ -67,8 +66,8 @@
 //	1      epoch 0, position 4  web 3, math 1    web2 math0 web3 web4
 //	2      epoch 1, position 0  web 1, code 1    code2 web5 web6 code3 code0 web7 web0 code1
 //
-// In stage 1, web goes on with row 2, and math gets the ID 2 and begins with row 0. In stage 2,
-// code returns under its name, and goes on with row 2. Before that stage, a file with two rows was
+// In stage 1, web continues with row 2, and math gets the ID 2 and begins with row 0. In stage 2,
+// code returns under its name, and continues with row 2. Before that stage, a file with two rows was
 // also appended to web. Its [Growth] records that it had 6 rows until stage 2, so Build can still
 // make the orders of the earlier stages. In stage 2, web gives its last old row and then the new
 // ones, before it starts again. The stages are stored as follows, with each component as an ID and a
@@ -78,8 +77,9 @@
 //	 {"position":4,"length":8,"parts":[[0,3],[2,1]]},
 //	 {"epoch":1,"length":8,"parts":[[0,1],[1,1]]}]
 //
-// Continue fails for any difference that would move rows which were already read: fewer rows, other
-// rows under an old name, another order, selection or packing, or appended rows under a selection.
+// Continue fails for any difference that would move rows which were already read: fewer rows, different rows
+// under an old name, a different order, selection or packing, or rows appended to a source that has a
+// selection.
 // A source that is being read may grow only between epochs, and in a mixture only if it is plain
 // files. Without a mixture, growth needs no stage, since epochs then don't depend on each other.
 //

@@ -11,26 +11,29 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
+// This file stores a State in a cursor, the saved position of a run. The string sampler.Cursor.Order has the
+// form "ORDER over DATA". ORDER names the sampling order and its version, such as "keyed/1(60000)". DATA is
+// either a plain description of the dataset, or "course/1 " followed by the State as JSON.
+
 const (
-	recordName = "course/"         // the stored name of a State
-	record     = recordName + "1 " // JSON follows
+	jsonFormatName = "course/"             // the name of the JSON format
+	jsonPrefix     = jsonFormatName + "1 " // the prefix of the current version
 )
 
-// Text returns sampler.Distributed.Data, which a cursor has after " over ". That is the state as
-// JSON if necessary, and otherwise the description of the set.
+// Text returns the DATA part of a cursor. It uses JSON only if a plain description cannot express the state.
 func (s State) Text(set *view.Set) string {
-	if !s.needsRecord() {
+	if !s.needsJSON() {
 		return set.Describe()
 	}
-	text, _ := json.Marshal(s) // it has only text and integers
-	return record + string(text)
+	text, _ := json.Marshal(s) // cannot fail, since the state has only strings and integers
+	return jsonPrefix + string(text)
 }
 
 // IsRecorded reports whether a sampler.Cursor.Order has a run state as JSON. Other cursors have only the
 // name of their order and a view.Set.Describe.
 func IsRecorded(cursorOrder string) bool {
 	_, data, _ := strings.Cut(cursorOrder, " over ")
-	return strings.HasPrefix(data, recordName)
+	return strings.HasPrefix(data, jsonFormatName)
 }
 
 // versions has the latest version of each order that a pipeline makes.
@@ -43,11 +46,12 @@ var versions = map[string]int{
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	for _, m := range orderName().FindAllStringSubmatch(order, -1) {
-		if version, _ := strconv.Atoi(m[2]); versions[m[1]] > 0 && version > versions[m[1]] {
+		version, _ := strconv.Atoi(m[2])
+		if latest, known := versions[m[1]]; known && version > latest {
 			return tooNew(fmt.Sprintf("sampling order %s/%s", m[1], m[2]))
 		}
 	}
-	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, record) {
+	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, jsonPrefix) {
 		name, _, _ := strings.Cut(data, " ")
 		return tooNew(fmt.Sprintf("format %.20q", name))
 	}
@@ -67,7 +71,7 @@ func Parse(cursorOrder string) (s State, err error) {
 	if !IsRecorded(cursorOrder) {
 		return parseDescription(order, data)
 	}
-	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, record)))
+	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, jsonPrefix)))
 	decoder.DisallowUnknownFields()
 	if err = decoder.Decode(&s); err == nil {
 		err = s.check()
@@ -85,7 +89,9 @@ func (s State) check() error {
 		return errors.New("the list of training stages is empty")
 	}
 	for i, stage := range s.Stages {
-		if stage.Length < 0 || len(stage.Components) == 0 || stage.Alone && (i > 0 || len(stage.Components) > 1) {
+		isMalformed := stage.Length < 0 || len(stage.Components) == 0
+		mayBeAlone := i == 0 && len(stage.Components) == 1 // a run can become a mixture, but not the reverse
+		if isMalformed || (stage.Alone && !mayBeAlone) {
 			return fmt.Errorf("invalid training stage %d: epoch length %d, %d sources", i, stage.Length, len(stage.Components))
 		}
 		seen := map[int]bool{}

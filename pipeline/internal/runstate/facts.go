@@ -8,33 +8,35 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// A cursor describes data and orders in text: see view.Set.Facts and sampler.Order.String. These
-// texts are stored formats. This file parses them into structs, which the rest of the package
-// compares. Each struct keeps its text, and is stored as that text again.
+// A cursor (the saved position of a run) describes its dataset and its sampling order in text: see
+// view.Set.Facts and sampler.Order.String. These texts are stored formats. This file parses them into structs
+// that can be compared when a run resumes. Each struct keeps its original text, and is saved as that text
+// again.
 
-// Fact is one of view.Set.Facts, such as "source 1: 60000 rows".
+// Fact is one statement in the description of a dataset, such as "source 1: 60000 rows".
 type Fact struct {
 	text   string
 	source string // the prefix that names a nested source, such as "source 1: source 0: ", or ""
 	kind   kind
-	count  int    // of a table, orderedRows, an epochLength, a packedLength or tooLong
-	shares string // of mixtureWeights
-	rule   string // the text without the counts and checksums that appended rows change
+	count  int    // the number in the text, for the kinds table, orderedRows, epochLength, packedLength and tooLong
+	shares string // the space-separated weights, for the kind mixtureWeights
+	rule   string // the part of the text that must stay the same when rows are appended
 }
 
+// kind says what a Fact describes.
 type kind int
 
 const (
-	otherFact kind = iota
-	table
-	selection // of rows by their indices, or weights for them
-	mixtureWeights
-	epochLength
-	packedRows
-	buckets
-	packedLength
-	tooLong     // the documents of a data set that Packing.TooLong leaves out
-	orderedRows // all facts of a data set beside streams, as its rows and a checksum
+	otherFact      kind = iota
+	table               // the row count of a table
+	selection           // a selection of rows by index, or per-row weights
+	mixtureWeights      // the weights of a mixture's sources
+	epochLength         // the number of samples in an epoch
+	packedRows          // the token and row counts of a packed dataset
+	buckets             // the number and size of length buckets
+	packedLength        // the length of a stream's packed rows
+	tooLong             // the number of documents that Packing.TooLong drops
+	orderedRows         // the row count and checksum of a dataset that is mixed with streams
 )
 
 const packingTo = "packing to length "
@@ -47,10 +49,7 @@ func parseFacts(texts []string) (facts []Fact) {
 }
 
 func parseFact(text string) Fact {
-	words := text
-	for id, rest := cutSource(words); id >= 0; id, rest = cutSource(words) {
-		words = rest
-	}
+	words := trimSources(text)
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), rule: text}
 	count, unit := cutNumber(words, " ")
 	length, isLength := strings.CutPrefix(words, "an epoch length of ")
@@ -81,7 +80,18 @@ func parseFact(text string) Fact {
 	return f
 }
 
-// Facts are those of one source of a run with streams.
+// trimSources removes all "source N: " prefixes from a fact.
+func trimSources(text string) string {
+	for {
+		id, rest := cutSource(text)
+		if id < 0 {
+			return text
+		}
+		text = rest
+	}
+}
+
+// Facts describes one source of a run that has streams.
 type Facts []Fact
 
 // SplitFacts parses facts that are stored as one text, with commas between them.
@@ -90,7 +100,7 @@ func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")
 // PackedLength returns the length of a stream's packed rows, or 0.
 func (all Facts) PackedLength() int { return all.count(packedLength) }
 
-// Rows returns the rows of a data set, or 0.
+// Rows returns the row count of a dataset that is mixed with streams, or 0 for a stream.
 func (all Facts) Rows() int { return all.count(orderedRows) }
 
 func (all Facts) count(k kind) int {
@@ -102,28 +112,29 @@ func (all Facts) count(k kind) int {
 	return 0
 }
 
-// DropsLong reports whether a stream leaves out the documents that are longer than a row.
+// DropsLong reports whether a stream omits the documents that are longer than a row.
 func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLong) }
 
 func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
 
-// DifferInPacking reports whether two packed streams differ in no more than their length and DropsLong.
+// DifferInPacking reports whether both describe packed streams that are equal apart from PackedLength and DropsLong.
 func (all Facts) DifferInPacking(others Facts) bool {
 	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
 	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
-	return all.PackedLength() > 0 && others.PackedLength() > 0 && slices.EqualFunc(all, others, func(a, b Fact) bool {
-		return a.withoutLength() == b.withoutLength()
-	})
+	if all.PackedLength() <= 0 || others.PackedLength() <= 0 {
+		return false
+	}
+	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.withoutLength() == b.withoutLength() })
 }
 
 func (f Fact) withoutLength() string {
 	return strings.Replace(f.text, packingTo+strconv.Itoa(f.count), packingTo, 1)
 }
 
-// is reports whether the fact has a kind, and is about the whole set.
+// is reports whether the fact has kind k, and describes the whole dataset rather than a nested source.
 func (f Fact) is(k kind) bool { return f.kind == k && f.source == "" }
 
-// cutSource splits "source 3: rest". The number is -1 for another text.
+// cutSource splits "source 3: rest" into 3 and "rest". id is -1 if text has no such prefix.
 func cutSource(text string) (id int, rest string) {
 	if rest, ok := strings.CutPrefix(text, "source "); ok {
 		return cutNumber(rest, ": ")
@@ -140,7 +151,7 @@ func cutNumber(text, separator string) (n int, rest string) {
 	return number(digits), rest
 }
 
-// number returns the value of some digits, or -1 for another text.
+// number parses a non-negative integer. It returns -1 if that fails.
 func number(digits string) int {
 	n, err := strconv.Atoi(digits)
 	if err != nil {
@@ -149,7 +160,7 @@ func number(digits string) int {
 	return max(n, -1)
 }
 
-// MarshalText returns the words of the fact.
+// MarshalText returns the original text of the fact.
 func (f Fact) MarshalText() ([]byte, error) { return []byte(f.text), nil }
 
 // UnmarshalText undoes MarshalText.
@@ -162,15 +173,15 @@ func (f *Fact) UnmarshalText(text []byte) error {
 // It is zero for a source that was never read.
 type Order struct {
 	text    string
-	Family  string // its name, without "-evenly"
-	Samples int    // the number with which its arguments begin, or -1
-	Global  int    // the global batch of a streaming order, which may be nested in it; or 0
+	Family  string // the name of the order, without the suffix "-evenly"
+	Samples int    // the number of samples, which is the first argument; -1 if absent
+	Global  int    // the global batch size of the first streaming order in the text; 0 if there is none
 	base    string // the text without the global batch and the lanes
 }
 
 var (
-	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)
-	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`)
+	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
+	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // only streaming orders have lanes
 )
 
 func parseOrder(text string) Order {
@@ -190,12 +201,12 @@ func parseOrder(text string) Order {
 	return o
 }
 
-// differsInLanes reports whether two orders differ in no more than their lanes and global batch.
-func (o Order) differsInLanes(other Order) bool {
+// equalExceptLanes reports whether two orders are equal apart from their lanes and global batch size.
+func (o Order) equalExceptLanes(other Order) bool {
 	return strings.Replace(o.base, "-evenly/", "/", 1) == strings.Replace(other.base, "-evenly/", "/", 1)
 }
 
-// MarshalText returns the words of the order.
+// MarshalText returns the original text of the order.
 func (o Order) MarshalText() ([]byte, error) { return []byte(o.text), nil }
 
 // UnmarshalText undoes MarshalText.

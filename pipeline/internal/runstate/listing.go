@@ -9,12 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Listing is a fingerprint of the first Count files of a source. It shows whether a source that has
-// grown still begins with its old files. It is zero if they are unknown.
+// Listing is a fingerprint of the first Count files of a mixture's source. A resumed run uses it to check that
+// a source that has grown still begins with its original files. The zero value means that the files are
+// unknown.
 type Listing struct {
 	Count   int    `json:"count"`
-	Hash    string `json:"hash"`              // of their names and sizes
-	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first one, if it is local
+	Hash    string `json:"hash"`              // a hash of the file names and sizes
+	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first file, if it is local
 }
 
 // listing returns the Listing of up to count files.
@@ -37,14 +38,14 @@ func listing(s *view.Set, count int) (l Listing) {
 }
 
 // excerpt returns a hash of the beginning and the middle of the first file, or "" if that would take
-// a download or fails. It tells apart data sets whose files have the same names and sizes.
+// a download or fails. It tells apart datasets whose files have the same names and sizes.
 func excerpt(s *view.Set) string {
 	table := s.Tables()[0]
 	if table.Remote() {
 		return ""
 	}
 	first := table.Origin().Files[0]
-	file, err := os.Open(first.Path) // an index has no path
+	file, err := os.Open(first.Path) // fails for a dataset that was opened from an index, which has no path
 	if err != nil {
 		return ""
 	}
@@ -63,5 +64,9 @@ func (l Listing) differs(other Listing) bool {
 	if l.Count == 0 {
 		return false
 	}
-	return l.Hash != other.Hash || l.Excerpt != "" && other.Excerpt != "" && l.Excerpt != other.Excerpt
+	if l.Hash != other.Hash {
+		return true
+	}
+	bothHaveExcerpts := l.Excerpt != "" && other.Excerpt != ""
+	return bothHaveExcerpts && l.Excerpt != other.Excerpt
 }

@@ -6,16 +6,15 @@ import (
 	"strconv"
 )
 
-// Mix is the weights and the epoch length of a stage. This package and streamstate both compare
-// stages by it.
+// Mix contains the weights and the epoch length of a mixture. It is used to tell the user how they have
+// changed since a state was saved.
 type Mix struct {
 	Weights []int
-	Names   []string // for the weights in a message; or nil
-	Length  int      // of an epoch; -1 if it doesn't end
+	Names   []string // the source names that label the weights in messages; may be nil
+	Length  int      // the number of samples in an epoch, or -1 if it is unlimited
 }
 
-// Changes describes how the next Mix differs, for a message. Weights with equal ratios don't
-// differ.
+// Changes returns a description of each difference between m and next. Weights are normalized before comparing.
 func (m Mix) Changes(next Mix) (changes []string) {
 	if !slices.Equal(m.shares(), next.shares()) {
 		changes = append(changes, fmt.Sprintf("the mixture weights changed from %s to %s", m.weightsText(), next.weightsText()))
@@ -26,6 +25,7 @@ func (m Mix) Changes(next Mix) (changes []string) {
 	return changes
 }
 
+// shares returns the weights, normalized to a sum of 1.
 func (m Mix) shares() (shares []float64) {
 	sum := 0
 	for _, weight := range m.Weights {

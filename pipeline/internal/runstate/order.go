@@ -11,16 +11,20 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Auto is the order that chooses its lanes.
+// This file builds the sampling order of a run from its State. A run consists of stages, which are periods
+// with fixed sources and weights. In a streaming order, each source is read as several parallel sequences of
+// shards, called lanes.
+
+// Auto is the name of the streaming order that chooses the number of lanes automatically.
 const Auto = "streaming:auto"
 
-// Data is what a pipeline reads now, with the options that order it.
+// Data is the dataset that a pipeline currently reads, with the options that determine its order.
 type Data struct {
 	Set           *view.Set
 	Order         string // pipeline.Config.Order
 	Sampler       func(shards []int) (sampler.Order, error)
-	Global, World int
-	Selected      bool // whether pipeline.Config.Select is set, which the set's facts don't show
+	Global, World int  // the global batch size and the world size
+	Selected      bool // whether pipeline.Config.Select is set
 	Accumulates   bool // whether a step is split into several batches
 }
 
@@ -32,13 +36,14 @@ func (d Data) Sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// byLength reports whether steps are made of neighbouring buckets, which overrides Order.
+// byLength reports whether each step is made of length buckets that are adjacent in size, which overrides Order.
 func (d Data) byLength() bool {
 	_, sorted := d.Set.Sorted()
 	return sorted && d.Order != "sequential" && d.Sampler == nil
 }
 
-// chooseLanes returns Component.Lanes for each source.
+// chooseLanes returns the numbers of lanes for each source. A source has one number for each separately
+// ordered dataset in it, so a nested mixture has several.
 func (d Data) chooseLanes() [][]int {
 	sources := d.Sources()
 	bySource := make([][]int, len(sources))
@@ -52,7 +57,8 @@ func (d Data) chooseLanes() [][]int {
 	chosen := lanes.Choose(streams, d.Global, max(1, d.World))
 	for i, source := range sources {
 		n := len(source.OrderedSets())
-		bySource[i], chosen = chosen[:n:n], chosen[n:]
+		bySource[i] = chosen[:n:n]
+		chosen = chosen[n:]
 	}
 	return bySource
 }
@@ -60,10 +66,10 @@ func (d Data) chooseLanes() [][]int {
 // ChooseLanes returns the lanes that [Auto] gives each part of the set, or nil for other orders.
 func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
 
-// OrderWith returns the order of the set, with a result of ChooseLanes.
+// OrderWith returns the order of the whole dataset. lanes is a result of ChooseLanes.
 func (d Data) OrderWith(lanes []int) (sampler.Order, error) { return d.order(d.Set, lanes) }
 
-// order returns the order of a source. chosen is its Component.Lanes.
+// order returns the order of a source. chosen is the source's entry in the result of chooseLanes.
 func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 	if d.byLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
@@ -109,7 +115,7 @@ func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
 	return parseOrder(order.String()), nil
 }
 
-// Build returns the order of the run, and records the order of each present source in Source.Order.
+// Build returns the order of the run, and records the order of each current source in Source.Order.
 // The last stage must describe data, as it does after New and Continue.
 func (s *State) Build(data Data) (sampler.Order, error) {
 	if !s.Mixes() {
@@ -124,9 +130,9 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length, Alone: stage.Alone}
 	}
 	if len(stages) == 1 {
-		stages[0].Length = data.Set.GivenLength() // it is part of the order's name
+		stages[0].Length = data.Set.GivenLength() // the order's stored name contains the length as the user specified it
 	}
-	present := map[int]*sourceOrders{}
+	present := map[int]*sourceOrders{} // by ID; sources that were removed need no order
 	for i, source := range data.Sources() {
 		id := s.last().Components[i].ID
 		present[id] = &sourceOrders{data: data, set: source.Set, Source: s.Sources[id]}
@@ -134,22 +140,22 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 	for i, stage := range s.Stages {
 		for _, component := range stage.Components {
 			source := sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}}
-			if h := present[component.ID]; h != nil {
-				if err := h.advance(i, component.Lanes); err != nil {
-					return nil, fmt.Errorf("%s: %w", h.label(component.ID), err)
+			if orders := present[component.ID]; orders != nil {
+				if err := orders.advance(i, component.Lanes); err != nil {
+					return nil, fmt.Errorf("%s: %w", orders.label(component.ID), err)
 				}
-				source.Rows, source.Order, source.Added = h.rows, h.order, h.added
+				source.Rows, source.Order, source.Added = orders.rows, orders.order, orders.added
 			}
 			stages[i].Sources = append(stages[i].Sources, source)
 		}
 	}
-	for id, h := range present {
-		s.Sources[id].Order = parseOrder(h.order.String())
+	for id, orders := range present {
+		s.Sources[id].Order = parseOrder(orders.order.String())
 	}
 	return sampler.Staged(stages...)
 }
 
-// sourceOrders rebuilds the orders that a present source had in each stage.
+// sourceOrders rebuilds the orders that a current source had in each stage.
 type sourceOrders struct {
 	Source
 	data Data
@@ -158,23 +164,24 @@ type sourceOrders struct {
 	// These describe the stage of the last call of advance.
 	rows  int
 	lanes []int
-	order sampler.Order // of all rows that it had
-	added sampler.Order // of the rows that were appended just before this stage, or nil
+	order sampler.Order // the order of all rows that the source had in this stage
+	added sampler.Order // the order of the rows that were appended just before this stage, or nil
 }
 
 // advance moves on to the next stage that has the source.
-func (h *sourceOrders) advance(stage int, lanes []int) (err error) {
-	before := h.rows
-	h.rows = h.rowsIn(stage, h.set.Rows())
-	h.added = nil
-	if before > 0 && h.rows > before {
-		if h.added, err = h.data.orderBetween(h.set, before, h.rows, lanes); err != nil {
+func (orders *sourceOrders) advance(stage int, lanes []int) (err error) {
+	before := orders.rows
+	orders.rows = orders.rowsIn(stage, orders.set.Rows())
+	orders.added = nil
+	if before > 0 && orders.rows > before {
+		if orders.added, err = orders.data.orderBetween(orders.set, before, orders.rows, lanes); err != nil {
 			return err
 		}
 	}
-	if h.order == nil || h.rows != before || !slices.Equal(h.lanes, lanes) {
-		h.lanes = lanes
-		h.order, err = h.data.orderBetween(h.set, 0, h.rows, lanes)
+	isUpToDate := orders.order != nil && orders.rows == before && slices.Equal(orders.lanes, lanes)
+	if !isUpToDate {
+		orders.lanes = lanes
+		orders.order, err = orders.data.orderBetween(orders.set, 0, orders.rows, lanes)
 	}
 	return err
 }

@@ -7,21 +7,25 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Read is how much of a source a run has consumed: the rows, and how often it has had all. A
-// number is -1 if the state can't tell it.
+// This file computes how much of each source a run has consumed, from the saved state alone. It adds up the
+// samples that were drawn in each stage, which is a period with fixed sources and weights.
+
+// Read is the number of rows that a run has consumed from a source, and the number of complete passes over it.
+// A field is -1 if it cannot be determined.
 type Read struct{ Rows, Passes int }
 
-// Read returns how much the run has consumed of each source before a position, which may lie beyond
-// the end of its epoch. With accumulation, within is the number of rows that were consumed of the
-// optimizer step at that position, or -1 if that is unknown. Rows that were skipped or dropped
-// count as consumed, since nothing records them.
+// Read returns how much of each source the run has consumed before a position, which may lie beyond the end of
+// its epoch. Skipped and dropped rows count as consumed, since nothing records them.
+//
+// global is the global batch size. With gradient accumulation, within is the number of rows already consumed
+// in the current optimizer step, or -1 if that is unknown.
 func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Read, error) {
 	at.Position += max(0, within)
 	if at.Position >= s.Length() {
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
 	s = s.upTo(at)
-	slots := 0
+	slots := 0 // in a streaming order, each position in the global batch (a slot) is mixed independently
 	if s.readsIn(Order.streams) {
 		slots = global
 	}
@@ -29,17 +33,20 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 	if err != nil {
 		return nil, err
 	}
+	// In the middle of such a step, it is unknown which slots the ranks have read.
+	mixesBySlot := slots > 0 && s.Mixes()
+	isUnknown := within < 0 || (within > 0 && mixesBySlot)
 	reads := make([]Read, len(s.Sources))
 	for id, source := range s.Sources {
 		reads[id] = source.read(id, drawn)
-		if within < 0 || within > 0 && slots > 0 && s.Mixes() { // each rank has read some of its slots
+		if isUnknown {
 			reads[id] = Read{-1, -1}
 		}
 	}
 	return reads, nil
 }
 
-// TooLong returns how many documents packing leaves out of a source for their length.
+// TooLong returns how many of the source's documents packing drops because they are too long.
 func (s Source) TooLong() (documents int) {
 	for _, f := range s.Facts {
 		if f.kind == tooLong {
@@ -49,9 +56,11 @@ func (s Source) TooLong() (documents int) {
 	return documents
 }
 
-// readsIn reports whether the last stage reads a source in some kind of order.
-func (s State) readsIn(is func(Order) bool) bool {
-	return slices.ContainsFunc(s.last().Components, func(p Component) bool { return p.Weight > 0 && is(s.Sources[p.ID].Order) })
+// readsIn reports whether the order of any source that is currently read satisfies matches.
+func (s State) readsIn(matches func(Order) bool) bool {
+	return slices.ContainsFunc(s.last().Components, func(p Component) bool {
+		return p.Weight > 0 && matches(s.Sources[p.ID].Order)
+	})
 }
 
 func (o Order) streams() bool       { return o.Global > 0 }
@@ -72,29 +81,28 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 	return sampler.Drawn(stages, slots, s.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)
 }
 
-// read adds up the samples that a source has given in each stage. Rows that were appended lengthen the
-// source's current epoch.
+// read adds up the samples that were drawn from a source in each stage. Appended rows lengthen the current pass.
 func (s Source) read(id int, drawn []map[int]int) (r Read) {
-	begun := 0
+	inCurrentPass := 0
 	for stage, samples := range drawn {
 		r.Rows += samples[id]
-		begun += samples[id]
+		inCurrentPass += samples[id]
 		if length := s.rowsIn(stage, s.passLength()); length > 0 {
-			r.Passes += begun / length
-			begun %= length
+			r.Passes += inCurrentPass / length
+			inCurrentPass %= length
 		}
 	}
 	if r.Rows > 0 && s.passLength() == 0 {
 		r.Passes = -1
 	}
 	if r.Rows > 0 && slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets }) {
-		r.Rows = -1 // the samples are buckets
+		r.Rows = -1 // each sample is a bucket with an unknown number of rows
 	}
 	return r
 }
 
-// passLength returns the number of samples in which the source gives each of its rows once. It is 0 if it
-// draws them by weights, as a mixture does.
+// passLength returns the number of samples in one pass over the source. It returns 0 if rows are drawn by
+// weight, because there are no passes then.
 func (s Source) passLength() int {
 	if s.Order.Family == "weighted" || s.Order.Family == "mixture" {
 		return 0

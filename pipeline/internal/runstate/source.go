@@ -9,60 +9,66 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-const asNewSource = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
+const newSourceAdvice = "restrict the dataset to its original files, and add the new files to a mixture as a separate source"
 
-// keep checks that the present source i has the rows of the saved source id, and perhaps appended
-// ones. It updates that source in the result.
-func (c *comparison) keep(i, id int) error {
-	then, now, set := c.Sources[id], c.now.Sources[i], c.sources[i].Set
-	then.Name = cmp.Or(now.Name, then.Name)
-	label, rows := then.label(id), set.Rows()
-	if err := c.checkPaths(id, then, now); err != nil {
+// The functions below check that a source of a resumed run still has the rows that it was saved with. They
+// compare its paths, a fingerprint of its files, its sampling order, and its facts (statements such as "60000
+// rows").
+
+// continueSource checks that the current source i has the rows of the saved source id, possibly followed by
+// new rows. It then updates that source in the result.
+func (c *comparison) continueSource(i, id int) error {
+	saved, now := c.Sources[id], c.now.Sources[i]
+	set := c.sources[i].Set
+	saved.Name = cmp.Or(now.Name, saved.Name)
+	label := saved.label(id)
+	savedRows := set.Rows() // corrected below if the source has grown
+	if err := c.checkPaths(id, saved, now); err != nil {
 		return err
 	}
-	moved := then.Paths != nil && !slices.Equal(then.Paths, now.Paths)
-	otherFiles := then.Files.differs(listing(set, then.Files.Count))
-	if !slices.Equal(then.Facts, now.Facts) {
-		if moved || otherFiles {
-			return fmt.Errorf("%s has changed since the state was saved, and its file list no longer starts with the "+
-				"original files (saved: [%s], current: [%s]); %s", label, then.text(), now.text(), asNewSource)
+	moved := saved.Paths != nil && !slices.Equal(saved.Paths, now.Paths)
+	filesChanged := saved.Files.differs(listing(set, saved.Files.Count))
+	if !slices.Equal(saved.Facts, now.Facts) { // the only acceptable cause is appended rows
+		if moved || filesChanged {
+			return fmt.Errorf("%s has changed since the state was saved, and its original files were moved or are "+
+				"no longer listed first (saved: [%s], current: [%s]); %s", label, saved.text(), now.text(), newSourceAdvice)
 		}
-		midway := c.at.Position > 0 && c.saved.last().index(id) >= 0
-		if err := c.checkGrowth(label, then, now, midway); err != nil {
+		midEpoch := c.at.Position > 0 && c.saved.last().index(id) >= 0
+		if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
 			return err
 		}
-		if len(now.Facts) > 1 {
+		if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
 			return fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
 				"but a mixture source can grow only if it reads files directly, "+
-				"without operations such as packing or concatenation; %s", label, then.text(), now.text(), asNewSource)
+				"without operations such as packing or concatenation; %s", label, saved.text(), now.text(), newSourceAdvice)
 		}
-		rows = then.Facts[0].count
-		then.Grown = append(slices.Clip(then.Grown), Growth{len(c.Stages), rows})
-		if then.Files == (Listing{}) {
+		savedRows = saved.Facts[0].count
+		saved.Grown = append(slices.Clip(saved.Grown), Growth{Stage: len(c.Stages), Rows: savedRows})
+		if saved.Files == (Listing{}) {
 			c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
-				"if a new file sorts before an original file, some rows will be repeated", label, rows)
+				"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
 		}
-	} else if moved && otherFiles {
+	} else if moved && filesChanged {
 		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
 			"use a new source name for different data",
-			label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
-	} else if otherFiles {
+			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
+	} else if filesChanged {
 		c.warn("the files of %s have changed since the state was saved; "+
 			"resuming on the assumption that they contain the same rows", label)
 	}
-	c.notePaths(label, then, now)
-	if then.Order != (Order{}) {
-		order, err := c.data.orderOf(set, rows, c.saved.latestComponent(id).Lanes)
+	c.notePaths(label, saved, now)
+	if saved.Order != (Order{}) { // the saved rows must still be sampled in the same order
+		order, err := c.data.orderOf(set, savedRows, c.saved.latestComponent(id).Lanes)
 		if err == nil {
-			err = c.checkOrder(label, then.Order, order)
+			err = c.checkOrder(label, saved.Order, order)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	then.Facts, then.Paths = now.Facts, now.Paths
-	then.Files = cmp.Or(now.Files, then.Files)
-	c.Sources[id] = then
+	saved.Facts, saved.Paths = now.Facts, now.Paths
+	saved.Files = cmp.Or(now.Files, saved.Files)
+	c.Sources[id] = saved
 	return nil
 }
 
@@ -76,20 +82,20 @@ func (s Source) text() string {
 }
 
 // checkPaths fails if the paths show that two sources have been mixed up.
-func (c *comparison) checkPaths(id int, then, now Source) error {
-	if then.Paths == nil || slices.Equal(then.Paths, now.Paths) {
+func (c *comparison) checkPaths(id int, saved, now Source) error {
+	if saved.Paths == nil || slices.Equal(saved.Paths, now.Paths) {
 		return nil
 	}
 	paths := strings.Join(now.Paths, ", ")
 	if other := slices.IndexFunc(c.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
 		return fmt.Errorf("%s now refers to the data that was saved as %s (current source order: %s); "+
 			"restore the original order or names of the sources",
-			then.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
+			saved.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
 	}
-	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
+	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, saved.Paths) }); i >= 0 {
 		return fmt.Errorf("the data that was saved as %s is now %s, and path %s has taken its place; "+
 			"restore the original order or names of the sources, and add new sources at the end",
-			then.label(id), c.now.Sources[i].label(i), paths)
+			saved.label(id), c.now.Sources[i].label(i), paths)
 	}
 	return nil
 }
@@ -106,66 +112,74 @@ func (s State) firstPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// notePaths warns if one of several tables has another path. That is no error, since data may move.
-func (c *comparison) notePaths(label string, then, now Source) {
-	if len(then.Paths) > 0 && !slices.Equal(then.Paths, now.Paths) && (len(c.now.Sources) > 1 || len(now.Paths) > 1) {
+// notePaths warns if a path has changed in a run that has several. This is not an error, since data may be moved.
+func (c *comparison) notePaths(label string, saved, now Source) {
+	moved := len(saved.Paths) > 0 && !slices.Equal(saved.Paths, now.Paths)
+	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
+	if moved && hasSeveralPaths {
 		c.warn("the path of %s has changed from %s to %s since the state was saved; resuming because the size is unchanged",
-			label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
 	}
 }
 
 // checkGrowth examines a source whose facts differ. It notes a change if rows were appended and
 // nothing else differs, and otherwise it fails. It also fails if a selection or weights refer to
-// the rows by index, or if the run is midway through an epoch that reads the source.
-func (c *comparison) checkGrowth(label string, then, now Source, midway bool) error {
+// the rows by index, or if midEpoch is set, which means that the current epoch is already reading the source.
+func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool) error {
 	differs := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
-		label, then.text(), now.text(), ErrOther)
-	if len(then.Facts) != len(now.Facts) {
+		label, saved.text(), now.text(), ErrOther)
+	if len(saved.Facts) != len(now.Facts) {
 		return differs
 	}
-	added, moves, same := 0, c.data.Selected, true
+	added := 0
+	usesIndices := c.data.Selected
+	hasOtherChanges := false
 	for i, fact := range now.Facts {
-		before := then.Facts[i]
-		if fact.kind == table && before.kind == table && fact.source == before.source && fact.count > before.count {
+		before := saved.Facts[i]
+		isSameTable := fact.kind == table && before.kind == table && fact.source == before.source
+		if isSameTable && fact.count > before.count {
 			added += fact.count - before.count
-			moves = moves || now.usesRowIndices(fact)
+			usesIndices = usesIndices || now.usesRowIndices(fact)
 		} else if fact.rule != before.rule {
-			same = false
+			hasOtherChanges = true
 		}
 	}
 	if added == 0 {
 		return differs
 	}
 	growth := fmt.Sprintf("%s has grown by %d rows", label, added)
-	if moves {
-		return fmt.Errorf("%s, which would change the rows that its split, selection or weights refer to; %s", growth, asNewSource)
+	if usesIndices {
+		return fmt.Errorf("%s, which would change the rows that its split, selection or weights refer to; %s",
+			growth, newSourceAdvice)
 	}
-	if !same {
+	if hasOtherChanges {
 		return differs
 	}
-	if midway {
+	if midEpoch {
 		return fault.Optionf("%s, but Config.AllowChanges allows a dataset to grow only between epochs; "+
-			"until the current epoch ends, %s", growth, asNewSource)
+			"until the current epoch ends, %s", growth, newSourceAdvice)
 	}
-	c.note("%s (saved: [%s], current: [%s])", growth, then.text(), now.text())
+	c.note("%s (saved: [%s], current: [%s])", growth, saved.text(), now.text())
 	return nil
 }
 
 // usesRowIndices reports whether a selection or weights refer to the rows of a table by their indices.
 func (s Source) usesRowIndices(table Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
-		return (f.kind == selection || f.kind == mixtureWeights) && strings.HasPrefix(table.source, f.source)
+		refersToRows := f.kind == selection || f.kind == mixtureWeights
+		enclosesTable := strings.HasPrefix(table.source, f.source)
+		return refersToRows && enclosesTable
 	})
 }
 
 // checkOrder fails if the order of a source has changed. It accepts an order that differs only
 // because of a new global batch, but only between epochs.
-func (c *comparison) checkOrder(label string, then, now Order) error {
+func (c *comparison) checkOrder(label string, saved, now Order) error {
 	switch {
-	case then == now:
+	case saved == now:
 		return nil
-	case then.base != now.base || then.Global == c.data.Global:
-		return otherOrder(label, then, now)
+	case saved.base != now.base || saved.Global == c.data.Global: // the batch size does not explain the difference
+		return orderChangedError(label, saved, now)
 	case c.at.Position > 0:
 		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
 			"order depends on it; keep the original size until the epoch ends")
@@ -173,6 +187,6 @@ func (c *comparison) checkOrder(label string, then, now Order) error {
 	return nil
 }
 
-func otherOrder(label string, then, now Order) error {
-	return fmt.Errorf("the sampling order of %s changed from %s to %s; %w", label, then.text, now.text, ErrOther)
+func orderChangedError(label string, saved, now Order) error {
+	return fmt.Errorf("the sampling order of %s changed from %s to %s; %w", label, saved.text, now.text, ErrOther)
 }

@@ -7,18 +7,19 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
-// State is the sources and stages of a run. It is the same on all ranks, and its JSON is a stored
-// format.
+// State is the history of a run that is needed to resume it: the datasets (sources) that it has read, and how
+// they were mixed over time. It is saved in the run's cursor, and is the same on all ranks. Its JSON is a
+// stored format.
 type State struct {
-	Sources []Source `json:"sources"` // all that the run has had; the index is the ID
+	Sources []Source `json:"sources"` // every source that the run has ever had, indexed by ID
 	Stages  []Stage  `json:"stages"`
 }
 
-// Source describes a source as it was when the run last had it.
+// Source describes a dataset as it was when the run last used it.
 type Source struct {
 	Name  string   `json:"name,omitempty"`
 	Facts []Fact   `json:"facts"`
-	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor doesn't tell them
+	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
 	Order Order    `json:"order,omitzero"`
 	Files Listing  `json:"files,omitzero"`
 	Grown []Growth `json:"grown,omitempty"`
@@ -31,9 +32,9 @@ type Growth struct {
 	Rows  int `json:"rows"`
 }
 
-// Stage is a time span of a run with fixed sources, weights and lanes. It is the stored form of a
-// sampler.Stage. It begins at Position of Epoch, and its epochs have Length samples. Alone says
-// that the run read one source without a mixture, which only the first stage can.
+// Stage is a period of a run with fixed sources and weights. It is the stored form of a sampler.Stage. It
+// begins at sample Position of epoch Epoch, and its epochs have Length samples. Alone means that the run read
+// a single dataset rather than a mixture, which is possible only in the first stage.
 type Stage struct {
 	Epoch      int         `json:"epoch,omitempty"`
 	Position   int         `json:"position,omitempty"`
@@ -42,14 +43,15 @@ type Stage struct {
 	Components []Component `json:"parts"`
 }
 
-// Component is a source in a stage.
+// Component contains the settings of one source in one stage.
 type Component struct {
 	ID, Weight int
-	Lanes      []int // for each of its view.Set.OrderedSets, if the order is "streaming:auto"
+	// Lanes is the number of shard sequences that are read in parallel, for each of the source's
+	// view.Set.OrderedSets. It is set only for the order "streaming:auto".
+	Lanes []int
 }
 
-// New returns the state of a run that begins, without the orders of its sources: [State.Build] sets
-// those.
+// New returns the state of a new run. Source.Order is left unset until [State.Build] is called.
 func New(data Data) (s State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.chooseLanes()
@@ -58,7 +60,7 @@ func New(data Data) (s State) {
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}
-	if s.Mixes() && s.needsRecord() {
+	if s.Mixes() && s.needsJSON() {
 		for id, source := range data.Sources() {
 			s.Sources[id].Files = listing(source.Set, math.MaxInt)
 		}
@@ -92,20 +94,26 @@ func (s State) Lanes() (sum int) {
 func (s State) Starved(global int) (label string, chosen int) {
 	shares := s.last().mix().shares()
 	for i, component := range s.last().Components {
-		if len(component.Lanes) == 1 && lanes.TooFew(int(2*float64(component.Lanes[0])/max(shares[i], 1e-6)), global) {
+		if len(component.Lanes) != 1 {
+			continue
+		}
+		// Scale the source's lanes up to a whole batch, and tolerate a factor of 2.
+		scaled := int(2 * float64(component.Lanes[0]) / max(shares[i], 1e-6))
+		if lanes.TooFew(scaled, global) {
 			return s.Sources[component.ID].label(component.ID), component.Lanes[0]
 		}
 	}
 	return "", 0
 }
 
-// needsRecord reports whether a cursor must store the state as JSON, because view.Set.Describe
+// needsJSON reports whether a cursor must store the state as JSON, because view.Set.Describe
 // can't express it.
-func (s State) needsRecord() bool {
-	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, func(source Source) bool { return source.Name != "" })
+func (s State) needsJSON() bool {
+	hasName := func(source Source) bool { return source.Name != "" }
+	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
 }
 
-// rowsIn returns how many rows the source had in a stage. now is its present number of rows.
+// rowsIn returns how many rows the source had in a stage. now is its current number of rows.
 func (s Source) rowsIn(stage, now int) int {
 	for _, before := range s.Grown {
 		if stage < before.Stage {

@@ -6,8 +6,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file connects a running lane with its stored position. The stored form of a bookmark is
-// described at Bookmark.String, in ../bookmark/bookmark.go.
+// This file saves and restores the position of a running lane (one of a stream's independent sequences of rows).
+//
+// A lane produces its rows in chunks called sections. A bookmark says where in the files a section starts. The
+// bookmark's record lists the input rows that training has not received yet. The record is only needed if the
+// run resumes with a change, such as a new transform. The lane then jumps: it restarts with those rows, which
+// are called its backlog. A cursor, the saved state of a run, stores all of these. Package bookmark defines
+// the format.
 
 // startMark returns a bookmark without rows that points to the start of the lane.
 func (l *lane) startMark() bookmark.Bookmark {
@@ -17,8 +22,10 @@ func (l *lane) startMark() bookmark.Bookmark {
 // markOf returns the bookmark of a section that is complete.
 func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	mark := l.startMark()
-	mark.Position, mark.Until = sec.Position, sec.until
-	mark.Before, mark.Rows = sec.before, sec.end()-sec.before
+	mark.Position = sec.Position
+	mark.Until = sec.until
+	mark.Before = sec.before
+	mark.Rows = sec.end() - sec.before
 	mark.Hash = sec.hash
 	mark.Length = l.stream.length()
 	mark.Losses, mark.OwnLosses = sec.losses, sec.ownLosses()
@@ -42,7 +49,9 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 	marks := l.marks.Current(at.Passed, at.Reached(), changed)
 	// After a change, a resume needs a bookmark for every lane. So a lane that is still at row 0 then gets
 	// one even without hasBegun.
-	if len(marks) == 0 && (at.Passed == 0 && changed || at.Reached() == 0 && hasBegun) {
+	atStartAfterChange := at.Passed == 0 && changed
+	neverRead := at.Reached() == 0 && hasBegun
+	if len(marks) == 0 && (atStartAfterChange || neverRead) {
 		return []bookmark.Forms{bookmark.Only(l.startMark())}
 	}
 	for i, mark := range marks {
@@ -54,11 +63,12 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 		}
 		forms := bookmark.Only(mark)
 		for detail, r := range records {
-			mark.Record, mark.IsRecent = r, true
+			mark.Record = r
+			mark.IsRecent = true
 			forms[detail] = new(mark)
 		}
 		if !marks.IsEssential(i) {
-			forms[0] = nil
+			forms[0] = nil // at the lowest level of detail, the bookmark is omitted
 		}
 		all = append(all, forms)
 	}
@@ -89,32 +99,28 @@ func (l *lane) remember(marks bookmark.List, forget bool) {
 		if i, exists := l.marks.Search(mark.Before); exists && !l.marks[i].Agrees(mark) {
 			l.stop() // make the section again, so that add compares it with this bookmark
 		} else if exists && l.marks[i].Contents != nil {
-			continue
+			continue // the lane's own bookmark is more detailed
 		}
 		l.marks = l.marks.With(mark)
 	}
 }
 
-// recordsOf returns the versions of the record that a cursor can store with a bookmark. It returns nil for
-// a jump, and for a bookmark in the short form. The caller holds the lane's mutex.
-//
-// If the lane has made the section, it builds the record from the section's contents. Otherwise it only
-// has the record that it loaded, and the run may have advanced since. Reusing that record is normally
-// safe. If another rank has delivered more rows, that rank saves a newer record, which wins. If the rows
-// were skipped, they are still undelivered.
-//
-// But if the loaded cursor lacked some rank or step, an outdated record could repeat documents. The lane
-// then stores a blank record.
+// recordsOf returns the record for a bookmark, in several levels of detail. It returns nil if the bookmark
+// cannot have a record. The caller holds the lane's mutex.
 func (l *lane) recordsOf(b bookmark.Bookmark, at bookmark.Progress) []*bookmark.Record {
-	if b.IsJump() || b.Until == (bookmark.FileRow{}) {
+	if b.IsJump() || !b.HasWindowEnd() {
 		return nil
 	}
 	pending := at.PendingOf(b)
-	switch {
-	case b.Contents != nil:
+	if b.Contents != nil { // this process produced the section, so it can build an exact record
 		return b.Contents.Records(pending)
-	case b.Record != nil && (l.order.complete.Load() || slices.Equal(b.Record.Pending, pending)):
+	}
+	// Otherwise there is only the record that was loaded, which may be outdated. Reusing it is safe if the
+	// loaded cursor was complete: any rank that has delivered more rows saves a newer record, which takes
+	// precedence.
+	if b.Record != nil && (l.order.complete.Load() || slices.Equal(b.Record.Pending, pending)) {
 		return b.Record.Forms()
 	}
+	// An outdated record could repeat documents, so store one that lists no rows.
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).Forms()
 }

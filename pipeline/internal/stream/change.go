@@ -12,9 +12,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file detects whether the transform, the packed length or a file has changed since a cursor was
-// saved. It makes the bookmarked sections again, and compares them with their bookmarks. A lane that
-// differs can't continue with its old rows, so it jumps: see jump.go.
+// This file detects whether the transform, the packed length or a file has changed since a cursor (the saved
+// state of a run) was saved.
+//
+// A stream is divided into lanes, and each lane produces its rows in chunks called sections. For each current
+// section, the cursor has a bookmark with its position and hash. To detect a change, the lane produces those
+// sections again and compares the hashes. A lane that differs cannot continue with its old rows. Instead it
+// jumps: it restarts from the input rows that the bookmarks' records list as undelivered (see jump.go).
 
 // probedLanes is the number of lanes that every rank checks, even if it doesn't read them. That lets a
 // rank learn of a change that its own lanes don't show.
@@ -27,24 +31,26 @@ type check struct {
 	start bookmark.Start
 	begun bool
 	done  chan struct{}
-	err   error // is set before done is closed
+	err   error // set before done is closed
 }
 
 // Resume gives the lanes the bookmarks of a cursor. Call it after Arrange. It reads nothing: if the
 // stream may have changed, the first request for a row begins the check.
 func (s *Stream) Resume(st bookmark.Start) {
 	o := s.order.Load()
-	isRedealt := st.IsRedealt()
-	// The lanes need a check if changes are allowed and there is an earlier change or a bookmark to compare.
-	// They always need one if the number of lanes (isRedealt) or the packed length is new.
-	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || isRedealt || slices.ContainsFunc(st.Marks, s.hasOtherLength)
+	lanesChanged := st.IsRedealt()
+	lengthChanged := slices.ContainsFunc(st.Marks, s.hasDifferentLength)
+	hasHistory := st.Changed || len(st.Marks) > 0
+	mayHaveChanged := st.AllowChanges && hasHistory
+	needsCheck := lanesChanged || lengthChanged || mayHaveChanged
 	o.complete.Store(!st.Coverage.Stale && !st.LacksNeededRank())
 	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must
 	// then forget their sections.
 	wasChanged := o.changed.Swap(st.Changed)
-	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
+	mayJump := needsCheck && st.CanChange() == nil
+	forget := wasChanged || st.Changed || mayJump
 	for number, marks := range st.ByLane(o.Lanes) {
-		if isRedealt {
+		if lanesChanged {
 			marks = nil
 		}
 		if !st.Changed { // a bookmark without rows then only points to the lane's start
@@ -52,10 +58,10 @@ func (s *Stream) Resume(st bookmark.Start) {
 		}
 		o.lanes[number].remember(marks, forget)
 	}
-	o.checking.Lock()
-	defer o.checking.Unlock()
+	o.checkMu.Lock()
+	defer o.checkMu.Unlock()
 	o.check.Store(nil)
-	if mayDiffer {
+	if needsCheck {
 		o.check.Store(&check{start: st, done: make(chan struct{})})
 	}
 }
@@ -75,8 +81,8 @@ func (s *Stream) beginCheck() *check {
 	if o.check.Load() == nil {
 		return nil
 	}
-	o.checking.Lock()
-	defer o.checking.Unlock()
+	o.checkMu.Lock()
+	defer o.checkMu.Unlock()
 	c := o.check.Load()
 	if c == nil || c.begun {
 		return c
@@ -91,9 +97,9 @@ func (s *Stream) beginCheck() *check {
 	return c
 }
 
-// AwaitCheck waits until each lane has either matched its bookmarks or jumped. Call it for all
-// streams before a step, even those of which the step has no row, so that no later cursor has
-// bookmarks from before a change.
+// AwaitCheck waits until each lane has either matched its bookmarks or jumped. Before a step, call it for
+// every stream, even if the step reads nothing from it. Otherwise a later cursor could contain bookmarks from
+// before a change.
 func (s *Stream) AwaitCheck(ctx context.Context) error {
 	for c := s.beginCheck(); c != nil; c = s.beginCheck() {
 		s.stall.begin()
@@ -140,26 +146,26 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 	differs := func(lane int) bool { return differences[lane] != nil }
-	firstDiff := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
-	// coverageErr is set if the cursor lacks bookmarks that this resume needs. A new change needs the current
-	// window of every lane (CanChange). If no lane differs (firstDiff < 0) but the stream has changed earlier,
-	// any bookmark of each lane is enough (CanGoOn).
+	firstDiff := slices.IndexFunc(differences, func(d *mismatchError) bool { return d != nil })
+	anyDiffers := firstDiff >= 0
+
+	// coverageErr is non-nil if the cursor is missing bookmarks that this resume needs.
 	coverageErr := st.CanChange()
 	switch {
-	case firstDiff < 0 && !st.Changed:
+	case !anyDiffers && !st.Changed: // the stream has never changed
 		return nil
-	case firstDiff < 0 && st.OwnOnly:
+	case !anyDiffers && st.OwnOnly: // the rank needs no bookmarks of other ranks
 		coverageErr = nil
-	case firstDiff < 0:
+	case !anyDiffers: // the stream changed at an earlier resume, so any bookmark for each lane is enough
 		coverageErr = st.CanGoOn()
 	case coverageErr != nil && !st.AllowChanges:
 		return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 	default:
-		if err := o.lanes[firstDiff].checkRepeatable(ctx, differences[firstDiff]); err != nil {
+		if err := o.lanes[firstDiff].checkDeterministic(ctx, differences[firstDiff]); err != nil {
 			return err
 		}
 	}
-	estimateJump := s.estimating(ctx, o, marks)
+	estimateJump := s.jumpEstimator(ctx, o, marks)
 
 	// Unless Coverage.Exact is set, a lane may have delivered rows beyond its last bookmark, and those can't be
 	// compared. If an earlier release saved such a lane, it is assumed to have changed if any probed lane has.
@@ -170,17 +176,17 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.FirstLane; number < st.EndLane; number++ {
 		laneMarks := marks[number]
-		// isRecent says that the lane was saved by a release that stores records. For a lane without
-		// bookmarks, the other lanes tell.
-		isRecent := len(laneMarks) > 0 && laneMarks[len(laneMarks)-1].IsRecent || len(laneMarks) == 0 && slices.ContainsFunc(st.Marks, func(b bookmark.Bookmark) bool { return b.IsRecent })
+		hasRecords := savedWithRecords(laneMarks, st.Marks)
+		bookmarksMissing := len(laneMarks) == 0 && st.Reached[number] > 0
+		assumedChanged := jumpUnknown && !laneMarks.Cover(st.Reached[number], 0)
 		switch {
-		case len(laneMarks) == 0 && coverageErr != nil && st.Reached[number] > 0:
+		case bookmarksMissing && coverageErr != nil:
 			if jumps[number], err = estimateJump(number, st.Passed[number]); err != nil {
 				return errors.Join(err, group.Wait())
 			}
-		case isRecent && differs(number):
+		case hasRecords && differs(number):
 			jumps[number] = new(o.jumpFrom(o.Lanes, laneMarks))
-		case !isRecent && (differs(number) || jumpUnknown && !laneMarks.Cover(st.Reached[number], 0)):
+		case !hasRecords && (differs(number) || assumedChanged):
 			isUnrecorded = true
 			group.Go(func() error {
 				j, err := o.lanes[number].jumpWithoutRecords(reading, st, laneMarks)
@@ -193,19 +199,29 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 	if s.applyJumps(o, c, jumps) {
-		s.warnOfChange(st, jumps, change{isNew: firstDiff >= 0, isUnrecorded: isUnrecorded, isNearby: coverageErr != nil})
+		s.warnOfChange(st, jumps, change{isNew: anyDiffers, isUnrecorded: isUnrecorded, isApproximate: coverageErr != nil})
 	}
 	return nil
 }
 
+// savedWithRecords reports whether a lane was saved by a release that stores records. If the lane has no
+// bookmarks, it goes by those of the other lanes.
+func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
+	if len(laneMarks) > 0 {
+		return laneMarks[len(laneMarks)-1].IsRecent
+	}
+	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsRecent })
+}
+
 // compareLanes makes the bookmarked sections of the probed lanes and of the rank's own lanes again. It returns
 // the first difference of each lane, and the probed lanes.
-func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*otherRowsError, probed []int, err error) {
-	differences = make([]*otherRowsError, o.Lanes)
+func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*mismatchError, probed []int, err error) {
+	differences = make([]*mismatchError, o.Lanes)
 	isComparable := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], isComparable) && st.KnowsWindow(number, marks[number])
+		canCompare := slices.ContainsFunc(marks[number], isComparable) && st.KnowsWindow(number, marks[number])
+		isProbe := canCompare && len(probed) < probedLanes
 		if isProbe {
 			probed = append(probed, number)
 		}
@@ -227,8 +243,8 @@ func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, 
 // applyJumps marks the stream as changed, and applies each jump that isn't nil to its lane. If another
 // Resume has replaced the check meanwhile, it does nothing and returns false.
 func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
-	o.checking.Lock()
-	defer o.checking.Unlock()
+	o.checkMu.Lock()
+	defer o.checkMu.Unlock()
 	if o.check.Load() != c {
 		return false
 	}
@@ -242,47 +258,47 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 }
 
 // compare makes the sections of some bookmarks again. It returns the first difference, or nil.
-func (l *lane) compare(ctx context.Context, marks bookmark.List) (*otherRowsError, error) {
+func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError, error) {
 	if !slices.ContainsFunc(marks, func(b bookmark.Bookmark) bool { return !b.IsJump() }) {
 		return nil, nil
 	}
-	if slices.ContainsFunc(marks, l.stream.hasOtherLength) {
-		return &otherRowsError{}, nil
+	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
+		return &mismatchError{}, nil
 	}
 	for row := marks[0].Before; row <= marks[len(marks)-1].Before; {
 		sec, err := l.awaitSection(ctx, row)
-		if other, ok := errors.AsType[*otherRowsError](err); ok {
+		if other, ok := errors.AsType[*mismatchError](err); ok {
 			return other, nil
 		}
 		if errors.Is(err, fault.ErrShortened) {
-			return &otherRowsError{}, nil
+			return &mismatchError{}, nil
 		}
 		if err != nil {
 			return nil, err
 		}
 		row = sec.end()
 		if mark, _ := marks.At(row - 1); mark.Before > sec.before { // the boundaries of the sections have moved
-			return &otherRowsError{}, nil
+			return &mismatchError{}, nil
 		}
 	}
 	return nil, nil
 }
 
-// hasOtherLength reports whether a bookmark was saved with a different packed length.
-func (s *Stream) hasOtherLength(b bookmark.Bookmark) bool {
+// hasDifferentLength reports whether a bookmark was saved with a different packed length.
+func (s *Stream) hasDifferentLength(b bookmark.Bookmark) bool {
 	return !b.IsJump() && b.Length != s.length()
 }
 
-// checkRepeatable tells a changed transform from a nondeterministic one. It makes the differing section a
-// second time, and fails if the two new results disagree. The transform then keeps state between calls or
-// ignores the rows' seeds, and a jump wouldn't help.
-func (l *lane) checkRepeatable(ctx context.Context, firstDiff *otherRowsError) error {
+// checkDeterministic distinguishes a changed transform from a nondeterministic one. It produces the differing
+// section a second time, and fails if the two new results disagree. The transform is then stateful or ignores
+// the rows' seeds, and a jump would not help.
+func (l *lane) checkDeterministic(ctx context.Context, firstDiff *mismatchError) error {
 	if firstDiff.made == (bookmark.Bookmark{}) {
 		return nil
 	}
 	l.forgetFailure()
 	_, err := l.awaitSection(ctx, firstDiff.made.Before)
-	second, ok := errors.AsType[*otherRowsError](err)
+	second, ok := errors.AsType[*mismatchError](err)
 	if !ok && err != nil {
 		return err
 	}
@@ -294,25 +310,25 @@ func (l *lane) checkRepeatable(ctx context.Context, firstDiff *otherRowsError) e
 		"and seed any random number generator with the row's seed", l.stream.Name, l.stream.name)
 }
 
-// otherRowsError reports a section that differs from its bookmark.
-type otherRowsError struct {
+// mismatchError reports a section that differs from its bookmark.
+type mismatchError struct {
 	made bookmark.Bookmark // describes the new section; zero if the difference showed without making one
 	err  error
 }
 
-func (e *otherRowsError) Error() string { return e.err.Error() }
-func (e *otherRowsError) Unwrap() error { return e.err }
+func (e *mismatchError) Error() string { return e.err.Error() }
+func (e *mismatchError) Unwrap() error { return e.err }
 
-// otherRows returns the error for a section that differs from its bookmark.
-func (s *Stream) otherRows(sec *laneSection, made bookmark.Bookmark) error {
+// newMismatchError returns the error for a section that differs from its bookmark.
+func (s *Stream) newMismatchError(sec *laneSection, made bookmark.Bookmark) error {
 	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
 		"at the end of an optimizer step"
 	if s.Transform == nil {
-		return &otherRowsError{made, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
+		return &mismatchError{made, fault.Optionf("pipeline: the rows in the shuffle window starting at row %d of "+
 			"file %s have changed since they were last read; restore the original file and read options; %s",
 			sec.Row, sec.file, advice)}
 	}
-	return &otherRowsError{made, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
+	return &mismatchError{made, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
 		"changed for the shuffle window starting at row %d of file %s; restore the original transform and file, "+
 		"and seed any random number generator with the row's seed; %s", s.Name, sec.Row, sec.file, advice)}
 }

@@ -6,14 +6,18 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// change holds the findings of a check that decide which warning the user gets.
+// This file warns the user when a run resumes with a changed stream, for example with a new transform. Each
+// lane (one of the stream's independent sequences of rows) that is affected then jumps to a new position,
+// which it derives from its bookmarks in the saved state. A jump may skip or repeat documents.
+
+// change describes what was found when the lanes were compared with their bookmarks.
 type change struct {
-	isNew        bool // some lane gives other rows than its bookmarks say
-	isUnrecorded bool // such a lane has bookmarks without records
-	isNearby     bool // the bookmarks of some rank or step are missing, so lanes resume only approximately
+	isNew         bool // some lane produces different rows than when it was saved
+	isUnrecorded  bool // such a lane was saved by an older release, which did not record the undelivered rows
+	isApproximate bool // the bookmarks of some rank or step are missing, so lanes resume only approximately
 }
 
-const namesItsInputs = "make the transform report the input row of each output row (with the __input__ key in a " +
+const reportInputsAdvice = "make the transform report the input row of each output row (with the __input__ key in a " +
 	"batched Python transform, or with Rows.SetInputs in Go)"
 
 // warnOfChange tells the user how a changed stream continues, and whether its jumps lose or repeat
@@ -22,7 +26,7 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 	const differs = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
-	case c.isNearby:
+	case c.isApproximate:
 		s.Options.Warn(fmt.Sprintf("stream %s has changed during this run, and the saved state does not contain the "+
 			"position of every stream lane. Reading resumes from approximate positions, "+
 			"so documents may be repeated or skipped. To resume exactly, load the saved states of all ranks", s.name))
@@ -38,19 +42,22 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 	var omitted bookmark.Losses
 	skipped := st.Skipped
 	for _, j := range jumps {
-		if j != nil {
-			omitted = omitted.Plus(j.omitted)
-			skipped = skipped || j.skipped && !c.isNearby
+		if j == nil {
+			continue
+		}
+		omitted = omitted.Plus(j.omitted)
+		if j.skipped && !c.isApproximate {
+			skipped = true
 		}
 	}
-	if omitted.Uncounted > 0 && !c.isNearby {
+	if omitted.Uncounted > 0 && !c.isApproximate {
 		s.Options.Warn(fmt.Sprintf("%s: some stream lanes skip the rest of their current shuffle window because the "+
 			"saved state does not record which of its rows were delivered. "+
 			"A lane that reaches the end of its files starts its next pass", s.name))
 	}
 	if omitted.LeftOut > 0 {
 		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents that could not be recorded within the size limit "+
-			"of the saved state; to reduce the size of the state, %s", s.name, omitted.LeftOut, namesItsInputs))
+			"of the saved state; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	if skipped {
 		s.Options.Warn(fmt.Sprintf("stream %s has changed, so the skipped steps now contain different documents, "+

@@ -7,6 +7,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file traces the output of a stream back to its input, so that a run can resume with a different transform.
+//
+// Rows of the files (stored rows) are shuffled within a window, where a row's position is its index after
+// shuffling. The transform turns them into documents, and packing may cut these into pieces. A section is a
+// chunk of the resulting output rows. Output is pending until it has been delivered to training.
+//
+// A unit is the smallest set of stored rows that a document can be traced to: a single row, or all rows of one
+// call if the transform does not report its inputs.
+
 // contents maps the rows of a section back to the stored rows that they were made from. When a cursor is
 // saved, it turns "rows 6 to 8 of the lane are pending" into a [bookmark.Record] of stored rows, which
 // stays valid if the transform changes.
@@ -25,12 +34,17 @@ type contents struct {
 // pieceSource says which stored row a piece was made from. contents has one for each piece of the section.
 type pieceSource struct {
 	window int32 // an index in laneSection.windows
-	// Usually, a stored row gives exactly one piece, and position is the row's position in the shuffled
-	// window. Otherwise position is negative, and the piece is described by contents.parts[^position].
-	//
-	// The operator ^ flips all bits, so -1 stands for part 0, and -2 for part 1.
+	// Usually, a stored row yields exactly one piece, and position is the row's position in its window.
+	// Otherwise, to keep this struct small, position holds the bitwise complement of an index in
+	// contents.parts.
 	position int32
 }
+
+// isWholeRow reports whether the piece is the entire output of one stored row.
+func (p pieceSource) isWholeRow() bool { return p.position >= 0 }
+
+// partIndex returns the index in contents.parts of a piece for which isWholeRow is false.
+func (p pieceSource) partIndex() int32 { return ^p.position }
 
 // part describes a piece that is only a part of its unit's output: one of several documents, or a range of
 // a split document. Length is 0 for a whole document. unit is an index in contents.units.
@@ -50,8 +64,9 @@ type sectionUnit struct {
 
 // sectionWindow is a window from which a section has rows.
 type sectionWindow struct {
-	spans        []shards.Span
-	taken, later bookmark.Runs // the positions that the section has transformed, and those that later sections have
+	spans []shards.Span
+	taken bookmark.Runs // the positions that this section has transformed
+	later bookmark.Runs // the positions that are left for later sections
 }
 
 // contentsOf describes a section that is complete.
@@ -67,7 +82,8 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		input := s.tracedInput(p.result, p.row)
 		isWhole := s.packing == nil || !p.isPart()
 		c.pieces[i].window = int32(p.window)
-		if isWhole && input != unknownInput && p.siblings[input] == nil {
+		isOnlyDocument := input != unknownInput && p.siblings[input] == nil
+		if isWhole && isOnlyDocument {
 			c.pieces[i].position = int32(p.origins[input].position)
 			continue
 		}
@@ -94,11 +110,15 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 // unitOf returns the unit that a piece belongs to. That is the stored row with the index input, or all
 // rows of the transform's call if input is unknownInput.
 func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
-	origins, documents := p.origins, []int{p.row}
+	origins := p.origins
+	documents := []int{p.row}
 	if input == unknownInput {
 		documents = slices.Collect(bookmark.Between(0, p.rows()).All())
-	} else if origins = origins[input : input+1]; p.siblings[input] != nil {
-		documents = p.siblings[input]
+	} else {
+		origins = origins[input : input+1]
+		if p.siblings[input] != nil {
+			documents = p.siblings[input]
+		}
 	}
 	u := bookmark.Unit{Bits: bookmark.LongBits}
 	for _, o := range origins {
@@ -138,22 +158,22 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			isPending[i] = true
 		}
 	}
-	delivered := make([][]int, len(sec.windows)) // for each window, the positions with some delivered output
-	whole := make([][]int, len(c.units))
-	pieces := make([][]bookmark.Cut, len(c.units))
+	delivered := make([][]int, len(sec.windows))   // for each window, the positions with some delivered output
+	whole := make([][]int, len(c.units))           // for each unit, the documents that are entirely pending
+	pieces := make([][]bookmark.Cut, len(c.units)) // for each unit, the pending pieces of split documents
 	for i, p := range c.pieces {
 		switch {
-		case p.position >= 0 && isPending[i]:
+		case p.isWholeRow() && isPending[i]:
 			r.Documents++
-		case p.position >= 0:
+		case p.isWholeRow():
 			delivered[p.window] = append(delivered[p.window], int(p.position))
-		case !isPending[i]: // a delivered part, which its unit just doesn't list
-		case c.parts[^p.position].Length == 0:
-			part := c.parts[^p.position]
-			whole[part.unit] = append(whole[part.unit], part.Document)
-		default:
-			part := c.parts[^p.position]
-			pieces[part.unit] = append(pieces[part.unit], part.Cut)
+		case isPending[i]:
+			part := c.parts[p.partIndex()]
+			if part.Length == 0 {
+				whole[part.unit] = append(whole[part.unit], part.Document)
+			} else {
+				pieces[part.unit] = append(pieces[part.unit], part.Cut)
+			}
 		}
 	}
 	// A unit that is entirely pending needs no fingerprints: its stored rows are simply read again.
@@ -171,7 +191,9 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	}
 	if len(pending) > 0 {
 		for i, w := range sec.windows {
-			r.Windows = bookmark.AppendSelection(r.Windows, bookmark.Selection{Spans: w.spans, Whole: w.taken.Without(bookmark.RunsOf(delivered[i])), Partial: partial[i]})
+			undelivered := w.taken.Without(bookmark.RunsOf(delivered[i]))
+			selection := bookmark.Selection{Spans: w.spans, Whole: undelivered, Partial: partial[i]}
+			r.Windows = bookmark.AppendSelection(r.Windows, selection)
 		}
 	}
 	last := sec.windows[len(sec.windows)-1]

@@ -13,6 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file assigns the files of a stream to its lanes, the independent sequences of rows that are read in
+// parallel. The files are dealt, like cards, into one group per lane. A pass is one reading of a group. After
+// each pass, a lane moves on to the next group.
+
 // deal divides the files into one group for each lane. It takes them from largest to smallest, and
 // adds each to the group with the fewest bytes. Unless the order is sequential, a hash of the name
 // breaks ties, so the order of the listing doesn't matter.
@@ -28,8 +32,10 @@ func deal(o Order, lanes int) [][]string {
 	slices.SortStableFunc(byBytes, func(a, b int) int {
 		return cmp.Or(cmp.Compare(o.Files[b].Bytes, o.Files[a].Bytes), cmp.Compare(tie[a], tie[b]))
 	})
-	members := make([][]int, lanes)
-	fill(descending(o.Files), lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
+	members := make([][]int, lanes) // for each group, the indexes of its files
+	assignToSmallest(descending(o.Files), lanes, func(k, group int) {
+		members[group] = append(members[group], byBytes[k])
+	})
 	groups := make([][]string, lanes)
 	for group, files := range members {
 		if o.Sequential {
@@ -42,9 +48,9 @@ func deal(o Order, lanes int) [][]string {
 	return groups
 }
 
-// fill assigns each size in turn to the group with the smallest sum, and returns the sums. The
-// sizes must be in descending order.
-func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
+// assignToSmallest assigns each size in turn to the group with the smallest sum, reports the assignment to
+// add, and returns the sums. The sizes must be in descending order.
+func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64 {
 	sums := make([]int64, groups)
 	for i, size := range sizes {
 		least := slices.Index(sums, slices.Min(sums))
@@ -54,23 +60,27 @@ func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
 	return sums
 }
 
-// groupOf returns the files that a lane reads in a pass. lanes is the number of lanes, which may be an
-// earlier one for a backlog. The lane takes the next group in each pass, so that in the long run all rows
-// are read equally often.
+// maxEmptyPasses returns the number of passes after which a lane is certain to have read every file. If none
+// of them produces a row, no later pass will.
+func (o *order) maxEmptyPasses() int { return o.Lanes + 1 }
+
+// groupOf returns the files that a lane reads in a pass. The groups rotate, so that in the long run all rows
+// are read equally often. The number of lanes is a parameter because a resumed run may have to finish a pass
+// that began with a different number.
 func (o *order) groupOf(lanes, lane, pass int) []string {
-	o.dealing.Lock()
-	defer o.dealing.Unlock()
+	o.groupsMu.Lock()
+	defer o.groupsMu.Unlock()
 	if o.groups[lanes] == nil {
 		o.groups[lanes] = deal(o.Order, lanes)
 	}
 	return o.groups[lanes][(lane+pass)%lanes]
 }
 
-// filesOf calls filesAmong with the current number of lanes.
-func (o *order) filesOf(lane, pass int) []string { return o.filesAmong(o.Lanes, lane, pass) }
+// filesOf calls passFiles with the current number of lanes.
+func (o *order) filesOf(lane, pass int) []string { return o.passFiles(o.Lanes, lane, pass) }
 
-// filesAmong returns the files of groupOf, with their folder, in the order in which the lane reads them.
-func (o *order) filesAmong(lanes, lane, pass int) []string {
+// passFiles returns the full names of the files of groupOf, in the order in which the lane reads them.
+func (o *order) passFiles(lanes, lane, pass int) []string {
 	group := (lane + pass) % lanes
 	names := o.groupOf(lanes, lane, pass)
 	shuffled := make([]string, len(names))
@@ -80,17 +90,17 @@ func (o *order) filesAmong(lanes, lane, pass int) []string {
 	return shuffled
 }
 
-// startsAmong returns the cumulative sizes of the files of filesAmong. For files of 10, 30 and 5 bytes, it
+// fileOffsets returns the cumulative sizes of the files of passFiles. For files of 10, 30 and 5 bytes, it
 // returns 0, 10, 40 and 45.
-func (o *order) startsAmong(lanes, lane, pass int) []int64 {
-	o.listing.Do(func() {
+func (o *order) fileOffsets(lanes, lane, pass int) []int64 {
+	o.bytesOnce.Do(func() {
 		o.bytes = make(map[string]int64, len(o.Files))
 		for _, f := range o.Files {
 			o.bytes[f.Name] = max(1, f.Bytes)
 		}
 	})
 	starts := []int64{0}
-	for i, name := range o.filesAmong(lanes, lane, pass) {
+	for i, name := range o.passFiles(lanes, lane, pass) {
 		starts = append(starts, starts[i]+o.bytes[strings.TrimPrefix(name, o.Folder)])
 	}
 	return starts
@@ -131,7 +141,7 @@ func descending(files []shards.StreamFile) []int64 {
 }
 
 func evenness(sizes []int64, lanes int) int {
-	sums := fill(sizes, lanes, func(int, int) {})
+	sums := assignToSmallest(sizes, lanes, func(int, int) {})
 	var all int64
 	for _, sum := range sums {
 		all += sum
@@ -139,34 +149,34 @@ func evenness(sizes []int64, lanes int) int {
 	return int(100 * slices.Min(sums) * int64(lanes) / all)
 }
 
-// evenEnough is the least Evenness of the lanes that ChooseLanes chooses.
+// evenEnough is the minimum Evenness that ChooseLanes accepts.
 const evenEnough = 85
 
-// ChooseLanes returns the largest number of lanes, up to a limit, among which the files can be
-// dealt evenly. It prefers a divisor of slots, so that no slot reads two lanes, unless that would
-// give less than half as many lanes.
+// ChooseLanes returns the largest number of lanes, up to limit, among which the files can be dealt evenly.
+// slots is the number of parts that the global batch is divided into. ChooseLanes prefers a divisor of slots,
+// so that no slot reads two lanes, unless that would more than halve the number of lanes.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
-	// most is the largest evenly dealt number of lanes that doesn't divide slots. Once it is found, the loop
-	// tries only divisors, down to half of it.
-	most := 0
-	for lanes := min(len(files), slots, limit); 2*lanes >= most && lanes > 0; lanes-- {
-		divides := slots%lanes == 0
-		if (divides || most == 0) && evenness(sizes, lanes) >= evenEnough {
-			if divides {
+	isEven := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }
+	fallback := 0 // the largest acceptable number that does not divide slots
+	for lanes := min(len(files), slots, limit); lanes > 0 && 2*lanes >= fallback; lanes-- {
+		if slots%lanes == 0 {
+			if isEven(lanes) {
 				return lanes
 			}
-			most = lanes
+		} else if fallback == 0 && isEven(lanes) {
+			fallback = lanes
 		}
 	}
-	return most
+	return fallback
 }
 
-// stretchAt returns the stretch that a lane is reading at a position. lanes is the number of lanes. If the
-// lane has finished its backlog b, the stretch is a whole pass over the lane's own files.
+// stretchAt returns the stretch (range of files) that a lane is reading at a position. That is normally a
+// whole pass. After a resume with a change, it may be an entry of the backlog b, which lists the leftover
+// work.
 func (o *order) stretchAt(b bookmark.Backlog, lanes, lane int, at bookmark.Position) bookmark.Stretch {
-	if at.Stretch > 0 {
-		return b.Stretches[len(b.Stretches)-at.Stretch]
+	if at.InBacklog() {
+		return b.Stretches[b.IndexOf(at)]
 	}
 	return bookmark.Stretch{Lanes: lanes, Lane: lane, Pass: at.Pass, EndFile: len(o.groupOf(lanes, lane, at.Pass))}
 }

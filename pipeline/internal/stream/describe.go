@@ -13,12 +13,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file determines the output columns of a stream before training starts, by running the user's transform
+// on sample rows. The rows are loaded in small chunks, called windows.
+
 // A stream learns its columns from the first row that the transform returns. A filter may drop many rows
 // before that one, so these constants limit the search.
 const (
 	firstRows   = 16      // the rows in the first call of the transform
 	sampleFiles = 32      // the search first samples about this many files, since a filter may drop whole files
-	searchBytes = 1 << 30 // it gives up after reading this many bytes, or manyDropped rows
+	searchBytes = 1 << 30 // the search gives up after reading this many bytes, or manyDropped rows
 
 	largeResults = 1 << 24 // once the results total this many bytes, each call gets only firstRows, to save memory
 )
@@ -31,14 +34,15 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}, isDone: func() bool { return s.columns != nil }}
+	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
+	search.isDone = func() bool { return s.columns != nil }
 	if err := search.run(ctx); err != nil || s.columns != nil {
 		return err
 	}
-	if search.isOver() {
-		return s.nothingLeft(fmt.Sprintf("the first %d rows", search.rows))
+	if search.reachedLimit() {
+		return s.noRowsError(fmt.Sprintf("the first %d rows", search.rows))
 	}
-	return s.nothingLeft("the input files")
+	return s.noRowsError("the input files")
 }
 
 // search transforms rows from the start of the files to learn the columns, until isDone returns true.
@@ -46,7 +50,7 @@ type search struct {
 	*Stream
 	order       *order
 	isDone      func() bool
-	rows        int
+	rows        int   // the rows read so far
 	bytes       int64 // the bytes read so far
 	resultBytes int   // the bytes of the results
 }
@@ -57,7 +61,8 @@ func (s *search) run(ctx context.Context) error {
 	for _, f := range s.Files() {
 		names = append(names, f.Name)
 	}
-	for i := 0; i < len(names) && !s.isDone(); i += 1 + len(names)/sampleFiles {
+	stride := 1 + len(names)/sampleFiles
+	for i := 0; i < len(names) && !s.isDone(); i += stride {
 		if err := s.inFiles(ctx, names[i:i+1], 1); err != nil {
 			return err
 		}
@@ -65,17 +70,20 @@ func (s *search) run(ctx context.Context) error {
 	if s.isDone() {
 		return nil
 	}
-	return s.inFiles(ctx, names, manyDropped)
+	return s.inFiles(ctx, names, manyDropped) // in effect, no limit on the number of windows
 }
 
-// isOver reports whether the search has reached its limits, and must give up.
-func (s *search) isOver() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
+// reachedLimit reports whether the search has reached its limits, and must give up.
+func (s *search) reachedLimit() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
 
 // inFiles searches at most the given number of windows from the start of some files.
 func (s *search) inFiles(ctx context.Context, files []string, windows int) error {
 	scanner := s.files.Scan(ctx, files, 0, searchWindow)
 	defer scanner.Close()
-	for ; windows > 0 && !s.isDone() && !s.isOver(); windows-- {
+	for range windows {
+		if s.isDone() || s.reachedLimit() {
+			break
+		}
 		read, err := scanner.Next()
 		if err == io.EOF {
 			return nil
@@ -117,9 +125,9 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 	return nil
 }
 
-// learn takes the stream's columns from a result that has rows. A packed stream takes only the columns
-// that Packing.Choose selects, followed by the kept ones. From later results, it only notes the columns'
-// names and the types of the kept ones.
+// learn sets the stream's columns from a non-empty result of the transform. A packed stream gets the token
+// columns that Packing.Choose selects, followed by the columns of Packing.Keep. Once these are set, further
+// calls only record the column names seen and the types of the Packing.Keep columns.
 func (s *Stream) learn(r *result) error {
 	if r.rows() == 0 {
 		return nil
@@ -150,7 +158,8 @@ func (s *Stream) learn(r *result) error {
 		}
 		c := columns[i]
 		c.Shape = append([]int{-1}, c.Shape[1:]...)
-		if s.Foreign && c.Type < batch.Uint64 { // a foreign transform may return another integer width in each call
+		// A transform in another process (Python) may return a different integer width from each call.
+		if s.Foreign && c.Type < batch.Uint64 {
 			c.Type = batch.Int64
 		}
 		packed = append(packed, c)
@@ -163,11 +172,12 @@ func (s *Stream) learn(r *result) error {
 	return nil
 }
 
-// nothingLeft returns the error for a stream that gives no rows. rows describes the input, as in "its
-// files".
-func (s *Stream) nothingLeft(rows string) error {
+// noRowsError returns the error for a stream that produces no rows. rows describes what was read, such as "the
+// input files".
+func (s *Stream) noRowsError(rows string) error {
+	dropsLong := s.packing != nil && s.packing.Drop
 	switch {
-	case s.columns != nil && s.packing != nil && s.packing.Drop:
+	case dropsLong && s.columns != nil:
 		return fault.Optionf("pipeline: stream %s has no document of 1 to %d tokens in %s, "+
 			"and Packing.TooLong drops longer documents; increase the packed length", s.name, s.packing.Length, rows)
 	case s.Transform == nil:

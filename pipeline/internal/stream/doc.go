@@ -9,7 +9,7 @@
 // position of a lane, and this package has the running lanes.
 //
 // A stored row is a row of a file. The transform is the user's function, which turns stored rows into
-// documents. It names its inputs if it says which stored row gave each document
+// documents. It reports its inputs if it says which stored row produced each document
 // ([TransformBatch.SetInputs]). A foreign transform runs in another process, such as a Python worker. A
 // cursor is the saved position of a run. A row is delivered once a step of training has had it, and
 // pending until then.
@@ -43,11 +43,11 @@
 // # Slots and ranks
 //
 // sampler.Endless divides the global batch into slots, whose number changes only with the lanes. Each lane
-// serves neighbouring slots, which take its rows in turn, and each rank reads neighbouring slots.
+// serves neighboring slots, which take its rows in turn, and each rank reads neighboring slots.
 // (If the lanes don't divide the slots, the slots at their borders alternate, so that all lanes are
 // read equally fast.) So a step has the same rows on any number of ranks, and a rank opens only the
 // lanes of its own slots. Ranks that share a lane each make all of its rows, and use their own. The
-// ranks needn't divide the slots: neighbouring ranks then share the rows of a slot.
+// ranks needn't divide the slots: neighboring ranks then share the rows of a slot.
 //
 // For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
 // 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one
@@ -73,21 +73,21 @@
 // [Stream.Resume]. For each step, it then calls [Stream.Want] for all samples so that their lanes
 // work at once, [Stream.Await], and [Stream.Read], which copies the rows into a batch.
 //
-// A lane is idle until one of its rows is requested. It then starts a production (lane.go) at its
-// last bookmark before that row, or at row 0 if it has none. A producer (produce.go) reads windows,
-// transforms their rows in parallel, and adds the sections in order. It stays about one section
-// ahead of the readers, and the lane evicts the sections behind them. A request for an evicted row
-// starts a new production. After an error, the lane returns that error for all later rows until
-// [Stream.Retry].
+// A lane is idle until one of its rows is requested. It then starts a read session (lane.go) at its last
+// bookmark before that row, or at row 0 if it has none. The session's producer (produce.go) reads windows,
+// transforms their rows in parallel, and adds the sections in order. It stays about one section ahead of the
+// readers, and the lane evicts the sections behind them. A request for an evicted row starts a new session.
+// After an error, the lane returns that error for all later rows until [Stream.Retry].
 //
 // # Bookmarks and resuming
 //
-// The step of a cursor tells which row each lane gives next, but not that row's place in the
-// files, because nobody has counted the rows and the transform may drop some. A
-// [bookmark.Bookmark] tells that for one section: its pass, the file and row at which its window begins,
-// the number of the lane's rows before it, its own number of rows, and a hash of them. A lane
-// records one for each section that it makes. A rank's cursor has those of the current sections of
-// its own lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the cursors of all ranks.
+// The step of a cursor determines the number of each lane's next row. It does not determine where that row is
+// in the files, because the rows were never counted and the transform may drop some. A [bookmark.Bookmark]
+// provides that link for one section. It has the pass, the file and row at which the window begins, the range
+// of the lane's rows in the section, and a hash of these rows.
+//
+// A lane records a bookmark for each section that it makes. A rank's cursor stores the current bookmarks of
+// that rank's lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the cursors of all ranks.
 //
 // [Stream.Resume] only hands the bookmarks to the lanes. The first request then makes the
 // bookmarked section again, and lane.add compares it with its bookmark. A lane without a bookmark
@@ -111,15 +111,17 @@
 // exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
 // and drops its bookmarks from there on.
 //
-// In a lane that differs, the old rows can't be made again. So a cursor stores a record ([bookmark.Record])
-// with each bookmark, which lists the undelivered part of the section in terms of stored rows. For
-// that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows are
-// delivered whole or not at all, and take one bit. Others are delivered in part, because packing has split their
-// document, or because they gave several. If the transform doesn't name its inputs, all rows of a call
-// count as one unit ([bookmark.Unit]). Of such rows, the record has a fingerprint of each document, and lists the
-// pending pieces. These are delivered if the new transform makes those documents again, and are
-// counted as left out if it doesn't. A cursor that would get too large has less detailed records,
-// and leaves out more.
+// A lane that differs cannot reproduce its old rows. So a cursor stores a record ([bookmark.Record]) with each
+// bookmark, which lists the undelivered part of the section in terms of stored rows (contents.go). Most stored
+// rows are delivered either entirely or not at all, and take one bit.
+//
+// A stored row can also be partially delivered, because packing split its document, or because it produced
+// several documents. For such a row, the record has a fingerprint of each document, and lists the pending
+// pieces. They are delivered if the new transform produces the same documents, and are otherwise counted as
+// left out. If the transform does not report its inputs, all rows of one call are tracked together
+// ([bookmark.Unit]).
+//
+// A cursor that would be too large stores less detailed records, so that a change skips more documents.
 //
 // The lane then jumps. It gets a backlog ([bookmark.Backlog]): a list of stretches of files, which it reads
 // before it continues with its own passes. Here the only stretch is the current window, restricted to the
@@ -136,12 +138,12 @@
 // pass (redeal.go). Lanes may then read the same file, and each takes a share of its rows
 // ([bookmark.Share]). Bookmarks of earlier releases have no records (unrecorded.go).
 //
-// After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks
+// After a jump, a replay from row 0 would no longer reproduce the run's rows. So the cursor marks
 // the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If it
 // allows changes, a lane without one jumps to an estimate instead (estimate.go). To learn of a change
 // that its own lanes don't show, a rank also checks the first few lanes that have bookmarks, even if it
 // doesn't read them.
 //
-// Changes of the listing are handled before they get here. Package streamstate refuses new files,
+// Changes of the listing are handled before they get here. Package streamstate rejects new files,
 // and passes a lost or replaced file in [Order] with its old size, so that the deal stays the same.
 package stream

@@ -211,9 +211,9 @@ func TestRefusedChanges(t *testing.T) {
 		row          int // of lane 1
 		want         string
 	}{
-		{strings.ToUpper, marks, false, 6, "has given other rows than before"},
-		{strings.ToUpper, marks, true, 5, "can't go back before the saved position"},
-		{numbering, marks, true, 6, "gives other rows each time"},
+		{strings.ToUpper, marks, false, 6, "has changed for the shuffle window"},
+		{strings.ToUpper, marks, true, 5, "cannot rewind stream"},
+		{numbering, marks, true, 6, "is not deterministic"},
 	} {
 		ranks := openExample(t, 2, c.rename)
 		resume(ranks, 3, c.marks, c.allowChanges)

@@ -11,8 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// estimate approximates the position of a lane whose bookmarks are missing after a change. Such a lane
-// can't replay its rows from the start, because they are different now.
+// This file is the fallback for resuming a changed stream from an incomplete saved state. A stream is divided
+// into lanes, each of which reads one group of files per pass. A lane's saved positions are called bookmarks,
+// and restarting it at a new position is called a jump.
+
+// estimate approximates the position of a lane whose bookmarks are missing, from that of a known lane. The
+// lane cannot find its position by replaying its rows from the start, because the change has altered them.
 //
 // All lanes are read equally fast and have about equal bytes. So if a lane with a bookmark is 40 % through
 // the bytes of pass 2, the others are probably near 40 % of pass 2 as well.
@@ -35,19 +39,23 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	mark := marks[lane][len(marks[lane])-1]
 	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
 	// If the lane has delivered over half of a packed window, the window's end is nearer than its start.
-	if s.packsWholeWindows() && mark.Until != (bookmark.FileRow{}) && 2*(mark.Passed-mark.Before) > mark.Rows {
+	pastHalf := 2*(mark.Passed-mark.Before) > mark.Rows
+	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
 		at = mark.Until
 	}
 	current := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
-	files, starts := o.filesAmong(current.Lanes, current.Lane, current.Pass), o.startsAmong(current.Lanes, current.Lane, current.Pass)
+	files := o.passFiles(current.Lanes, current.Lane, current.Pass)
+	starts := o.fileOffsets(current.Lanes, current.Lane, current.Pass)
 	at.File = min(at.File, len(files)-1)
 	rows, err := s.countRows(ctx, files[at.File])
 	if err != nil {
 		return nil, err
 	}
-	e := &estimate{pass: current.Pass, offset: mark.Offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.File+1]-starts[at.File])}
-	e.passed = (float64(starts[at.File]) + float64(at.Row)/e.rowsPerByte) / float64(starts[len(files)])
-	return e, nil
+	fileBytes := starts[at.File+1] - starts[at.File]
+	rowsPerByte := float64(max(1, rows)) / float64(fileBytes)
+	bytesRead := float64(starts[at.File]) + float64(at.Row)/rowsPerByte
+	totalBytes := float64(starts[len(files)])
+	return &estimate{pass: current.Pass, passed: bytesRead / totalBytes, offset: mark.Offset, rowsPerByte: rowsPerByte}, nil
 }
 
 // countRows reads a file, and returns the number of its rows.
@@ -69,9 +77,9 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 
 // jump returns the position at which a lane continues. lanes is the number of lanes, and before is the lane's next row.
 func (e estimate) jump(o *order, lanes, lane, before int) jump {
-	starts := o.startsAmong(lanes, lane, e.pass)
+	starts := o.fileOffsets(lanes, lane, e.pass)
 	files := len(starts) - 1
-	// The conversions keep a processor from fusing the arithmetic, so that ranks which share the lane agree.
+	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
 	bytes := float64(e.passed * float64(starts[files]))
 	file := sort.Search(files-1, func(i int) bool { return float64(starts[i+1]) > bytes })
 	row := int(float64((bytes-float64(starts[file]))*e.rowsPerByte) + 0.5)
@@ -79,10 +87,10 @@ func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: bookmark.Losses{Uncounted: 1}}
 }
 
-// estimating returns a function that estimates the jump of a lane without bookmarks. An estimate reads a
+// jumpEstimator returns a function that estimates the jump of a lane without bookmarks. An estimate reads a
 // whole file, so it is made once, on the first call. The function returns nil if no lane shows progress,
 // and the lane then begins at its start.
-func (s *Stream) estimating(ctx context.Context, o *order, marks []bookmark.List) func(lane, before int) (*jump, error) {
+func (s *Stream) jumpEstimator(ctx context.Context, o *order, marks []bookmark.List) func(lane, before int) (*jump, error) {
 	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
 	return func(lane, before int) (*jump, error) {
 		e, err := estimateOnce()

@@ -8,19 +8,22 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// These limits decide when a packed section ends.
+// This file decides how many documents are packed together. The documents that are packed together form a
+// section. A section normally comes from one window, which is a chunk of input rows that are shuffled
+// together.
 //
-// The last row of a packed section is half empty on average. That is 0.5 % of 100 rows, but 25 % if a
-// selective filter leaves only 2 rows of a window. So with Order.FullRows, a section takes in the
-// following windows until it has little padding or many rows. It never extends beyond its pass, so that no
-// document of the next pass is delivered early.
+// The last row of a section is half empty on average. That is 0.5% padding in 100 rows, but 25% if a selective
+// filter leaves only 2 rows. So with Order.FullRows, a section is merged with the following windows until it
+// packs well. It never extends into the next pass over the files, which would repeat documents early.
+
+// A section stops growing when it reaches any of these limits.
 const (
 	littlePadding = 0.0025
 	manyRows      = 100
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
-// keptLimits bound the memory of a section with kept columns, which may hold large values such as images.
+// keptLimits bound the memory of a section with kept columns (Packing.Keep), which may contain large images.
 // Such a section grows by a few documents at a time. From 32 MiB on, it ends if it has at most 3 %
 // padding. From 128 MiB on, it accepts 10 %, and at 256 MiB it always ends.
 var keptLimits = [...]struct {
@@ -31,21 +34,24 @@ var keptLimits = [...]struct {
 // isComplete reports whether a packed section should end now, rather than take in more stored rows. rows
 // is the number of packed rows that its documents fill.
 func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
-	if s.keepsColumns() && s.holdsEnough(sec, rows) {
+	if s.keepsColumns() && s.reachedKeptLimit(sec, rows) {
 		return true
 	}
 	// The last window still has rows that no section has taken, so this one can grow.
 	if len(sec.windows[len(sec.windows)-1].later) > 0 {
 		return false
 	}
-	// A backlog may select only a few rows of each window, which would pack badly. The section then grows
-	// until it has a whole window's number of stored rows, even without FullRows.
-	isThin := sec.Stretch > 0 && sec.lacking > 0
-	return !o.FullRows && !isThin || s.isFull(sec, rows)
+	// After a resume with a change, the leftover rows (the backlog) may be only a few per window, which would
+	// pack badly. Such a section may grow to the size of a whole window even without FullRows.
+	isSparse := sec.InBacklog() && sec.missingInputs > 0
+	if !o.FullRows && !isSparse {
+		return true
+	}
+	return s.isFull(sec, rows)
 }
 
-// holdsEnough reports whether a section with kept columns has many rows, or has reached one of keptLimits.
-func (s *Stream) holdsEnough(sec *laneSection, rows int) bool {
+// reachedKeptLimit reports whether a section with kept columns has many rows, or has reached one of keptLimits.
+func (s *Stream) reachedKeptLimit(sec *laneSection, rows int) bool {
 	padding := s.padding(sec.tokens, rows)
 	for _, limit := range keptLimits {
 		if sec.bytes >= limit.bytes && padding <= limit.padding {
@@ -55,8 +61,7 @@ func (s *Stream) holdsEnough(sec *laneSection, rows int) bool {
 	return rows >= manyRows
 }
 
-// isFull reports whether a section with the given number of packed rows has reached one of the limits
-// above.
+// isFull reports whether a section that packs into the given number of rows is large or dense enough.
 func (s *Stream) isFull(sec *laneSection, rows int) bool {
 	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
 }
@@ -77,12 +82,13 @@ func (sec *laneSection) extend(next *laneSection) {
 		next.windows[0].taken = next.windows[0].taken.Union(sec.windows[last].taken)
 		sec.windows = sec.windows[:last]
 	}
+	// next has a single window. Point its documents to the index that this window is about to get.
 	for _, p := range next.pieces {
 		p.window = len(sec.windows)
 	}
 	sec.windows = append(sec.windows, next.windows...)
 	sec.pieces = append(sec.pieces, next.pieces...)
-	sec.lacking -= next.inputs
+	sec.missingInputs -= next.inputs
 	sec.bytes += next.bytes
 	sec.leftOut += next.leftOut
 	sec.tooLong += next.tooLong
@@ -92,12 +98,12 @@ func (sec *laneSection) extend(next *laneSection) {
 	sec.until = next.until
 	// Hash the two 32-bit hashes together, and keep the kind of rows in the lowest two bits.
 	both := binary.LittleEndian.AppendUint64(nil, uint64(sec.hash)<<32|uint64(next.hash))
-	sec.hash = int(crc32.Checksum(both, castagnoli))/bookmark.RowKinds*bookmark.RowKinds + sec.hash%bookmark.RowKinds
+	sec.hash = withRowKind(crc32.Checksum(both, castagnoli), sec.hash%bookmark.RowKinds)
 }
 
 // packingStats sums up what a lane has read and packed in its current pass.
 type packingStats struct {
-	fromStart         bool // whether the production has read the pass from its start
+	fromStart         bool // whether the read session has read the pass from its start
 	inputs, documents int
 	sections, rows    int
 	tokens            int
@@ -106,10 +112,17 @@ type packingStats struct {
 // warnOfPadding warns, once, if a filter leaves so little that rows are over 2 % padding.
 // passEnded says that the pass has just ended.
 func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
-	const enoughRows = 50 // in a section, so that one partly empty row is at most 2 % of it
-	hasEnoughData := passEnded && stats.fromStart || !o.FullRows && stats.rows >= enoughRows/2
+	const enoughRows = 50 // in a section of this many rows, one partly empty row is at most 2% padding
+	sawWholePass := passEnded && stats.fromStart
+	sawEnoughRows := !o.FullRows && stats.rows >= enoughRows/2
+	if !sawWholePass && !sawEnoughRows {
+		return
+	}
 	padding := s.padding(stats.tokens, stats.rows)
-	if !hasEnoughData || padding <= 0.02 || stats.rows >= enoughRows*stats.sections || 2*stats.documents >= stats.inputs {
+	sectionsAreSmall := stats.rows < enoughRows*stats.sections
+	dropsMostRows := 2*stats.documents < stats.inputs
+	causedByFilter := sectionsAreSmall && dropsMostRows
+	if padding <= 0.02 || !causedByFilter {
 		return
 	}
 	advice := "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"
@@ -119,7 +132,7 @@ func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 		advice = "start a new run to reduce the padding, because this run keeps the packing behavior of the older " +
 			"shardfeed version that started it"
 	}
-	s.warningOfPadding.Do(func() {
+	s.paddingWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: the transform returned only %d documents for %d input rows, "+
 			"so the packed rows are %.0f%% padding, which also reduces this stream's share of the tokens in a mixture; %s",
 			s.name, stats.documents, stats.inputs, 100*padding, advice))

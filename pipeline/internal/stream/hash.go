@@ -8,10 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
+// This file hashes the output of the transform. A saved position (a bookmark) stores the hash of the current
+// chunk of rows (a section), so that a resumed run can detect that the transform or the data has changed.
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // hash returns the checksum that a bookmark stores to detect a changed section. It covers the seeds of the
-// stored rows, and the values of the results. It leaves out floats, which other processors may round
+// stored rows, and the values of the results. It omits floats, which other processors may round
 // differently. Its lowest two bits are the result of rowKind.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
@@ -33,11 +36,16 @@ func (s *Stream) hash(results []*result) int {
 			}
 		}
 	}
-	return int(h.Sum32())/bookmark.RowKinds*bookmark.RowKinds + s.rowKind()
+	return withRowKind(h.Sum32(), s.rowKind())
 }
 
-// hashedColumns returns the columns of a result that hashes and fingerprints use. It excludes kept
-// columns, because they are large, and may have pixels that another decoder rounds differently.
+// withRowKind replaces the lowest two bits of a checksum with kind, a result of rowKind.
+func withRowKind(checksum uint32, kind int) int {
+	return int(checksum)/bookmark.RowKinds*bookmark.RowKinds + kind
+}
+
+// hashedColumns returns the columns of a result that hashes and fingerprints use. It excludes the columns of
+// Packing.Keep, because they are large, and may contain pixels that a different decoder rounds differently.
 func (s *Stream) hashedColumns(r *result) []batch.Column {
 	switch {
 	case s.Opaque():
@@ -48,8 +56,9 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 		// The columns from AddOptional are excluded too, so that older bookmarks stay valid: see optional.go.
 		return r.columns[:s.tokenColumns()-s.added]
 	case s.Transform == nil && s.Traits().Moves != nil:
-		r.unmoving.Do(func() { r.unmoved = s.unmoved(r.columns) })
-		return r.unmoved
+		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
+		r.storedOrderOnce.Do(func() { r.storedOrder = s.restoreStoredOrder(r.columns) })
+		return r.storedOrder
 	}
 	return r.columns
 }
@@ -75,8 +84,11 @@ func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 			continue
 		}
 		values := c.Row(row)
-		if s.Foreign && s.packing != nil && c.Type.Size() != 4 { // the integer width may differ between calls
-			values = batch.Values("", batch.Append(make([]int32, 0, len(values.Data)/values.Type.Size()), values))
+		// A Python transform may return a different integer width from each call, so hash all values as int32.
+		widthMayVary := s.Foreign && s.packing != nil
+		if widthMayVary && c.Type.Size() != 4 {
+			buffer := make([]int32, 0, len(values.Data)/values.Type.Size())
+			values = batch.Values("", batch.Append(buffer, values))
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}

@@ -2,13 +2,19 @@ package stream
 
 import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 
-// jump says how a lane continues after a change. The lane can't make its old rows again. Instead it reads
-// the backlog, and numbers the resulting rows from before on.
+// This file computes where a lane (one of a stream's independent sequences of rows) restarts when a run
+// resumes with a change, such as a new transform.
+//
+// The saved state has a bookmark for each chunk of output rows (a section) that was being delivered. A
+// bookmark's record lists the input rows that were still pending, for each shuffle window. These rows become
+// the lane's backlog: a list of file ranges (stretches) that it reads before it returns to its regular files.
+
+// jump describes how a lane restarts after a change: it reads the backlog, and continues its row numbering.
 type jump struct {
 	bookmark.Backlog
 	before  int             // the number of the lane's first row after the jump
 	losses  bookmark.Losses // all documents that the lane has left out so far
-	omitted bookmark.Losses // the part of losses that this jump leaves out, since no record names it
+	omitted bookmark.Losses // the part of losses that this jump omits, since no record names it
 	// skipped says that the program has skipped steps whose rows the records still list as pending. Those
 	// steps now drop different documents, so the user gets a warning.
 	skipped bool
@@ -35,79 +41,99 @@ func (j jump) bookmark(l *lane) bookmark.Bookmark {
 // The lane then continues after its last window. If a section has no record, its remaining rows are left
 // out, because it is unknown which of them were delivered.
 func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
-	oldBacklog, last := marks.Backlog(), marks[len(marks)-1]
-	// If the lane has delivered nothing since its last jump, that jump still holds.
+	oldBacklog := marks.Backlog()
+	last := marks[len(marks)-1]
+	// If the lane has delivered nothing since its last jump, that jump is still valid.
 	if last.IsJump() {
 		j := jump{Backlog: oldBacklog.After(last.Position), before: last.Before, losses: last.Losses}
 		j.Holes = oldBacklog.Holes
 		return j
 	}
-	passed := 0
+	passed := 0 // training has moved past all rows below this number
 	for _, mark := range marks {
 		passed = max(passed, mark.Passed)
 	}
 	j := jump{before: min(passed, last.End()), losses: last.Losses.Plus(last.OwnLosses)}
-	var leftovers []bookmark.Stretch
-	var from bookmark.Position // tells the stretch and the pass of the last leftover
-	// addLeftover appends pending rows to the new backlog. A stretch refers to one list of files, so a
-	// section from another pass or stretch begins a new one.
-	addLeftover := func(mark bookmark.Bookmark, windows []bookmark.Selection) {
-		if len(windows) == 0 {
-			return
-		}
-		if len(leftovers) == 0 || from.Stretch != mark.Stretch || from.Pass != mark.Pass {
-			from = mark.Position
-			s := o.stretchAt(oldBacklog, lanes, mark.Lane, from)
-			if s.Windows == nil {
-				s.Length = mark.Length
-			}
-			s.From, s.Windows = windows[0].Start(), nil
-			leftovers = append(leftovers, s)
-		}
-		s := &leftovers[len(leftovers)-1]
-		for _, w := range windows {
-			s.Windows = bookmark.AppendSelection(s.Windows, w)
-		}
-	}
-	holes := oldBacklog.Holes
-	coveredEnd := passed // a bookmark that begins after this row shows that one is missing
+	leftovers := stretchBuilder{order: o, lanes: lanes, oldBacklog: oldBacklog}
+	holes := oldBacklog.Holes // row numbers that were already delivered, and must not be reused
+	coveredEnd := passed      // the end of the rows that the bookmarks so far account for
 	for _, mark := range marks {
 		if mark.End() <= passed || mark.IsJump() {
-			continue
+			continue // nothing is pending
 		}
-		if mark.Before > coveredEnd || mark.Record == nil {
+		record := mark.Record
+		followsMissingBookmark := mark.Before > coveredEnd
+		if followsMissingBookmark || record == nil {
 			j.omitted.Uncounted++
 		}
 		coveredEnd = mark.End()
-		if r := mark.Record; r != nil {
-			addLeftover(mark, r.Windows)
-			j.omitted = j.omitted.Plus(r.Omitted)
-			if len(r.Windows) > 0 { // the lane will read and count these documents again
-				j.losses.TooLong -= mark.OwnLosses.TooLong
-			}
-			// The section's delivered rows have used up their numbers, so they become holes.
-			holes = holes.Union(r.Pending.Gaps(mark.Before, mark.End()))
-			if len(r.Pending) > 0 {
-				j.before = min(j.before, r.Pending[0].First)
-			}
+		if record == nil {
+			continue
+		}
+		leftovers.add(mark, record.Windows)
+		j.omitted = j.omitted.Plus(record.Omitted)
+		if len(record.Windows) > 0 { // the lane will read and count the overlong documents again
+			j.losses.TooLong -= mark.OwnLosses.TooLong
+		}
+		delivered := record.Pending.Gaps(mark.Before, mark.End())
+		holes = holes.Union(delivered)
+		if len(record.Pending) > 0 {
+			j.before = min(j.before, record.Pending[0].First)
 		}
 	}
+
+	// Add the rows of the last window that no section had reached.
 	if last.Record != nil {
-		addLeftover(last, last.Record.Later)
-	}
-	if last.Record != nil && last.End() <= passed { // the rest of its window may be unknown
-		j.omitted.Uncounted += last.Record.Omitted.Uncounted
+		leftovers.add(last, last.Record.Later)
+		if last.End() <= passed { // the loop skipped this record, which may report that those rows are unknown
+			j.omitted.Uncounted += last.Record.Omitted.Uncounted
+		}
 	}
 	j.losses = j.losses.Plus(j.omitted)
 	j.losses.TooLong = max(0, j.losses.TooLong)
+
 	// After the leftovers, the lane continues at the end of its last window.
 	until := last.Until
-	if until == (bookmark.FileRow{}) { // a short bookmark lacks the end of its window
+	if !last.HasWindowEnd() { // v0.2.0 did not store it, so continue with the next file
 		until.File = last.File + 1
 	}
 	j.Backlog = oldBacklog.After(bookmark.Position{Stretch: last.Stretch, Pass: last.Pass, File: until.File, Row: until.Row})
-	j.Stretches = append(leftovers, j.Stretches...)
+	j.Stretches = append(leftovers.stretches, j.Stretches...)
 	j.Holes = holes.Within(j.before, bookmark.Samples)
-	j.skipped = len(j.Holes.Gaps(j.before, passed)) > 0
+	passedButUndelivered := j.Holes.Gaps(j.before, passed)
+	j.skipped = len(passedButUndelivered) > 0
 	return j
+}
+
+// stretchBuilder collects pending rows into the stretches of a new backlog.
+type stretchBuilder struct {
+	order      *order
+	lanes      int              // the number of lanes when the bookmarks were saved
+	oldBacklog bookmark.Backlog // the lane's backlog at that time
+
+	stretches []bookmark.Stretch
+	lastStart bookmark.Position // the position of the section that started the last stretch
+}
+
+// add appends the selected rows of a bookmark's section. A stretch refers to a single list of files, so a
+// section that was read from a different list starts a new stretch.
+func (b *stretchBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
+	if len(windows) == 0 {
+		return
+	}
+	sameFiles := b.lastStart.Stretch == mark.Stretch && b.lastStart.Pass == mark.Pass
+	if len(b.stretches) == 0 || !sameFiles {
+		b.lastStart = mark.Position
+		stretch := b.order.stretchAt(b.oldBacklog, b.lanes, mark.Lane, mark.Position)
+		if !stretch.SelectsRows() { // otherwise Length is already set, from an earlier change
+			stretch.Length = mark.Length
+		}
+		stretch.From = windows[0].Start()
+		stretch.Windows = nil
+		b.stretches = append(b.stretches, stretch)
+	}
+	last := &b.stretches[len(b.stretches)-1]
+	for _, w := range windows {
+		last.Windows = bookmark.AppendSelection(last.Windows, w)
+	}
 }

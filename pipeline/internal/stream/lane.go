@@ -12,39 +12,41 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// lane serves the rows of one lane to its readers, which are the goroutines that make batches. It
-// has at most one production at a time. Its bookmarks outlast the productions.
+// lane is one of the independent, endless sequences of rows that a stream is divided into. It is the buffer
+// between a background producer (produce.go) and the readers, which are the goroutines that build batches.
+//
+// Readers request rows by number. The producer adds rows in chunks called sections. For each section, the lane
+// keeps a bookmark with its position in the files and its hash, so that it can later seek back to that
+// section.
 type lane struct {
 	stream *Stream
 	order  *order
 	number int
 
-	mu         sync.Mutex
-	marks      bookmark.List
-	backlog    bookmark.Backlog // the rows to read first since the last change; may be empty
-	production *production      // or nil
-	waiting    []int            // the rows that readers wait for
-	changed    chan struct{}    // is closed and replaced to wake those readers
-	retired    bool             // whether Arrange has replaced the lane
+	mu      sync.Mutex
+	marks   bookmark.List
+	backlog bookmark.Backlog // the rows to read first since the last change; may be empty
+	session *readSession     // nil while the lane is idle
+	waiting []int            // the rows that readers wait for
+	changed chan struct{}    // closed and replaced to wake those readers
+	retired bool             // whether Arrange has replaced the lane
 }
 
-// production is one uninterrupted reading of a lane, from a bookmark on. It holds the sections
-// around the rows that are being read. A producer adds them until it fails or the lane stops it.
-// The lane's mutex guards the fields.
-//
-// A pending section is one that is still being made. That is unrelated to a record's pending rows, which
-// are made but not delivered.
-type production struct {
+// readSession is one sequential reading of a lane, starting at a bookmark. Seeking replaces it with a new
+// session. It buffers the sections around the rows that are being read. The lane's mutex guards the fields.
+type readSession struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // tells the producer that another section may be needed
 
-	sections   []*laneSection // together they have the rows from first to end-1
-	first, end int
-	err        error // why no section follows
+	sections   []*laneSection // the buffered sections, in order
+	first, end int            // the buffered rows are first to end-1
+	err        error          // the error that stopped the producer, if any
 
-	began, wanted int // the first and the highest row that was asked for
-	pending       int // sections that are being made
-	made, rows    int // how many sections it has made so far, and their total rows
+	firstRequested int // the row whose request started the session
+	maxRequested   int // the highest row requested so far
+	inFlight       int // the number of sections that are being produced
+	totalSections  int // the number of sections produced so far
+	totalRows      int // the number of rows in those sections
 }
 
 var errRetired = errors.New("pipeline: Resume changed the sampling order while an iteration was in progress; start a new iteration")
@@ -53,65 +55,83 @@ var errRetired = errors.New("pipeline: Resume changed the sampling order while a
 func (l *lane) want(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if prod := l.request(row); row < prod.end {
-		return prod.sectionWith(row)
+	if session := l.request(row); row < session.end {
+		return session.sectionWith(row)
 	}
 	return nil
 }
 
-// request returns a production that has a row or will reach it, and starts one if necessary. The
+// request returns a read session that has a row or will reach it, and starts one if necessary. The
 // caller holds the mutex.
-func (l *lane) request(row int) *production {
-	prod := l.production
-	if prod == nil || row < prod.first || row >= prod.end && l.shouldSeek(row) {
-		prod = l.restart(row)
+func (l *lane) request(row int) *readSession {
+	session := l.session
+	if l.needsRestart(row) {
+		session = l.restart(row)
 	}
-	if row > prod.wanted {
-		prod.wanted = row
+	if row > session.maxRequested {
+		session.maxRequested = row
 		l.evict()
-		l.nudge()
+		l.wakeProducer()
 	}
-	return prod
+	return session
 }
 
-// shouldSeek reports whether a new production would reach a row sooner, because there is a bookmark
-// between the current production and the row. It is false while a reader waits for a row before
-// that bookmark, or the two readers would keep restarting each other's production.
+// needsRestart reports whether a request for row requires a new session.
+func (l *lane) needsRestart(row int) bool {
+	if l.session == nil || row < l.session.first {
+		return true
+	}
+	return row >= l.session.end && l.shouldSeek(row)
+}
+
+// shouldSeek reports whether a new read session would reach a row sooner, because there is a bookmark
+// between the current read session and the row. It is false while a reader waits for a row before
+// that bookmark, or the two readers would keep restarting each other's read session.
 func (l *lane) shouldSeek(row int) bool {
 	mark, _ := l.marks.At(row)
-	return mark.Before > l.production.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.Before })
+	isBeforeMark := func(waitingRow int) bool { return waitingRow < mark.Before }
+	return mark.Before > l.session.end && !slices.ContainsFunc(l.waiting, isBeforeMark)
 }
 
-// restart replaces the production by one that begins at the last bookmark at or before a row, or
-// else at row 0. If the lane can't make the row, the new production has only an error.
-func (l *lane) restart(row int) *production {
+// restart replaces the read session by one that begins at the last bookmark at or before a row, or
+// else at row 0. If the lane can't make the row, the new read session has only an error.
+func (l *lane) restart(row int) *readSession {
 	l.stop()
 	from, known := l.marks.At(row)
 	ctx, cancel := context.WithCancel(l.stream.ctx)
-	prod := &production{cancel: cancel, wake: make(chan struct{}, 1), first: from.Before, end: from.Before, began: row, wanted: row}
-	l.production = prod
-	if l.retired {
-		prod.err = errRetired
-		return prod
+	session := &readSession{
+		cancel:         cancel,
+		wake:           make(chan struct{}, 1),
+		first:          from.Before,
+		end:            from.Before,
+		firstRequested: row,
+		maxRequested:   row,
 	}
-	// The row lies before all bookmarks. Only a replay from row 0 could reach it, and after a change that
-	// would give different rows.
-	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].Before > 0 {
-		prod.err = fault.Optionf("pipeline: cannot rewind stream %s to before the saved state because the stream has "+
+	l.session = session
+	if l.retired {
+		session.err = errRetired
+		return session
+	}
+	// A row before all bookmarks can only be reached by replaying from row 0. If the stream has changed during
+	// the run, a replay would produce different rows.
+	startsMidway := len(l.marks) > 0 && l.marks[0].Before > 0
+	needsReplay := !known && startsMidway
+	if needsReplay && l.order.changed.Load() {
+		session.err = fault.Optionf("pipeline: cannot rewind stream %s to before the saved state because the stream has "+
 			"changed during this run; load an earlier state, and use the transform and files that it was saved with",
 			l.stream.name)
-		return prod
+		return session
 	}
 	backlog := l.backlog
-	l.stream.start(func() { l.produce(ctx, prod, from, backlog) })
-	return prod
+	l.stream.start(func() { l.produce(ctx, session, from, backlog) })
+	return session
 }
 
-// stop cancels the production, and drops its sections. The caller holds the mutex.
+// stop cancels the read session, and drops its sections. The caller holds the mutex.
 func (l *lane) stop() {
-	if l.production != nil {
-		l.production.cancel()
-		l.production = nil
+	if l.session != nil {
+		l.session.cancel()
+		l.session = nil
 		l.notify()
 	}
 }
@@ -122,7 +142,7 @@ func (l *lane) notify() {
 	l.changed = make(chan struct{})
 }
 
-// retire stops the lane for good. Its readers get errRetired.
+// retire stops the lane permanently. Its readers get errRetired.
 func (l *lane) retire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,18 +150,18 @@ func (l *lane) retire() {
 	l.stop()
 }
 
-// pause stops the production of a lane that this rank doesn't read.
+// pause stops the read session of a lane that this rank doesn't read.
 func (l *lane) pause() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stop()
 }
 
-// forgetFailure drops a failed production, so that the next request starts a new one.
+// forgetFailure drops a failed read session, so that the next request starts a new one.
 func (l *lane) forgetFailure() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.production != nil && l.production.err != nil {
+	if l.session != nil && l.session.err != nil {
 		l.stop()
 	}
 }
@@ -150,36 +170,37 @@ func (l *lane) forgetFailure() {
 func (l *lane) awaitSection(ctx context.Context, row int) (*laneSection, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	prod := l.request(row)
-	if row >= prod.end {
+	session := l.request(row)
+	if row >= session.end {
 		l.waiting = append(l.waiting, row)
 		defer l.leave(row)
 	}
-	for row >= prod.end {
-		if prod.err != nil {
-			return nil, prod.err
+	for row >= session.end {
+		if session.err != nil {
+			return nil, session.err
 		}
 		if err := l.wait(ctx); err != nil {
 			return nil, err
 		}
-		prod = l.request(row)
+		session = l.request(row)
 	}
-	return prod.sectionWith(row), nil
+	return session.sectionWith(row), nil
 }
 
 // held returns the section that has a row, or nil if it isn't in memory.
 func (l *lane) held(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if prod := l.production; prod != nil && prod.first <= row && row < prod.end {
-		return prod.sectionWith(row)
+	if session := l.session; session != nil && session.first <= row && row < session.end {
+		return session.sectionWith(row)
 	}
 	return nil
 }
 
-func (prod *production) sectionWith(row int) *laneSection {
-	next := sort.Search(len(prod.sections), func(i int) bool { return prod.sections[i].before > row })
-	return prod.sections[next-1]
+// sectionWith returns the section that contains row, which must be buffered.
+func (session *readSession) sectionWith(row int) *laneSection {
+	next := sort.Search(len(session.sections), func(i int) bool { return session.sections[i].before > row })
+	return session.sections[next-1]
 }
 
 // wait releases the mutex until something changes.
@@ -213,125 +234,140 @@ func (l *lane) leave(row int) {
 
 // evict drops the sections that no reader needs any more.
 func (l *lane) evict() {
-	prod := l.production
+	session := l.session
 	// Several steps are read at once, so a reader may still ask for a row up to slack rows below the highest
 	// request.
 	slack := l.order.pace.Load().Slack
-	oldest := prod.wanted - slack
+	oldest := session.maxRequested - slack
 	for _, row := range l.waiting {
 		oldest = min(oldest, row)
 	}
-	for len(prod.sections) > 0 && prod.sections[0].end() <= oldest {
-		prod.first = prod.sections[0].end()
-		prod.sections[0] = nil
-		prod.sections = prod.sections[1:]
-		l.marks = l.marks.From(prod.first - 8*slack) // a program may save an earlier position than the latest
+	for len(session.sections) > 0 && session.sections[0].end() <= oldest {
+		session.first = session.sections[0].end()
+		session.sections[0] = nil
+		session.sections = session.sections[1:]
+		// Keep bookmarks longer than sections, because a program may save the state of an earlier step.
+		l.marks = l.marks.From(session.first - 8*slack)
 	}
 }
 
-// needsSection reports whether a production should begin another section. It estimates the rows of
-// pending sections by the mean so far, so it makes the first one alone. It works ahead only once
-// the readers have advanced by a quarter of a section: at the start, each lane should get the
-// section that the first batch needs before any lane gets a second.
-func (l *lane) needsSection(prod *production) bool {
+// needsSection reports whether the producer should start another section.
+func (l *lane) needsSection(session *readSession) bool {
 	pace := l.order.pace.Load()
-	mean := prod.rows / max(1, prod.made)
-	missing := prod.wanted + 1 - prod.end
-	if l.stream.keepsColumns() { // sections are large, and each pending one is only a few documents of the next
-		return prod.pending < pace.Sections && missing > 0
-	}
-	if 4*(prod.wanted-prod.began) >= max(1, mean) {
-		missing += max(mean, pace.Slack/4)
-	}
-	if prod.made == 0 && prod.pending > 0 {
+	if session.inFlight >= pace.Sections {
 		return false
 	}
-	return prod.pending < pace.Sections && prod.pending*mean < missing
+	missingRows := session.maxRequested + 1 - session.end
+	if l.stream.keepsColumns() { // such sections may contain images, and are too large to prefetch
+		return missingRows > 0
+	}
+	if session.totalSections == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
+		return false
+	}
+	meanRows := session.totalRows / max(1, session.totalSections)
+	// Prefetch only after the readers have advanced by a quarter of a section. At startup, this lets every
+	// lane produce its first section before any lane starts a second.
+	advanced := session.maxRequested - session.firstRequested
+	if 4*advanced >= max(1, meanRows) {
+		missingRows += max(meanRows, pace.Slack/4)
+	}
+	return session.inFlight*meanRows < missingRows
 }
 
-// nudge wakes the producer if another section is needed.
-func (l *lane) nudge() {
-	if prod := l.production; l.needsSection(prod) {
+// wakeProducer wakes the producer if another section is needed.
+func (l *lane) wakeProducer() {
+	if session := l.session; l.needsSection(session) {
 		select {
-		case prod.wake <- struct{}{}:
+		case session.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// awaitNeed waits until the production should begin another section, which then counts as pending.
-func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
+// awaitNeed waits until the producer should start another section, and counts that section as in flight.
+func (l *lane) awaitNeed(ctx context.Context, session *readSession) error {
 	for {
 		l.mu.Lock()
-		needed := l.needsSection(prod)
+		needed := l.needsSection(session)
 		if needed {
-			prod.pending++
+			session.inFlight++
 		}
 		l.mu.Unlock()
 		if needed {
 			return ctx.Err()
 		}
 		select {
-		case <-prod.wake:
+		case <-session.wake:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// add appends a section to a production, records its bookmark, and wakes the readers. It fails if the lane
+// add appends a section to a read session, records its bookmark, and wakes the readers. It fails if the lane
 // already has a different bookmark for these rows. That is how a resume detects a change.
 //
-// afterGap says that the production has skipped a lost file. The rows are then expected to differ, so add
-// accepts them, and drops the old bookmarks from here on. It still fails during a check if the old
-// bookmark has a record, because the check can then make the lane jump to its pending rows.
-func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
+// afterLostFile means that the producer has skipped a missing file. The rows are then expected to differ, so
+// add accepts them, and drops the old bookmarks from here on.
+func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) error {
 	mark := l.markOf(sec)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.production != prod {
+	if l.session != session {
 		return context.Canceled
 	}
-	known, isKnown := l.marks.At(sec.before)
-	// Compare only with a bookmark of this same section. A jump has no rows to compare. An empty section
-	// begins at the same row of the lane as the next one, so its position in the files must match too.
-	isKnown = isKnown && !known.IsJump() && known.Before == sec.before && (sec.rows() > 0 || known.Position == sec.Position)
-	if isKnown && !known.Agrees(mark) {
-		if !afterGap || known.Record != nil && l.order.check.Load() != nil {
-			return l.stream.otherRows(sec, mark)
+	if known, ok := l.existingBookmark(sec); ok && !known.Agrees(mark) {
+		// A running check for changes (change.go) must learn of the difference even after a lost file, because
+		// it can use the bookmark's record to restart the lane at its undelivered rows.
+		checkCanRecover := known.Record != nil && l.order.check.Load() != nil
+		if !afterLostFile || checkCanRecover {
+			return l.stream.newMismatchError(sec, mark)
 		}
 		l.marks = slices.DeleteFunc(l.marks, func(m bookmark.Bookmark) bool { return m.Before >= sec.before })
 	}
 	if sec.rows() > 0 {
 		l.marks = l.marks.With(mark)
-		prod.sections = append(prod.sections, sec)
+		session.sections = append(session.sections, sec)
 	}
-	prod.end = sec.end()
-	prod.pending -= sec.claims
-	prod.made++
-	prod.rows += sec.rows()
+	session.end = sec.end()
+	session.inFlight -= sec.reservations
+	session.totalSections++
+	session.totalRows += sec.rows()
 	l.evict()
-	l.nudge()
+	l.wakeProducer()
 	l.notify()
 	return nil
 }
 
-// release stops counting a section as pending, because it needs more documents before it can be packed.
+// existingBookmark returns the bookmark that the lane already has for a section, if any.
+func (l *lane) existingBookmark(sec *laneSection) (bookmark.Bookmark, bool) {
+	mark, ok := l.marks.At(sec.before)
+	if !ok || mark.IsJump() { // a jump marks only a position, and has no rows to compare
+		return mark, false
+	}
+	if mark.Before != sec.before {
+		return mark, false
+	}
+	// An empty section has the same row number as the next one, so its position in the files must match too.
+	return mark, sec.rows() > 0 || mark.Position == sec.Position
+}
+
+// release stops counting a section as in flight, because it needs more documents before it can be packed.
 // That lets the producer start the task that supplies them.
-func (l *lane) release(prod *production) {
+func (l *lane) release(session *readSession) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.production == prod {
-		prod.pending--
-		l.nudge()
+	if l.session == session {
+		session.inFlight--
+		l.wakeProducer()
 	}
 }
 
-// fail ends a production. Readers get err for all rows that it hasn't made.
-func (l *lane) fail(prod *production, err error) {
+// fail ends a read session. Readers get err for all rows that it hasn't made.
+func (l *lane) fail(session *readSession, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	prod.err = err
-	prod.cancel()
+	session.err = err
+	session.cancel()
 	l.notify()
 }

@@ -7,9 +7,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// The hashes in saved positions cover the columns in their stored order, in which v0.5.0 delivered them: see traits.Moves.
-// A transform in Go and packing get their input in that order, since they may pass it on. Other rows are put back
-// into it only to be hashed.
+// This file keeps states that were saved by v0.5.0 valid when the file reader reorders columns.
+//
+// v0.5.0 delivered columns in the order in which the file stores them, and the hashes in saved states depend
+// on that order. The reader may now deliver a different order, which traits.Moves describes. So the stored
+// order is restored in two places: before a Go transform or packing, whose output may depend on it, and before
+// hashing untransformed rows.
 
 // inStoredOrder returns the columns of the files in their stored order.
 func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
@@ -17,9 +20,11 @@ func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// asInput returns a batch of the files as the transform or packing gets it. It takes over b.
+// asInput returns b with its columns in the order that the transform or packing expects. It takes ownership of b.
 func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
-	if s.Traits().Moves == nil || s.Foreign || s.Transform == nil && s.packing == nil {
+	isProcessed := s.Transform != nil || s.packing != nil
+	isProcessedInGo := isProcessed && !s.Foreign
+	if s.Traits().Moves == nil || !isProcessedInGo {
 		return b, nil
 	}
 	defer b.Release()
@@ -30,10 +35,12 @@ func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 	return input, err
 }
 
-// unmoved returns a copy of the columns of the files in which these, and the members of a matrix, have their stored order.
-func (s *Stream) unmoved(columns []batch.Column) []batch.Column {
+// restoreStoredOrder returns a copy of the columns in their stored order, for hashing. If several stored
+// columns were combined into one matrix column, it also restores the order of the values within each row of
+// the matrix.
+func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	moves := s.Traits().Moves
-	var shape value.Buffer // follows the numbers of a whole value
+	var shape value.Buffer // with Options.Whole, each row ends with an encoded shape; only its length matters here
 	if s.Options.Whole {
 		shape.Int(0)
 	}
@@ -45,9 +52,12 @@ func (s *Stream) unmoved(columns []batch.Column) []batch.Column {
 		columns[i].Data = aligned(c.Data)
 		for row := range c.Rows {
 			from, to := c.Row(row).Data, columns[i].Row(row).Data
-			begin := len(from) - len(shape) - len(moves.Bytes) // negative only for a bad row
-			for k := 0; k < len(moves.Bytes) && begin >= 0; k++ {
-				to[begin+k] = from[begin+moves.Bytes[k]]
+			begin := len(from) - len(shape) - len(moves.Bytes) // the offset of the row's values
+			if begin < 0 {                                     // a bad row
+				continue
+			}
+			for k, source := range moves.Bytes {
+				to[begin+k] = from[begin+source]
 			}
 		}
 	}

@@ -6,10 +6,13 @@ import (
 	"fmt"
 )
 
-// blameOmitted adds the likely cause to an error of packing or of the transform. If the files disagree on
-// a column, a window omits that column (see shards.Stream.OmitOddColumns). That isn't an error by itself,
-// since the run may not need the column. But if something then fails, the missing column is probably why.
-func (s *Stream) blameOmitted(w *window, err error) error {
+// explainOmittedColumn adds the likely cause to an error from packing or from the transform. w is the window
+// (chunk of input rows) that was being processed.
+//
+// If a column is inconsistent between files, the window omits it, and w.Omitted says why (see
+// shards.Stream.OmitOddColumns). That is not an error by itself, since the run may not need the column. But if
+// something then fails, the missing column is the probable cause.
+func (s *Stream) explainOmittedColumn(w *window, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):
 		return err

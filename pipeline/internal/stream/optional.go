@@ -10,12 +10,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file handles optional columns: the token columns in Packing.Fills, which a document may lack. Such
-// a document has an empty list in the column, and the stream's caller fills it in.
+// This file handles the optional columns of a packed stream. A token column has one value per token. It is
+// optional if Packing.Fills has a fill value for it. A document without the column gets an empty list, which
+// the stream's caller replaces with fill values.
 //
-// If some of the first documents lack the column, AddOptional adds it after the other token columns.
-// Earlier releases left such a column out. To keep their saved positions valid, it counts neither for the
-// hashes of bookmarks nor for the size of a section.
+// An optional column that is missing from the first documents is added later, by AddOptional. Earlier releases
+// dropped such a column. To keep their saved states valid, an added column is ignored in hashes and in the
+// size limits that decide which documents are packed together.
 
 // Optional returns the names of the token columns that a document of a packed stream may lack.
 func (s *Stream) Optional() []string {
@@ -32,7 +33,7 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name }); k >= 0 {
 		return s.isOptional(name) && len(r.columns[k].Data) == 0
 	}
-	// A window also omits a stored column if a file has another type in it. That must be an error, or fill
+	// The reader also omits a column whose type differs between files. That must remain an error, or fill
 	// values would silently replace real ones.
 	isOmitted := s.Transform == nil && slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
 	return s.isOptional(name) && !isOmitted
@@ -58,8 +59,13 @@ func (s *Stream) FindOptional(ctx context.Context, name string) error {
 // to have one value for each token. Each document with values votes on that, by comparing the two lengths.
 func (s *Stream) learnOptional(r *result) {
 	tokens := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == s.columns[0].Name })
+	if tokens < 0 {
+		return
+	}
 	for i, c := range s.describe(r) {
-		if tokens < 0 || len(c.Shape) == 0 || keep.Check(c) != nil || !s.isOptional(c.Name) || slices.Contains(s.TokenColumns(), c.Name) {
+		isNumericArray := len(c.Shape) > 0 && keep.Check(c) == nil
+		isNewOptional := s.isOptional(c.Name) && !slices.Contains(s.TokenColumns(), c.Name)
+		if !isNumericArray || !isNewOptional {
 			continue
 		}
 		votes := 0
@@ -69,7 +75,8 @@ func (s *Stream) learnOptional(r *result) {
 				votes += keep.LengthVote(n, length)
 			}
 		}
-		if votes > 0 || votes == 0 && slices.Contains(keep.TokenTypes, c.Name) {
+		winsTie := votes == 0 && slices.Contains(keep.TokenTypes, c.Name) // these are known to be per-token columns
+		if votes > 0 || winsTie {
 			s.AddOptional(c)
 		}
 	}

@@ -8,6 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
+// This file finds the origin of each document that a stream outputs: the file and row that it was made from. A
+// transform gets several rows per call and may return any number, so it must report the mapping with
+// SetInputs.
+
 // unknownInput replaces the index of an input row if the transform hasn't said which input made an output
 // row.
 const unknownInput = -1
@@ -33,7 +37,7 @@ func (c *TransformBatch) checkInputs(result []batch.Column) error {
 	return nil
 }
 
-// inputOf returns the index in origins of the row that has made a row of the result, or unknownInput.
+// inputOf returns the index in r.origins of the input row that produced an output row, or unknownInput.
 func (s *Stream) inputOf(r *result, row int) int {
 	switch {
 	case s.Transform == nil:
@@ -49,14 +53,13 @@ func (s *Stream) inputOf(r *result, row int) int {
 // Origins waits for a sample, and returns the file and row of each of its documents. If a document's input
 // is unknown, its origin lists all rows of that call of the transform as candidates.
 //
-// The function at makes the origin of a stored row. Its results are cached, so each call must pass an
-// equivalent function.
-func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, row int) batch.Origin) ([]batch.Origin, error) {
+// newOrigin builds the origin for a row of a file. Its results are cached, so each call must pass an equivalent function.
+func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file string, row int) batch.Origin) ([]batch.Origin, error) {
 	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
-	locate := func(o origin) batch.Origin { return at(s.files.Locate(o.file, o.row)) }
+	locate := func(o origin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
 	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
 	// that the processor can overlap the cache misses.
@@ -72,7 +75,7 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 			origins[i] = locate(origin{file: o.File, row: o.Row})
 			continue
 		}
-		origins[i] = at("", -1)
+		origins[i] = newOrigin("", -1)
 		origins[i].Candidates = p.locateAll(locate)
 	}
 	return origins, nil
@@ -81,7 +84,7 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 // locateAll returns the origins of all input rows of a result. It computes them once, for all of its
 // documents.
 func (r *result) locateAll(locate func(origin) batch.Origin) []batch.Origin {
-	r.locating.Do(func() {
+	r.locateOnce.Do(func() {
 		r.located = make([]batch.Origin, len(r.origins))
 		for i, o := range r.origins {
 			r.located[i] = locate(o)

@@ -11,6 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file packs tokenized documents into rows of a fixed length. It works on one section (a chunk of
+// documents) at a time: measure finds the lengths, group plans the rows, and pack applies the plan. Before
+// packing, each of the section's pieces is a document. Afterwards, a piece is the part of a document that lies
+// in one row.
+
 // Packing says how to pack the result of the transform.
 type Packing struct {
 	Length   int
@@ -27,7 +32,7 @@ type Packing struct {
 }
 
 // measure sets the length of each document of a section, and sums the tokens. A document that Packing.Drop
-// leaves out gets the length 0. The remainder of a document that was partly delivered before a change
+// omits gets the length 0. The remainder of a document that was partly delivered before a change
 // keeps the length that it has.
 //
 // measure fails if the columns of a document differ in length, or if its kept values can't be packed.
@@ -35,7 +40,9 @@ func (s *Stream) measure(sec *laneSection) error {
 	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
 		for _, c := range d.columns[1:s.tokenColumns()] {
-			if _, n := itemsOf(&c, d.row); n != length && (n > 0 || !s.isOptional(c.Name)) {
+			_, n := itemsOf(&c, d.row)
+			willBeFilled := n == 0 && s.isOptional(c.Name)
+			if n != length && !willBeFilled {
 				return fault.Optionf("pipeline: %s: column %q has %d values, but the document has %d tokens; "+
 					"provide one value per token, or remove the column; "+keep.FillAdvice,
 					s.documentName(d), c.Name, n, length)
@@ -56,9 +63,9 @@ func (s *Stream) measure(sec *laneSection) error {
 	return nil
 }
 
-// warnOfTooLong warns of the first document that is left out for its length.
+// warnOfTooLong warns about the first document that is left out for its length.
 func (s *Stream) warnOfTooLong(d piece, length int) {
-	s.warningOfTooLong.Do(func() {
+	s.tooLongWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: dropping documents that exceed the packed length of %d tokens; for example, "+
 			"%s has %d tokens", s.name, s.packing.Length, s.documentName(d), length))
 	})
@@ -98,7 +105,7 @@ func (s *Stream) documentName(d piece) string {
 	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(d.origins[0].file))
 }
 
-// itemsOf returns the first item of a row, and the number of its items. A single value is one item.
+// itemsOf returns the index of a row's first item in the column, and its number of items. A scalar is one item.
 func itemsOf(c *batch.Column, row int) (first, n int) {
 	switch {
 	case len(c.Shape) == 0:

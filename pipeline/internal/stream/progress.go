@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stall reports the progress of the lanes once a second while any reader waits for a row, so that a long
-// wait doesn't look like a hang.
+// stall reports a stream's progress once a second while any goroutine waits for one of its rows, so that a
+// long wait does not look like a hang.
 type stall struct {
 	source string
 	report func(p shards.Progress, over bool) // shards.Options.Stalled
@@ -19,7 +19,7 @@ type stall struct {
 	waiters  int
 	began    time.Time
 	timer    *time.Timer
-	reported bool
+	reported bool // whether the current wait has been reported
 }
 
 // begin records that a reader waits.

@@ -9,7 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file lets a run resume with a different number of lanes.
+// This file lets a run resume with a different number of lanes. A lane is one of a stream's independent
+// sequences of rows, and reads one group of files per pass. The unfinished work of a lane is described by a
+// jump (jump.go), which contains a list of stretches. A stretch is a range of files, possibly restricted to
+// selected rows.
 //
 // The new lanes can't just begin their own groups of files, because they would repeat the rows that the
 // old lanes have read in the current pass. So they first finish that pass, and any later one that an old
@@ -32,7 +35,7 @@ func (f fraction) cut(n int) (first, end int) {
 	return mulDiv(n, f.first, f.of), mulDiv(n, f.end, f.of)
 }
 
-// mulDiv returns a·b/d. The product may exceed an int, and the result must not.
+// mulDiv returns a*b/d without overflow in the product. The result must fit in an int.
 func mulDiv(a, b, d int) int {
 	high, low := bits.Mul64(uint64(a), uint64(b))
 	quotient, _ := bits.Div64(high, low, uint64(d))
@@ -53,19 +56,24 @@ func endOfPasses(old []jump) (pass int) {
 // redeal returns the jump that starts a new lane. old has the remaining work of each old lane, as a jump.
 func (o *order) redeal(old []jump, lane int) jump {
 	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: endOfPasses(old)}}}
-	// To keep the cuts at integers, an old lane has the width o.Lanes, and a new lane the width len(old).
-	first, end := lane*len(old), (lane+1)*len(old)
-	for number := first / o.Lanes; number*o.Lanes < end; number++ {
-		f := fraction{first: max(0, first-number*o.Lanes), end: min(o.Lanes, end-number*o.Lanes), of: o.Lanes}
-		j.skipped = j.skipped || old[number].skipped
-		// Only the new lane that takes the start of an old lane inherits its losses, so they are counted once.
+	// Lay the lanes out as in the diagram above. With these widths, both rows have the same total width.
+	oldWidth, newWidth := o.Lanes, len(old)
+	first, end := lane*newWidth, (lane+1)*newWidth
+	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
+		work := old[oldLane]
+		oldStart := oldLane * oldWidth
+		// f is the part of the old lane that the new lane overlaps.
+		f := fraction{first: max(0, first-oldStart), end: min(oldWidth, end-oldStart), of: oldWidth}
+		j.skipped = j.skipped || work.skipped
+		// Only one new lane inherits an old lane's count of dropped documents, so that they are counted once.
 		if f.first == 0 {
-			j.losses = j.losses.Plus(old[number].losses)
-			j.omitted = j.omitted.Plus(old[number].omitted)
+			j.losses = j.losses.Plus(work.losses)
+			j.omitted = j.omitted.Plus(work.omitted)
 		}
-		stretches := slices.Clone(old[number].Stretches)
-		for at := old[number].Next; at.Pass < j.Next.Pass; at = (bookmark.Position{Pass: at.Pass + 1}) {
-			s := o.stretchAt(bookmark.Backlog{}, len(old), number, at)
+		// The old lane still had to read its own stretches, and then the rest of each unfinished pass.
+		stretches := slices.Clone(work.Stretches)
+		for at := work.Next; at.Pass < j.Next.Pass; at = at.NextPass() {
+			s := o.stretchAt(bookmark.Backlog{}, len(old), oldLane, at)
 			s.From = bookmark.FileRow{File: at.File, Row: at.Row}
 			stretches = append(stretches, s)
 		}
@@ -82,15 +90,17 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	switch {
 	case s.From.File >= s.EndFile:
 		return nil
-	case f.end-f.first == f.of:
+	case f.end-f.first == f.of: // the fraction is the whole
 		return []bookmark.Stretch{s}
-	case s.Windows != nil:
+	case s.SelectsRows():
 		return partOfSelections(s, f)
 	}
 	// shareOfFile returns a stretch with a fraction of the rows that s has in one file.
 	shareOfFile := func(from bookmark.FileRow, f fraction) bookmark.Stretch {
 		part := s
-		part.From, part.EndFile = from, from.File+1
+		part.From = from
+		part.EndFile = from.File + 1
+		// s may already be limited to a share of the rows, so subdivide that share.
 		width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
 		first, end := f.cut(width)
 		part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
@@ -100,11 +110,12 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 		parts = append(parts, shareOfFile(s.From, f))
 		s.From = bookmark.FileRow{File: s.From.File + 1}
 	}
-	starts := o.startsAmong(s.Lanes, s.Lane, s.Pass)
+	starts := o.fileOffsets(s.Lanes, s.Lane, s.Pass)
 	s.EndFile = min(s.EndFile, len(starts)-1)
 	if s.From.File >= s.EndFile {
 		return parts
 	}
+	// Find the fraction's byte range within the unread files, and take the part of each file that it overlaps.
 	base := starts[s.From.File]
 	first, end := f.cut(int(starts[s.EndFile] - base))
 	for i := s.From.File; i < s.EndFile; i++ {
@@ -114,8 +125,10 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 			continue
 		}
 		part := shareOfFile(bookmark.FileRow{File: i}, inFile)
-		// The zero Share means all rows of a file. Consecutive whole files are merged into one stretch.
-		if last := len(parts) - 1; last >= 0 && parts[last].Share == (bookmark.Share{}) && part.Share == (bookmark.Share{}) {
+		// Merge consecutive whole files into one stretch.
+		last := len(parts) - 1
+		followsWholeFile := last >= 0 && parts[last].Share.IsAll()
+		if followsWholeFile && part.Share.IsAll() {
 			parts[last].EndFile = part.EndFile
 		} else {
 			parts = append(parts, part)
@@ -136,11 +149,12 @@ func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
 	if windows == nil {
 		return nil
 	}
-	s.From, s.Windows = windows[0].Start(), windows
+	s.From = windows[0].Start()
+	s.Windows = windows
 	return []bookmark.Stretch{s}
 }
 
-// partOfUnits returns a fraction of the pending documents and pieces of some units.
+// partOfUnits returns a fraction of the remaining output of partially delivered rows (see [bookmark.Unit]).
 func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 	size := 0
 	for _, u := range units {
@@ -157,13 +171,13 @@ func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 	return parts
 }
 
-// changeLanes replaces findChanges if the bookmarks were saved with another number of lanes. All lanes
-// must jump then, so it compares no sections.
+// changeLanes restarts this rank's lanes from bookmarks (saved positions) that were saved with a different
+// number of lanes. It collects the unfinished work of each old lane, and divides it among the new lanes.
 func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
 	st := c.start
 	marks := st.ByLane(o.EarlierLanes[st.Deal(st.Deals)])
-	estimateJump := s.estimating(ctx, o, marks)
-	isNearby := st.CanChange() != nil
+	estimateJump := s.jumpEstimator(ctx, o, marks)
+	isApproximate := st.CanChange() != nil
 	old := make([]jump, len(marks))
 	for lane, laneMarks := range marks {
 		if len(laneMarks) > 0 {
@@ -173,19 +187,21 @@ func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
 		if st.Coverage.Exact { // the lane has delivered nothing, so all its work remains
 			continue
 		}
-		isNearby = true
+		isApproximate = true
 		j, err := estimateJump(lane, 0)
 		if err != nil {
 			return err
 		}
-		old[lane] = *cmp.Or(j, new(jump))
+		if j != nil {
+			old[lane] = *j
+		}
 	}
 	jumps := make([]*jump, o.Lanes)
 	for lane := st.FirstLane; lane < st.EndLane; lane++ {
 		jumps[lane] = new(o.redeal(old, lane))
 	}
 	if s.applyJumps(o, c, jumps) {
-		s.warnOfChange(st, jumps, change{isNearby: isNearby})
+		s.warnOfChange(st, jumps, change{isApproximate: isApproximate})
 	}
 	return nil
 }

@@ -7,13 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file warns if some rows will repeat long before others are read. It changes no row.
+// This file warns if some rows will be repeated long before others are read. It does not affect the output.
 //
-// Files are dealt by their bytes, so only reading shows whether a filter or the sizes of rows make the
-// groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows that
-// another lane has delivered. Each production counts the rows of its current pass in a passCounter, and
-// groupYields compares these counts. A lane reads another group in each pass, so even a rank with one lane
-// can compare groups.
+// The files of a stream are divided into groups of about equal bytes. Each lane (an independent sequence of
+// rows) reads one group per pass, and then moves on to the next group. All lanes deliver rows at the same
+// rate. So if a group yields few rows, for example because of a filter, its lane moves on early, and repeats
+// rows that another lane has delivered.
+//
+// To detect this, each lane counts the rows of its current pass in a passCounter, and groupYields compares the counts.
 
 const (
 	// unevenCounts is the ratio between the rows of two groups that causes the warning. With 100 and 150 rows,
@@ -23,16 +24,16 @@ const (
 	unevenEstimates = 2
 	// significantRows is the least number of rows to compare. Smaller counts may differ by chance.
 	significantRows = 100
-	// typicalPart limits how far an estimate extrapolates: 1 MB that was read is taken as typical of at most 8
+	// maxExtrapolation limits how far an estimate extrapolates: 1 MB that was read is taken as typical of at most 8
 	// MB of the files.
-	typicalPart = 8
+	maxExtrapolation = 8
 )
 
 // groupYield is the number of rows that a group of files has given in one pass, so far.
 type groupYield struct {
 	stored int64 // the bytes of the group's files
 
-	rows  int     // the rows that the production has made in this pass
+	rows  int     // the rows that the read session has made in this pass
 	size  int64   // the decoded bytes that were read for them
 	share float64 // the fraction of the group that these rows represent, up to 1
 
@@ -40,28 +41,37 @@ type groupYield struct {
 	complete bool // whether the pass has ended, so that least is the exact count
 }
 
-// isFarBelow reports whether y gives far fewer rows per byte than another group. If y is complete, it
-// first compares the counts. It then compares estimates from the parts read so far, which must differ by
-// more.
+// isFarBelow reports whether y yields far fewer rows per byte than the other group.
 func (y groupYield) isFarBelow(other groupYield) bool {
-	if y.complete && other.least >= significantRows {
-		expected := float64(y.least) * float64(other.stored) / float64(y.stored)
-		if float64(other.least) >= unevenCounts*expected+significantRows/4 {
-			return true
-		}
-	}
-	if y.size == 0 || other.size == 0 || other.rows < significantRows/3 {
+	return y.countIsFarBelow(other) || y.estimateIsFarBelow(other)
+}
+
+// countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
+func (y groupYield) countIsFarBelow(other groupYield) bool {
+	if !y.complete || other.least < significantRows {
 		return false
 	}
-	low := float64(y.rows) / float64(y.size)
-	high := float64(other.rows) / float64(other.size)
-	if high*float64(y.size) < significantRows {
+	const noiseMargin = significantRows / 4
+	expected := float64(y.least) * float64(other.stored) / float64(y.stored) // other's rows at the rate of y
+	return float64(other.least) >= unevenCounts*expected+noiseMargin
+}
+
+// estimateIsFarBelow compares the rows per byte of both groups, as estimated from the parts read so far.
+func (y groupYield) estimateIsFarBelow(other groupYield) bool {
+	if y.size == 0 || other.size == 0 {
 		return false
 	}
-	mean := (y.share*low + other.share*high) / (y.share + other.share) // assume this rate for the unread part of each group
-	low = mean + y.share*(low-mean)
-	high = mean + other.share*(high-mean)
-	return high >= unevenEstimates*low
+	rate := float64(y.rows) / float64(y.size)
+	otherRate := float64(other.rows) / float64(other.size)
+	expected := otherRate * float64(y.size) // the rows of y at the rate of other
+	if other.rows < significantRows/3 || expected < significantRows {
+		return false
+	}
+	// To be conservative, assume that the unread part of each group has the mean rate.
+	mean := (y.share*rate + other.share*otherRate) / (y.share + other.share)
+	rate = mean + y.share*(rate-mean)
+	otherRate = mean + other.share*(otherRate-mean)
+	return otherRate >= unevenEstimates*rate
 }
 
 // groupYields compares the groups that the lanes of a rank have read.
@@ -91,76 +101,91 @@ func (all *groupYields) record(group int, y groupYield) bool {
 	return all.warned
 }
 
-// passCounter counts the rows of the pass that a production is in. The zero value has seen no
-// section.
+// passCounter counts the rows of a lane's current pass, one section (chunk of rows) at a time. The zero value
+// is ready to use.
 type passCounter struct {
 	groupYield
 	from      bookmark.Position // the position of the first counted section
 	before    int               // the rows of the lane before that section
-	starts    []int64           // see order.startsAmong
+	starts    []int64           // the cumulative sizes of the files of the pass
 	fromStart bool              // whether least counts from the start of the pass
 	recorded  int64             // the size at the last comparison
 }
 
-// count adds the next section of a production to its passCounter, and warns if the groups are uneven.
+// startPass resets the counter for the pass that sec belongs to. It first reports the previous pass, if any.
+func (l *lane) startPass(counter *passCounter, sec *laneSection) {
+	hasPreviousPass := counter.starts != nil
+	if hasPreviousPass {
+		counter.complete = counter.fromStart
+		l.compareGroups(counter)
+	}
+	starts := l.order.fileOffsets(l.order.Lanes, l.number, sec.Pass)
+	*counter = passCounter{from: sec.Position, before: sec.before, starts: starts, fromStart: hasPreviousPass}
+	counter.stored = starts[len(starts)-1]
+	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle.
+	if sec.Pass == 0 && !l.order.changed.Load() {
+		counter.fromStart = true
+		counter.before = 0
+	}
+}
+
+// count adds the lane's next section to counter, and warns if the groups are uneven.
 func (l *lane) count(counter *passCounter, sec *laneSection) {
-	if l.order.Lanes == 1 || sec.Stretch > 0 {
+	if l.order.Lanes == 1 || sec.InBacklog() {
 		return
 	}
-	if running := counter.starts != nil; !running || sec.Pass != counter.from.Pass {
-		if running {
-			counter.complete = counter.fromStart
-			l.compareGroups(counter)
-		}
-		*counter = passCounter{from: sec.Position, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.Pass)}
-		counter.stored = counter.starts[len(counter.starts)-1]
-		counter.fromStart = running
-		if sec.Pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
-			counter.fromStart = true
-			counter.before = 0
-		}
+	if counter.starts == nil || sec.Pass != counter.from.Pass {
+		l.startPass(counter, sec)
 	}
 	counter.rows += sec.rows()
 	counter.size += sec.size
 	counter.least = sec.end() - counter.before
-	opened := counter.starts[sec.until.File+1] - counter.starts[counter.from.File]
-	counter.share = float64(min(opened, typicalPart*counter.size)) / float64(counter.stored)
-	if counter.size > counter.recorded+counter.recorded/16 { // a comparison visits all groups, so wait until size has grown by a sixteenth
+	openedBytes := counter.starts[sec.until.File+1] - counter.starts[counter.from.File]
+	counter.share = float64(min(openedBytes, maxExtrapolation*counter.size)) / float64(counter.stored)
+	// A comparison visits all groups, so repeat it only after size has grown by a sixteenth.
+	if counter.size > counter.recorded+counter.recorded/16 {
 		l.compareGroups(counter)
 	}
 }
 
 func (l *lane) compareGroups(counter *passCounter) {
 	counter.recorded = counter.size
-	if l.order.groupYields.record((l.number+counter.from.Pass)%l.order.Lanes, counter.groupYield) {
+	group := (l.number + counter.from.Pass) % l.order.Lanes
+	if l.order.groupYields.record(group, counter.groupYield) {
 		l.stream.warnOfRepeats()
 	}
 }
 
-// CompareBookmarks warns if the bookmarks show that a lane has got through its files far sooner than
-// another. After a resume from the states of all ranks, they cover the lanes of the other ranks too.
+// CompareBookmarks runs the same check on the lanes' saved positions (bookmarks). After a resume from the
+// states of all ranks, this also covers the lanes that other ranks read.
 func (s *Stream) CompareBookmarks() {
 	o := s.order.Load()
 	var all groupYields
 	for _, l := range o.lanes {
 		l.mu.Lock()
-		mark, ok := l.marks.At(bookmark.Samples)
+		mark, ok := l.marks.At(bookmark.Samples) // the last bookmark
 		l.mu.Unlock()
-		if !ok || mark.Until == (bookmark.FileRow{}) || mark.Stretch > 0 || mark.Deal > 0 {
+		if !ok || !mark.HasWindowEnd() {
 			continue
 		}
-		starts := o.startsAmong(o.Lanes, l.number, mark.Pass)
+		if mark.InBacklog() || mark.Deal > 0 { // after such a change, row numbers no longer reflect the bytes read
+			continue
+		}
+		starts := o.fileOffsets(o.Lanes, l.number, mark.Pass)
 		if max(mark.File, mark.Until.File)+1 >= len(starts) {
 			continue
 		}
-		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
-		passed := int64(mark.Pass) * starts[len(starts)-1]
-		// They give a lower and an upper bound for the lane's rows per byte, which are recorded as two groups.
-		// Only the upper bound is marked complete, so the warning needs one lane's upper bound to be far below
-		// another's lower bound.
-		atLeast := groupYield{stored: passed + starts[mark.Until.File+1], least: mark.End()}
-		atMost := groupYield{stored: passed + starts[mark.File], least: mark.Before, complete: true}
-		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
+		// The bytes that the lane has read are only known to the nearest file, so compute a low and a high
+		// estimate of its yield, and record them under separate keys. Only a complete yield can count as too
+		// low. So a warning requires one lane's high estimate to be far below the estimate for another lane.
+		earlierPassBytes := int64(mark.Pass) * starts[len(starts)-1]
+		low := groupYield{stored: earlierPassBytes + starts[mark.Until.File+1], least: mark.End()}
+		high := groupYield{stored: earlierPassBytes + starts[mark.File], least: mark.Before, complete: true}
+		isUneven := all.record(2*l.number, low)
+		if !isUneven && high.stored > 0 {
+			isUneven = all.record(2*l.number+1, high)
+		}
+		if isUneven {
 			s.warnOfRepeats()
 			return
 		}

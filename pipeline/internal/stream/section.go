@@ -11,29 +11,37 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// laneSection is a section: a run of a lane's rows that are made, kept in memory and bookmarked together.
-// It is immutable once it is added to the lane.
+// This file builds sections. A stream is divided into independent sequences of rows, called lanes. A lane
+// loads and shuffles the rows of its files (stored rows) one window at a time. It passes them to the user's
+// transform, and a chunk of the output is a section.
+//
+// Two more terms matter only after a resume with a change, such as a new transform. A hole is a row number
+// that was used before the change, and must be skipped. A unit is a set of stored rows whose output was only
+// partially delivered; the rest of that output is pending.
+
+// laneSection is a section: consecutive rows of a lane that are produced, buffered and evicted together. It is
+// immutable once it is added to the lane.
 type laneSection struct {
 	bookmark.Position
-	before int              // the number of its first row in the lane
-	hash   int              // see Stream.hash
-	inputs int              // the number of stored rows that were read for it
-	size   int64            // their decoded bytes
-	file   string           // the file in which its window begins, for messages
-	until  bookmark.FileRow // the row after its last window
-	claims int              // its count in production.pending: 1, or 0 after lane.release
+	before       int              // the number of its first row in the lane
+	hash         int              // see Stream.hash
+	inputs       int              // the number of stored rows that were read for it
+	size         int64            // the decoded size of those rows, in bytes
+	file         string           // the file in which its window begins, for messages
+	until        bookmark.FileRow // the row after its last window
+	reservations int              // what the section adds to readSession.inFlight: 1, or 0 after lane.release
 
 	windows []sectionWindow
 	holes   bookmark.Runs   // the row numbers that it skips: see bookmark.Backlog.Holes
 	losses  bookmark.Losses // the documents that the lane has left out before it
 	leftOut int             // pending documents from before a change that the new transform hasn't made again
 
-	// These are set if it is packed.
-	tokens  int
-	tooLong int                               // the documents that were left out for their length
-	bytes   int                               // the size of its results
-	lacking int                               // how many more stored rows it needs to match the size of its first window
-	shuffle func(n int, purpose string) []int // window.shuffle of its first window
+	// The following fields are set only if the stream is packed.
+	tokens        int
+	tooLong       int                               // the documents that were left out for their length
+	bytes         int                               // the size of its results
+	missingInputs int                               // how many more stored rows it needs to match the size of its first window
+	shuffle       func(n int, purpose string) []int // window.shuffle of its first window
 
 	pieces []piece // the pieces of all rows, in order
 	ends   []int   // the index in pieces at which each packed row ends; nil if each piece is a row
@@ -60,8 +68,10 @@ func (sec *laneSection) rows() int {
 	return len(sec.pieces)
 }
 
+// end returns the row number that follows the section.
 func (sec *laneSection) end() int { return sec.before + sec.rows() + sec.holes.Size() }
 
+// ownLosses returns the counts of the documents that this section has dropped.
 func (sec *laneSection) ownLosses() bookmark.Losses {
 	return bookmark.Losses{LeftOut: sec.leftOut, TooLong: sec.tooLong}
 }
@@ -116,7 +126,14 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	if err != nil {
 		return nil, err
 	}
-	sec := &laneSection{Position: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: bookmark.EndOf(w.Spans), claims: 1}
+	sec := &laneSection{
+		Position:     w.start,
+		inputs:       end - first,
+		file:         s.files.Path(w.names[0]),
+		hash:         s.hash(results),
+		until:        bookmark.EndOf(w.Spans),
+		reservations: 1,
+	}
 	sec.Offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
 	sec.windows = []sectionWindow{{spans: w.Spans, taken: taken, later: w.picked.Slice(end, bookmark.Samples)}}
@@ -135,10 +152,11 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 		return sec, nil
 	}
 	sec.shuffle = w.shuffle
-	sec.lacking = w.Len() - sec.inputs
+	sec.missingInputs = w.Len() - sec.inputs
 	err = s.measure(sec)
+	// Include the number of dropped documents in the hash, so that a change of Packing.Drop is detected.
 	// Adding a multiple of RowKinds preserves the lowest two bits, which hold the kind of rows.
-	sec.hash = (sec.hash + bookmark.RowKinds*sec.tooLong) % (1 << 32) // so that a change of Packing.Drop shows
+	sec.hash = (sec.hash + bookmark.RowKinds*sec.tooLong) % (1 << 32)
 	return sec, err
 }
 
@@ -149,19 +167,22 @@ func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	pieces, missing := s.pendingOf(u, r)
 	sec.pieces = append(sec.pieces, pieces...)
 	sec.leftOut += missing
-	if u.Positions.Size() > 1 && missing > 1 && len(pieces) == 0 {
-		s.warningOfInputs.Do(func() {
+	hasSeveralInputs := u.Positions.Size() > 1
+	lostAllDocuments := missing > 1 && len(pieces) == 0
+	if hasSeveralInputs && lostAllDocuments {
+		s.inputsWarning.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed, "+
 				"and the documents that were already delivered cannot be traced to their input rows, "+
 				"so the remaining documents of the affected transform calls are skipped; to avoid this in the future, %s",
-				s.name, s.Name, namesItsInputs))
+				s.name, s.Name, reportInputsAdvice))
 		})
 	}
 }
 
 // transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.
 func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) ([]*result, error) {
-	results, errs := make([]*result, len(batches)), make([]error, len(batches))
+	results := make([]*result, len(batches))
+	errs := make([]error, len(batches))
 	workers := w.order.pace.Load().Workers
 	group, starting := errgroup.WithContext(ctx)
 	for i, rows := range batches {
@@ -180,7 +201,7 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 	}
 	_ = group.Wait() // errs has the errors
 	if err := cmp.Or(errs...); err != nil {
-		return nil, s.blameOmitted(w, err)
+		return nil, s.explainOmittedColumn(w, err)
 	}
 	return results, nil
 }

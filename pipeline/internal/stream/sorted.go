@@ -10,10 +10,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file detects files that are sorted by class, so that the user gets a warning. It changes no row.
+// This file detects files that are sorted by class, so that the user gets a warning. It does not affect the output.
 //
-// A stream shuffles only within a window. If its files are sorted by class, each window holds only a few
-// classes, and so does each batch. That harms training.
+// A stream shuffles only within a window of consecutive rows. If its files are sorted by class, each window
+// contains only a few classes, and so does each batch. That harms training.
 //
 // To detect this, probe reads some rows of a window, and builds a histogram for each column that has few
 // distinct values. The files count as sorted if a later window of the same pass has a very different
@@ -24,7 +24,7 @@ const (
 	probedRows       = 64   // how many evenly spaced rows probe reads from a window
 	minProbedRows    = 32   // a window with fewer rows isn't probed
 	maxClassBytes    = 64   // a longer value is not a class
-	minRowsPerClass  = 4    // on average. A column with more distinct values doesn't hold classes.
+	minRowsPerClass  = 4    // a column with fewer rows per distinct value does not contain classes
 	maxSortedOverlap = 0.25 // the files are sorted if two histograms have at most this fraction in common
 )
 
@@ -93,7 +93,10 @@ func (h histograms) sortedColumn(later histograms) (column string) {
 		for value, fraction := range histogram {
 			overlap += min(fraction, h[name][value])
 		}
-		if h[name] != nil && overlap <= maxSortedOverlap && (column == "" || name < column) {
+		if h[name] == nil || overlap > maxSortedOverlap {
+			continue
+		}
+		if column == "" || name < column {
 			column = name
 		}
 	}
@@ -124,11 +127,14 @@ func (s *Stream) WatchSorting(report func(column string)) {
 		return
 	}
 	s.sorting.report.Store(&report)
-	head, limit := s.Head(), s.windowLimit(s.length())
-	rows := min(limit.Rows, int(limit.Bytes*int64(head.Len())/max(1, head.Bytes())))
+	head := s.Head()
+	limit := s.windowLimit(s.length())
+	rowsWithinByteLimit := int(limit.Bytes * int64(head.Len()) / max(1, head.Bytes()))
+	rows := min(limit.Rows, rowsWithinByteLimit) // the rows in one window
 	if head.Len() < 2*rows {
 		return
 	}
+	// Compare the first window with the second and the last.
 	first := probe(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
 		s.sorting.notify(first.sortedColumn(probe(s.ctx, head, end-rows, end)))
@@ -138,7 +144,8 @@ func (s *Stream) WatchSorting(report func(column string)) {
 // watchSorting compares w with the first window that the caller probed in this pass. first holds the
 // histograms of that window, or is nil if there is none yet. The caller passes the result to the next call.
 func (s *Stream) watchSorting(ctx context.Context, first histograms, w *shards.Window) histograms {
-	if s.sorting.report.Load() == nil || first != nil && len(first) == 0 {
+	hasNoClassColumn := first != nil && len(first) == 0
+	if s.sorting.report.Load() == nil || hasNoClassColumn {
 		return first
 	}
 	now := probe(ctx, w.Table, 0, w.Len())

@@ -14,7 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// TransformBatch is the rows that one call of the transform gets.
+// This file calls the user's transform, and validates its output. The input rows come from a window, a chunk
+// of rows that are loaded and shuffled together. A foreign transform runs in another process, such as a Python
+// worker.
+
+// TransformBatch contains the input rows for one call of the transform.
 type TransformBatch struct {
 	*batch.Batch
 	stream  *Stream
@@ -52,11 +56,11 @@ type result struct {
 
 	provenance
 
-	unmoving sync.Once
-	unmoved  []batch.Column // see Stream.unmoved
+	storedOrderOnce sync.Once
+	storedOrder     []batch.Column // the columns in their stored order, cached for hashing
 
-	locating sync.Once
-	located  []batch.Origin // see locateAll
+	locateOnce sync.Once
+	located    []batch.Origin // the cached result of locateAll
 }
 
 func (r *result) rows() int {
@@ -88,7 +92,8 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		r, err := s.call(ctx, c)
 		bad, isBad := errors.AsType[*batch.SampleError](err)
-		if !isBad || ctx.Err() != nil || fault.IsPassing(err) {
+		canSkip := isBad && !fault.IsPassing(err) // a transient error is not the row's fault
+		if !canSkip || ctx.Err() != nil {
 			return r, err
 		}
 		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
@@ -137,7 +142,8 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 		}
 		r.inputs = c.inputs
 		r.leftOut = c.leftOut
-		r.columns, err = columns, callErr
+		r.columns = columns
+		err = callErr
 	}()
 	if err := <-failed; err != nil {
 		return nil, fmt.Errorf("pipeline: transform %s failed on rows of file %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
@@ -155,7 +161,7 @@ func checkColumns(columns []batch.Column) error {
 		if _, err := batch.NewLayout([]batch.Field{c.Field}, 0); err != nil {
 			return err
 		}
-		if !isWhole(c) {
+		if !isWellFormed(c) {
 			return fmt.Errorf("the data or offsets of column %q do not match its row count %d; "+
 				"create the column with batch.Values or batch.Ragged", c.Name, c.Rows)
 		}
@@ -180,41 +186,46 @@ func aligned(data []byte) []byte {
 	return clone
 }
 
-// isWhole reports whether the data and offsets of a column match its number of rows.
-func isWhole(c batch.Column) bool {
+// isWellFormed reports whether the data and offsets of a column match its number of rows.
+func isWellFormed(c batch.Column) bool {
 	if !c.Ragged() {
 		return c.Rows >= 0 && len(c.Data) == c.Rows*c.RowBytes()
 	}
 	if c.Rows < 0 || len(c.Offsets) != c.Rows+1 {
-		return c.Rows == 0 && len(c.Data) == 0
+		return c.Rows == 0 && len(c.Data) == 0 // only an empty column may omit its offsets
 	}
-	return c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
+	if c.Offsets[0] != 0 || !slices.IsSorted(c.Offsets) {
+		return false
+	}
+	return int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
 }
 
 // conform puts the columns of a result into the stream's order, so that later code can find them by index.
 // It fails if a required column is missing or has another type. An extra column is an error without
 // packing, and is dropped with packing.
 func (s *Stream) conform(r *result) error {
-	if r.rows() == 0 || s.Transform == nil && s.packing == nil {
+	isUnprocessed := s.Transform == nil && s.packing == nil
+	if r.rows() == 0 || isUnprocessed {
 		return nil
 	}
 	columns := make([]batch.Column, s.tokenColumns(), len(s.columns))
 	for i, want := range s.columns[:len(columns)] {
 		k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == want.Name })
+		mayBeOptional := s.packing != nil && i > 0 // column 0 contains the tokens
 		switch {
 		case k >= 0 && s.fits(r.columns[k].Field, want.Field):
 			columns[i] = r.columns[k]
-		case i > 0 && s.packing != nil && s.lacksOptional(r, want.Name):
+		case mayBeOptional && s.lacksOptional(r, want.Name):
 			columns[i] = batch.Column{Field: want.Field, Rows: r.rows(), Offsets: make([]int32, r.rows()+1)}
 		default:
-			return s.otherColumns(r)
+			return s.columnMismatchError(r)
 		}
-		if i >= len(columns)-s.added {
+		if i >= len(columns)-s.added { // the columns from AddOptional come last
 			r.addedBytes += len(columns[i].Data)
 		}
 	}
 	if s.packing == nil && len(r.columns) > len(columns) {
-		return s.otherColumns(r)
+		return s.columnMismatchError(r)
 	}
 	if s.keepsColumns() {
 		kept, err := s.keptColumns(r)
@@ -238,7 +249,10 @@ func (s *Stream) reportLeftOut(r *result) {
 	for _, c := range r.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
 		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // a list of bytes is probably text
-		if !isPacked && !isText && len(c.Shape) > 0 && len(c.Data) > 0 {
+		if isPacked || isText {
+			continue
+		}
+		if len(c.Shape) > 0 && len(c.Data) > 0 {
 			s.packing.LeftOut(c.Name)
 		}
 	}
@@ -251,11 +265,14 @@ func (s *Stream) fits(got, want batch.Field) bool {
 	}
 	// The types below Uint64 are those whose values all fit into an Int64.
 	widens := want.Type == batch.Int64 && got.Type < batch.Uint64
-	return (got.Type == want.Type || widens) && len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:])
+	if got.Type != want.Type && !widens {
+		return false
+	}
+	return len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:])
 }
 
-// otherColumns returns the error for a result whose columns differ from the first result's.
-func (s *Stream) otherColumns(r *result) error {
+// columnMismatchError returns the error for a result whose columns differ from the first result's.
+func (s *Stream) columnMismatchError(r *result) error {
 	var first, now []batch.Field
 	for _, c := range s.columns[:s.tokenColumns()] {
 		first = append(first, c.Field)
@@ -274,7 +291,8 @@ func (s *Stream) describe(r *result) (columns []shards.Column) {
 	stored := s.Head().Columns()
 	for _, c := range r.columns {
 		column := shards.Column{Field: c.Field, Kind: "number"}
-		if i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) }); i >= 0 && !s.Foreign {
+		i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) })
+		if i >= 0 && !s.Foreign {
 			column = stored[i]
 		}
 		columns = append(columns, column)

@@ -9,8 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// The bookmarks of earlier releases have no records. It is then unknown which documents of a lane's current
-// window were delivered, so a change leaves out the rest of that window.
+// This file resumes a changed stream from a state that was saved by v0.3.0 or earlier.
+//
+// Each lane (one of a stream's independent sequences of rows) shuffles one window of input rows at a time. Its
+// saved positions, called bookmarks, normally include a record of which rows of the window were delivered.
+// Older bookmarks have no record. To avoid repeating documents, the lane then jumps to the start of the next
+// window.
 
 // jumpWithoutRecords returns the jump of a lane whose bookmarks have no records, or that has no bookmarks.
 func (l *lane) jumpWithoutRecords(ctx context.Context, st bookmark.Start, marks bookmark.List) (jump, error) {
@@ -26,29 +30,30 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached
 	if !ok && len(marks) > 0 { // no row was delivered since a jump
 		return marks[0].Position, nil
 	}
-	if !ok {
+	if !ok { // there are no bookmarks, so assume that the lane is in its first window
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.length(), 0)
 	}
 	if last.IsJump() {
 		return last.Position, nil
 	}
-	// A bookmark in the short form lacks the end of its window, so that window is read again.
-	//
-	// Such a cursor may also have delivered rows beyond its only bookmark, and their windows must be skipped
-	// as well. With packing, their number is estimated from the size of the bookmarked section, plus a margin
-	// of a quarter.
-	windows, needed := 0, 0
-	if beyond := reached - last.End(); beyond > 0 && last.Length > 0 {
-		windows = 1 + beyond*5/4/last.Rows
-	} else if beyond > 0 {
-		needed = last.Offset + 1024 // an unpacked window has many sections
+	// The lane may have delivered rows beyond its last bookmark. Their windows must be skipped as well.
+	rowsBeyond := reached - last.End()
+	isPacked := last.Length > 0
+	extraWindows, minRows := 0, 0
+	if rowsBeyond > 0 && isPacked {
+		// Assume that each window yields as many rows as the bookmarked one, and add a margin of 25%.
+		extraWindows = 1 + rowsBeyond*5/4/last.Rows
+	} else if rowsBeyond > 0 {
+		// Without packing, those rows are in the same window, unless the bookmark is close to its end.
+		minRows = last.Offset + 1024
 	}
 	next := bookmark.Position{Pass: last.Pass, File: last.Until.File, Row: last.Until.Row}
 	var err error
-	if last.Until == (bookmark.FileRow{}) || needed > 0 {
-		next, err = l.skipWindow(ctx, last.Position, last.Length, needed)
+	// Read the bookmarked window again if its end is unknown, or if its size must be checked.
+	if !last.HasWindowEnd() || minRows > 0 {
+		next, err = l.skipWindow(ctx, last.Position, last.Length, minRows)
 	}
-	for ; windows > 0 && err == nil; windows-- {
+	for ; extraWindows > 0 && err == nil; extraWindows-- {
 		next, err = l.skipWindow(ctx, next, last.Length, 0)
 	}
 	return next, err
@@ -56,11 +61,14 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached
 
 // skipWindow reads the window that begins at a position, and returns the position after it. length
 // is the packed length before the change, on which the size of the window depends. If the window
-// has fewer rows than needed, skipWindow skips the next one too.
-func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, length, needed int) (bookmark.Position, error) {
-	for lastPass := from.Pass + l.order.Lanes; from.Pass <= lastPass; from = (bookmark.Position{Pass: from.Pass + 1}) {
+// has fewer than minRows rows, skipWindow skips the next one too.
+func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, length, minRows int) (bookmark.Position, error) {
+	// If no rows are left in this pass over the lane's files, try the next, until every file has been tried.
+	lastPass := from.Pass + l.order.Lanes
+	for ; from.Pass <= lastPass; from = from.NextPass() {
 		files := l.order.filesOf(l.number, from.Pass)
-		scanner := l.stream.files.Scan(ctx, files[min(from.File, len(files)):], from.Row, l.stream.windowLimit(length))
+		unread := files[min(from.File, len(files)):]
+		scanner := l.stream.files.Scan(ctx, unread, from.Row, l.stream.windowLimit(length))
 		read, err := scanner.Next()
 		scanner.Close()
 		switch {
@@ -71,11 +79,12 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, length, n
 		case err != nil:
 			return from, err
 		}
-		countFrom(read, from.File)
-		until, rows := bookmark.EndOf(read.Spans), read.Len()
+		shiftFileIndexes(read, from.File)
+		until := bookmark.EndOf(read.Spans)
+		rows := read.Len()
 		_ = read.Close() // it was only read
 		next := bookmark.Position{Pass: from.Pass, File: until.File, Row: until.Row}
-		if rows < needed {
+		if rows < minRows {
 			return l.skipWindow(ctx, next, length, 0)
 		}
 		return next, nil

@@ -15,12 +15,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// window is a run of stored rows that are held in one table and shuffled together. It has a span for each
-// of its files. A row has three numbers: its row in its file, its row in the table, and its position in
-// the shuffled order. That position is a plain index, unlike a [bookmark.Position].
+// window is a shuffle window: consecutive rows of the files that are loaded into one table and shuffled
+// together. The rows that come from one file form a span. A row can be identified in three ways:
 //
-// The lane's share is normally all rows. It is smaller only after the number of lanes has changed, while
-// several lanes divide one file: see redeal.go.
+//   - by its row number in its file,
+//   - by its row number in the table,
+//   - by its position, which is its index in the shuffled order.
+//
+// A window is read by one lane (one of a stream's independent sequences of rows), and is transformed in chunks
+// called sections. The lane normally uses all rows. After a resume with a change, it may use only its share of
+// a file that several lanes divide, or only a selection of rows that were not delivered before.
 type window struct {
 	*shards.Window
 	order *order
@@ -31,8 +35,8 @@ type window struct {
 	positions []int32 // the inverse of rows: the position of each row of the table
 
 	picked bookmark.Runs // the positions that the lane takes: all, unless it has a selection
-	// partial has the units that were partly delivered before a change. The window's first section finishes
-	// them.
+	// partial lists the rows whose output was partially delivered before a change. The window's first section
+	// delivers the rest.
 	partial []bookmark.Unit
 
 	// These have an element for each span.
@@ -54,8 +58,11 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, laneShar
 		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, strings.TrimPrefix(files[span.File], o.Folder)))
 	}
 	w.rows = w.shuffle(end, "window")
-	if laneShare != (bookmark.Share{}) {
-		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !laneShare.Has(int(w.counterOf(w.locate(row)) >> 32)) })
+	if !laneShare.IsAll() {
+		w.rows = slices.DeleteFunc(w.rows, func(row int) bool {
+			randomNumber := int(w.randomState(w.locate(row)) >> 32)
+			return !laneShare.Has(randomNumber)
+		})
 	}
 	w.positions = make([]int32, end)
 	for position, row := range w.rows {
@@ -65,13 +72,15 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, laneShar
 	return w
 }
 
-// pick restricts a window to the pending rows that a stretch of the backlog selects.
+// pick restricts the window to the undelivered rows that current.Windows selects.
 //
-// Usually, one selection has exactly the spans of w, and its positions apply directly. If a file has
-// changed, the windows may have other boundaries, and so another shuffle. pick then recomputes the order
-// of each old window that overlaps w, and translates its positions through their files and rows.
+// Usually, one selection has exactly the spans of w, and its positions apply directly. If a file has changed,
+// the windows may have different boundaries, and thus a different shuffle. pick then recomputes the shuffle of
+// each old window that overlaps w, and maps each old position to a row of a file, and that row to its new
+// position.
 func (w *window) pick(current bookmark.Stretch, files []string) {
-	if i := slices.IndexFunc(current.Windows, func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }); i >= 0 {
+	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
+	if i := slices.IndexFunc(current.Windows, hasSameSpans); i >= 0 {
 		w.picked = current.Windows[i].Whole.Within(0, len(w.rows))
 		w.partial = current.Windows[i].Partial
 		return
@@ -83,7 +92,8 @@ func (w *window) pick(current bookmark.Stretch, files []string) {
 	}
 	start := bookmark.FileRow{File: w.start.File, Row: w.start.Row}
 	for _, old := range current.Windows {
-		if old.End().Compare(start) <= 0 || old.Start().Compare(bookmark.EndOf(w.Spans)) >= 0 || old.End().File >= len(files) {
+		overlaps := old.End().Compare(start) > 0 && old.Start().Compare(bookmark.EndOf(w.Spans)) < 0
+		if !overlaps || old.End().File >= len(files) {
 			continue
 		}
 		oldWindow := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, current.Pass, current.Share)
@@ -113,7 +123,7 @@ func (w *window) fileRowAt(position int) bookmark.FileRow {
 
 // rowsAt returns the rows of the table at some positions.
 func (w *window) rowsAt(positions bookmark.Runs) []int {
-	if len(positions) == 1 {
+	if len(positions) == 1 { // a single range needs no copy
 		return w.rows[positions[0].First:positions[0].End]
 	}
 	var rows []int
@@ -137,21 +147,23 @@ type origin struct {
 	position int // the row's index in its shuffled window
 }
 
+// originOf returns the origin of a row of the table.
 func (w *window) originOf(row int) origin {
 	span, inFile := w.locate(row)
-	return origin{file: w.names[span], row: inFile, seed: scramble(w.counterOf(span, inFile)), position: int(w.positions[row])}
+	return origin{file: w.names[span], row: inFile, seed: scramble(w.randomState(span, inFile)), position: int(w.positions[row])}
 }
 
 // locate returns the span that has a row of the table, and the number of the row in its file.
 func (w *window) locate(row int) (span, inFile int) {
 	span, _ = slices.BinarySearch(w.ends, row+1)
-	return span, w.Spans[span].Row + w.Spans[span].Rows - (w.ends[span] - row)
+	spanStart := w.ends[span] - w.Spans[span].Rows
+	return span, w.Spans[span].Row + row - spanStart
 }
 
-// counterOf returns the state of the random generator SplitMix64 for a row of a span's file. It has two
+// randomState returns the state of the random generator SplitMix64 for a row of a span's file. It has two
 // uses: scramble turns it into the row's seed, and its top 32 bits assign the row to a share. The states of
 // consecutive rows spread very evenly, so a share of one half gets close to half of any run of rows.
-func (w *window) counterOf(span, inFile int) uint64 {
+func (w *window) randomState(span, inFile int) uint64 {
 	return w.seeds[span] + uint64(inFile)*0x9e3779b97f4a7c15
 }
 
@@ -166,17 +178,17 @@ func scramble(x uint64) uint64 {
 // 256 KiB at most. A transform without packing, or with kept columns, gets fewer rows, because its results
 // may be far larger than its input, as decoded images are.
 func (s *Stream) transformBatchRows(w *window) int {
-	most := 256
+	maxRows := 256
 	if s.Transform != nil && s.packing == nil {
-		most = 32
+		maxRows = 32
 	}
 	if s.keepsColumns() {
-		most = 4
+		maxRows = 4
 	}
-	fit := (256 << 10) * int64(len(w.positions)) / max(1, w.Size)
-	// fit is the number of average rows in 256 KiB. The shift rounds it down to a power of two: 100 becomes
-	// 64.
-	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
+	const maxBytes = 256 << 10
+	rowsThatFit := max(1, maxBytes*int64(len(w.positions))/max(1, w.Size))
+	powerOfTwo := 1 << (bits.Len64(uint64(rowsThatFit)) - 1) // rounds down: 100 becomes 64
+	return min(maxRows, powerOfTwo)
 }
 
 // sectionRows returns how many stored rows of a window go into one call of makeSection. A packed section
@@ -188,7 +200,7 @@ func (s *Stream) sectionRows(w *window) int {
 	return s.transformBatchRows(w)
 }
 
-// readComplete returns a batch with some rows of a window. It leaves out incomplete rows, such as a
+// readComplete returns a batch with some rows of a window. It omits incomplete rows, such as a
 // sample of a tar archive that lacks a member, as far as Options.SkipBad allows.
 func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
@@ -198,7 +210,7 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 		if !ok {
 			return b, err
 		}
-		from := w.originOf(bad.Sample) // its number means nothing outside the window
+		from := w.originOf(bad.Sample) // report the file and row, since bad.Sample is only a row of the table
 		if !errors.Is(bad, fault.ErrIncomplete) {
 			return nil, fmt.Errorf("pipeline: %s: %w", s.rowName(from), bad.Err)
 		}
@@ -237,7 +249,7 @@ func (s *Stream) rowName(o origin) string {
 }
 
 // locateRow returns the file that has a row, without secrets, and the number of the row there. In a
-// folder of images, o.file is only the first of several files that are read together.
+// directory of images, o.file is only the first of several files that are read together.
 func (s *Stream) locateRow(o origin) (file string, row int) {
 	first := s.files.Path(o.file)
 	if file, row := s.files.Locate(o.file, o.row); redact.Path(file) != first {

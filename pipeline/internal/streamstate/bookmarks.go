@@ -10,33 +10,37 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
+// This file formats and parses sampler.Cursor.Bookmarks, the rank-specific part of a saved state. It is a list
+// of space-separated words. Most are bookmarks: the positions in the files of the rank's lanes, which are the
+// independent sequences of rows that a stream is divided into.
+
 // Bookmark is a lane's bookmark, with the ID of its source.
 type Bookmark struct {
 	ID int
 	bookmark.Bookmark
 }
 
-// Bookmarks is the parsed form of sampler.Cursor.Bookmarks, without the counts.
+// Bookmarks is the parsed form of sampler.Cursor.Bookmarks, without the row and token counts of package tally.
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	// Allowed has the IDs of those that may have changed in lanes that the rank hasn't checked. Only earlier
-	// releases begin this note.
+	// Allowed has the IDs of the sources that may have changed in lanes that the rank has not checked. Such
+	// entries originate only in earlier releases, and are carried forward.
 	Allowed []int
-	// OwnOnly says that a rank continues from its own cursor in a new process. Python adds the word
-	// for that, and doesn't save it.
+	// OwnOnly means that a rank resumes from its own cursor in a new reader process. Python requests this by
+	// adding ownWord, which is never saved.
 	OwnOnly bool
 }
 
 // The words that aren't bookmarks. Package tally parses those that begin with countPrefix.
 const (
-	changedWord = "changed" // follows an ID
-	allowedWord = "allowed" // likewise
+	changedWord = "changed" // stored as "ID:changed"
+	allowedWord = "allowed" // stored as "ID:allowed"
 	ownWord     = "own"
 	countPrefix = "#"
 )
 
-// String returns the stored form, which leaves out OwnOnly. Each word is the ID of a source, a colon, and
+// String returns the stored form, which omits OwnOnly. Each word is the ID of a source, a colon, and
 // a bookmark, "changed" or "allowed".
 func (b Bookmarks) String() string {
 	var words []string
@@ -52,22 +56,24 @@ func (b Bookmarks) String() string {
 	return strings.Join(words, " ")
 }
 
-// stateBytes is the most that a rank's cursor should have. It leaves room below 64 KB for the rest of a state.
+// stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
 const stateBytes = 60_000
 
-// spareBytes of these aren't used for the last form of bookmarks, which adds least. After a change, a cursor
-// needs room for a backlog as large as the records were, and for new records.
+// spareBytes is the part of stateBytes that may not be spent on the highest level of detail, which helps
+// least. It is reserved because a cursor grows after the stream changes: it must then also list the leftover
+// rows.
 const spareBytes = 36_000
 
-// Choice is a bookmark that a cursor can store in several forms, with the ID of its source.
+// Choice is a bookmark in several levels of detail, with the ID of its source.
 type Choice struct {
 	ID int
 	bookmark.Forms
 }
 
-// Choose adds some bookmarks in as much detail as stateBytes allows. other is the size of the cursor without
-// b. All bookmarks get their second form before any gets its third, and so on, and the cheapest come first.
-func (b *Bookmarks) Choose(choices []Choice, other int) {
+// Choose adds bookmarks to b, in as much detail as stateBytes allows. otherBytes is the size of the cursor
+// without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
+// first.
+func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	const wordBytes = len("999: ")
 	size := func(mark *bookmark.Bookmark) int {
 		if mark == nil {
@@ -75,11 +81,12 @@ func (b *Bookmarks) Choose(choices []Choice, other int) {
 		}
 		return mark.Size() + wordBytes
 	}
-	free := stateBytes - other - len(b.String())
+	free := stateBytes - otherBytes - len(b.String())
 	chosen := make([]*bookmark.Bookmark, len(choices))
 	order := make([]int, len(choices))
 	for i, c := range choices {
-		chosen[i], order[i] = c.Forms[0], i
+		chosen[i] = c.Forms[0]
+		order[i] = i
 		free -= size(chosen[i])
 	}
 	costs := make([]int, len(choices))
@@ -105,7 +112,7 @@ func (b *Bookmarks) Choose(choices []Choice, other int) {
 	}
 }
 
-// AreRecent reports whether some bookmark is from a release that can go on with other lanes.
+// AreRecent reports whether any bookmark was saved by a release that supports changing the number of lanes.
 func (b Bookmarks) AreRecent() bool {
 	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
 }
@@ -120,7 +127,7 @@ func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 	return marks
 }
 
-// Bookmarks undoes Bookmarks.String for a cursor with this state.
+// Bookmarks parses the output of Bookmarks.String, and validates it against the state's sources.
 func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	for word := range strings.FieldsSeq(text) {
 		b.OwnOnly = b.OwnOnly || word == ownWord
@@ -130,7 +137,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		source, rest, _ := strings.Cut(word, ":")
 		id, err := strconv.Atoi(source)
 		if err != nil || id < 0 || id >= len(s.Sources) {
-			return b, noLane(word)
+			return b, unknownLaneError(word)
 		}
 		if rest == changedWord {
 			b.Changed = append(b.Changed, id)
@@ -144,8 +151,10 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		if err != nil {
 			return b, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
-		if lanes := s.Sources[id].AllLanes(); mark.Deal >= len(lanes) || mark.Lane >= lanes[mark.Deal] {
-			return b, noLane(word)
+		// The number of lanes may have changed during the run. mark.Deal says which number applies.
+		laneCounts := s.Sources[id].AllLanes()
+		if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
+			return b, unknownLaneError(word)
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
@@ -157,6 +166,6 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	return b, nil
 }
 
-func noLane(word string) error {
+func unknownLaneError(word string) error {
 	return fmt.Errorf("sampler: the saved state is corrupt: bookmark %.80q refers to an unknown source or stream lane", word)
 }

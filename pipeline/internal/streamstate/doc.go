@@ -1,6 +1,9 @@
 // Package streamstate records what a resume needs beyond the options in a run with streams, and
-// decides whether such a run may go on with the data that a pipeline has now. Package stream
-// explains lanes, slots and bookmarks.
+// decides whether such a run may resume with the current data.
+//
+// A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into
+// slots, which take their rows from the lanes. A bookmark is a lane's position in its files. Package stream
+// has the details.
 //
 // # What a cursor holds
 //
@@ -13,7 +16,7 @@
 //     divisor of the global batch up to 64: see chooseSlots. Only an explicit number of lanes changes
 //     them later, with a stage that splits the slots and restarts the stream.
 //   - Every source that the run has had, with the settings that must stay the same (sources.go). A
-//     source's index is its ID, which selects its seed. Counted data sets may be mixed with the
+//     source's index is its ID, which selects its seed. Counted datasets may be mixed with the
 //     streams.
 //   - For each stream, a fingerprint of the names and sizes of its files (listing.go). It is small
 //     for any number of files, and can still name a few that were lost or replaced.
@@ -27,19 +30,19 @@
 // # Resuming
 //
 // pipeline.Pipeline.Resume leaves the work to resumeStreams (pipeline/resume.go), which calls
-// [Parse] and then [State.Continue] (resume.go). Continue finds the ID of each present source,
+// [Parse] and then [State.Continue] (resume.go). Continue finds the ID of each current source,
 // checks its settings and files, and appends a stage if necessary. It lists the changes, which the
-// pipeline refuses without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
+// pipeline rejects without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
 // method Deal brings in the rank and the number of ranks. From the stages and the step, that
 // computes how many rows each lane has given. The pipeline hands these numbers and the bookmarks to
 // each stream as a bookmark.Start (pipeline/streamplan.go).
 //
-// Another number of ranks needs no stage. Other weights, sources or lengths do. So does a global
-// batch that is no multiple of the slots or doesn't divide the position, but that isn't a change
-// that the user has to allow.
+// A different world size needs no new stage. Different weights, sources or epoch lengths do. So does a global
+// batch size that is not a multiple of the number of slots, or that does not divide the position, but this
+// does not require Config.AllowChanges.
 //
 // For example, a stream with epochs of 40 rows begins at a global batch of 4, and gets 4 slots.
-// After 3 steps it is at position 12. At a global batch of 12, it goes on with step 1 and the same
+// After 3 steps it is at position 12. At a global batch of 12, it continues with step 1 and the same
 // State. At a global batch of 6, the slots must take turns in giving two rows, so the stages
 // become:
 //
@@ -50,12 +53,12 @@
 //
 // Package runstate has the same job for runs without a stream, and a run can't switch between the
 // two. Both have sources with IDs and a list of stages, and this package uses runstate to order
-// counted data sets, to parse facts and to describe changed weights. They differ because rows that
+// counted datasets, to parse facts and to describe changed weights. They differ because rows that
 // nobody has counted can't be found by arithmetic alone:
 //
 //   - runstate stores JSON only if it must, and its cursors are the same on all ranks. Here the
 //     JSON is always stored, and each rank adds its bookmarks.
-//   - runstate lets a source grow. Here new files are refused, since they would change the deal of
+//   - runstate lets a source grow. Here new files are rejected, since they would change the deal of
 //     the files to the lanes.
 //   - runstate needs a new global batch to divide the position. Here any global batch works at any
 //     step.
@@ -63,8 +66,7 @@
 //     found by its files or its path: see matchSources.
 //   - In runstate, a position before the last stage reads what a new run would. Here it is an
 //     error.
-//   - For counted rows, an epoch has ended once only rows are left that DropLast or the tail drop
-//     (positionOf in pipeline/resume.go). Here the next epoch continues with the next unread row, so
-//     DropLast shortens the stage's epochs instead, and State.position only compares the step with
-//     that length.
+//   - In runstate, the rows that DropLast or the tail drop at the end of an epoch are skipped (see
+//     positionOf in pipeline/resume.go). Here the next epoch continues with the next unread row, so
+//     DropLast shortens the stage's epochs instead.
 package streamstate

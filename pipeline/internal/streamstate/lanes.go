@@ -10,19 +10,22 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file chooses the numbers of lanes and slots. A lane is one of the independent sequences of rows that a
+// stream is divided into. A slot is a fixed part of the global batch, which takes its rows from the lanes.
+
 // Each lane keeps a file open and a few windows in memory, and the first batch waits for a window
 // of each. More lanes shuffle better, and let more ranks read their own files. The choice must not
 // depend on the number of ranks, or the rows would.
 const (
-	usualLanes   = 64  // the limit for one stream: see mostLanes
+	usualLanes   = 64  // the limit for one stream: see laneLimit
 	mixtureLanes = 256 // the streams of a mixture share this limit by their weights
 	fewLanes     = 8   // the limit for a stream with a small weight
 )
 
-// mostLanes returns the limit for the lanes of one stream. A rank has few packed rows in a batch,
+// laneLimit returns the limit for the lanes of one stream. A rank has few packed rows in a batch,
 // so a large global batch of them means many ranks, and these need more lanes.
-func (d Data) mostLanes() int {
-	if d.Set.Keeps() { // each lane may hold hundreds of megabytes
+func (d Data) laneLimit() int {
+	if d.Set.Keeps() { // with Packing.Keep, each lane may buffer hundreds of megabytes of images
 		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
 	}
 	if d.Set.Packed() {
@@ -31,7 +34,7 @@ func (d Data) mostLanes() int {
 	return usualLanes
 }
 
-// lanes returns the number of lanes for a stream that begins.
+// lanes returns the number of lanes for a stream that is new to the run.
 func (d Data) lanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
@@ -44,56 +47,69 @@ func (d Data) lanes(source view.Source, slots int) int {
 	for _, other := range d.Sources() {
 		weights += other.Weight
 	}
-	share := max(fewLanes, d.mostLanes()*mixtureLanes/usualLanes*source.Weight/weights)
-	return stream.ChooseLanes(s.Files(), slots, min(d.mostLanes(), share))
+	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // grows and shrinks with the per-stream limit
+	share := max(fewLanes, mixtureLimit*source.Weight/weights)
+	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
 
-// keepLanes gives a saved stream the lanes that its options ask for, or warns that it keeps its own.
-func (n *Next) keepLanes(d Data, component Component) {
-	saved, asked := &n.Sources[component.ID], component.Stream().Lanes
+// updateLanes applies an explicit number of lanes to a resumed stream. If the number cannot be changed now, it
+// warns and keeps the saved number.
+func (n *Next) updateLanes(d Data, component Component) {
+	saved := &n.Sources[component.ID]
+	asked := component.Stream().Lanes
 	lanes := min(asked, len(component.Files))
 	if lanes == 0 || lanes == saved.Lanes {
 		return
 	}
-	if cure := d.KeepsLanes(component.ID); cure != "" {
+	if advice := d.KeepsLanes(component.ID); advice != "" {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
-			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, cure))
+			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
 		return
 	}
-	saved.EarlierLanes, saved.Lanes = saved.AllLanes(), lanes
+	saved.EarlierLanes = saved.AllLanes()
+	saved.Lanes = lanes
 	n.restarts = append(n.restarts, component.ID)
 }
 
-// renumber sets Split and Restarts of the next stage. known is the number of sources that the saved run has.
+// renumber adapts the run's next stage to changed numbers of lanes. It sets next.Split, the factor by which
+// the number of slots grows, and next.Restarts, the streams whose row numbering starts over. savedSources is
+// the number of sources in the saved state.
 //
-// A rank reads all lanes of its slots, so more lanes help only if there are slots for them. The slots are
-// therefore split until the new lanes divide them, or else until each row of the global batch has one.
-func (n *Next) renumber(d Data, next *sampler.EndlessStage, known int) {
-	suits := func(slots int) bool {
+// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. renumber picks the
+// smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
+func (n *Next) renumber(d Data, next *sampler.EndlessStage, savedSources int) {
+	dividedBatch := d.Global%n.Slots == 0
+	isSuitable := func(slots int) bool {
+		if dividedBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
+			return false
+		}
 		isUneven := func(id int) bool { return slots%n.Sources[id].Lanes != 0 }
-		return !slices.ContainsFunc(n.restarts, isUneven) && (d.Global%slots == 0 || d.Global%n.Slots != 0)
+		return !slices.ContainsFunc(n.restarts, isUneven)
 	}
-	parts := 1
-	for parts < d.Global/n.Slots && !suits(n.Slots*parts) {
-		parts++
+	factor := 1
+	for factor < d.Global/n.Slots && !isSuitable(n.Slots*factor) {
+		factor++
 	}
-	if parts > 1 {
-		next.Split = parts
+	if factor > 1 {
+		next.Split = factor
 	}
 	next.Restarts = n.restarts
-	for id := known; id < len(n.Sources) && n.Slots*parts > n.firstSlots(); id++ {
-		if n.Sources[id].Lanes > 0 { // a new stream gets the present slots
-			next.Restarts = append(next.Restarts, id)
+	if n.Slots*factor > n.firstSlots() {
+		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
+		for id := savedSources; id < len(n.Sources); id++ {
+			if n.Sources[id].Lanes > 0 {
+				next.Restarts = append(next.Restarts, id)
+			}
 		}
 	}
 	slices.Sort(next.Restarts)
 }
 
-// chooseSlots returns State.Slots: the largest divisor of the global batch up to mostLanes, or 1
+// chooseSlots returns State.Slots: the largest divisor of the global batch up to laneLimit, or 1
 // for the order "sequential". If the lanes of some stream don't divide that number, each row of the
 // global batch is a slot instead.
 func chooseSlots(d Data) int {
-	slots := min(d.Global, d.mostLanes())
+	slots := min(d.Global, d.laneLimit())
 	if d.Order == "sequential" {
 		slots = 1
 	}

@@ -12,19 +12,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// listing is a fingerprint of the names and sizes of any number of files. It is an invertible
-// Bloom table (Goodrich and Mitzenmacher, 2011): each file belongs to three cells, and a cell is the
-// XOR of the records of its files. The difference of two listings names the files that only one of
-// them has, even those that are gone, if they are fewer than about half the cells.
+// listing is a fixed-size fingerprint of the names and sizes of a stream's files. A saved state contains it,
+// so that a resumed run can tell which files were added, removed or resized.
+//
+// It is an invertible Bloom lookup table (Goodrich and Mitzenmacher, 2011). Each file is encoded as a record
+// and hashed to three cells, and a cell is the XOR of its records. In the XOR of two listings, the common
+// files cancel out. The remaining files can be recovered if there are fewer of them than about half the number
+// of cells.
 type listing struct {
-	// Folder is the one that all files had in common. Records have the names without it, so that a
-	// run may name the same files from another root.
+	// Folder is the common directory of all files. Records contain names relative to it, so the data can be moved.
 	Folder string   `json:"folder,omitempty"`
 	Files  int      `json:"files"`
 	Cells  [][]byte `json:"cells"`
 }
 
-// A record has a checksum in 4 bytes, the size in 8, and then the name.
+// recordHead is the size of a record before the file name: a 4-byte checksum and the 8-byte file size.
 const recordHead = 12
 
 func record(f shards.StreamFile) []byte {
@@ -33,15 +35,20 @@ func record(f shards.StreamFile) []byte {
 	return append(head, f.Name...)
 }
 
-// cellsFor returns the number of cells for one of so many sources. A cell takes about 50 bytes.
+// cellsFor returns the number of cells per listing in a run with the given number of sources. A cell takes
+// about 50 bytes. With many sources, a listing gets a single cell, which can still detect a change.
 func cellsFor(sources int) int {
-	if cells := min(36, 96/sources/3*3); cells >= 6 {
+	const totalCells, minCells, maxCells = 96, 6, 36
+	cells := min(maxCells, totalCells/sources)
+	cells -= cells % 3
+	if cells >= minCells {
 		return cells
 	}
 	return 1
 }
 
-// toggle adds a file to some cells, or removes it.
+// toggle adds a file to the table, or removes it if it is present. The table is divided into three parts, and
+// one byte of the file's checksum selects a cell in each.
 func toggle(cells [][]byte, f shards.StreamFile) {
 	r := record(f)
 	parts := min(3, len(cells))
@@ -81,7 +88,7 @@ func commonFolder(files []shards.StreamFile) string {
 	return folder
 }
 
-// within returns some files with names that are relative to a folder.
+// within returns a copy of files with the names made relative to a directory.
 func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for i, f := range files {
@@ -94,12 +101,15 @@ func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 	return files
 }
 
-// folderOf returns the prefix of the present names that corresponds to the listing's Folder. It
+// folderOf returns the prefix of the current names that corresponds to the listing's Folder. It
 // differs from Folder if the files are now named from another root.
 func (l *listing) folderOf(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
-	if !slices.ContainsFunc(files, inFolder) || len(l.compare(within(common, files)).others) == 0 {
+	if !slices.ContainsFunc(files, inFolder) {
+		return common
+	}
+	if d := l.compare(within(common, files)); len(d.others) == 0 { // relative to common, no file is new
 		return common
 	}
 	return l.Folder
@@ -110,14 +120,14 @@ func (l *listing) has(files []shards.StreamFile) bool {
 	return l.Files == len(files) && slices.EqualFunc(l.Cells, newListing(files, len(l.Cells)).Cells, bytes.Equal)
 }
 
-// difference is how some files differ from a listing, as far as that can be told.
+// difference describes how the current files differ from a listing.
 type difference struct {
 	removed []shards.StreamFile
 	resized []resizedFile
-	others  []string // a clause for each other change
+	others  []string // descriptions of new files, and of changes that could not be decoded
 }
 
-// resizedFile is a file that has another number of bytes.
+// resizedFile is a file whose size has changed.
 type resizedFile struct {
 	name      string
 	then, now int64
@@ -127,7 +137,9 @@ func (f resizedFile) String() string {
 	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.then, f.now)
 }
 
+// compare returns how files differs from the listing.
 func (l *listing) compare(files []shards.StreamFile) (d difference) {
+	// Appended files are recognized directly, since there may be too many to decode.
 	if l.Files < len(files) && l.has(files[:l.Files]) {
 		return difference{others: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
 	}
@@ -143,11 +155,12 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 			d.removed = append(d.removed, f)
 		}
 	}
-	explained := len(files)-len(added)+len(d.removed) == l.Files && !slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
+	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
+	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
 	for _, f := range added {
 		d.add(f)
 	}
-	if !explained {
+	if !countsMatch || hasUndecodedCells {
 		d.others = append(d.others, fmt.Sprintf("too many files have changed to list them all (the state was saved "+
 			"with %d files, and there are now %d)", l.Files, len(files)))
 	}
@@ -162,17 +175,17 @@ func peel(cells [][]byte) (files []shards.StreamFile) {
 			continue
 		}
 		f := shards.StreamFile{Name: string(cells[i][recordHead:]), Bytes: int64(binary.BigEndian.Uint64(cells[i][4:]))}
-		if bytes.Equal(record(f), cells[i]) {
+		if bytes.Equal(record(f), cells[i]) { // the checksum matches, so the cell has a single record
 			toggle(cells, f)
 			files = append(files, f)
-			i = -1 // earlier cells may have a single file now
+			i = -1 // start over, because earlier cells may now have a single record
 		}
 	}
 	slices.SortFunc(files, func(a, b shards.StreamFile) int { return strings.Compare(a.Name, b.Name) })
 	return files
 }
 
-// add notes a file that the listing doesn't have. It may be a removed one with another size.
+// add records a file that is not in the listing. If a removed file has the same name, it was resized instead.
 func (d *difference) add(f shards.StreamFile) {
 	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
 	if i < 0 {

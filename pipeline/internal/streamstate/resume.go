@@ -11,18 +11,27 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file resumes a run that has streams from a cursor (its saved position).
+//
+// The history of a run is a list of stages: periods with fixed weights and epoch length. A change ends the
+// last stage and starts a new one. A position is a pair {epoch, rows consumed in that epoch}.
+//
+// The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows
+// from each slot. Such a stage works with any suitable batch size, and its Global is 0. Otherwise the stage is
+// tied to one batch size, which it stores in Global.
+
 // Next is the result of [State.Continue].
 type Next struct {
 	Run
-	At       runstate.EpochPosition // its Position is the next step times the new global batch
+	At       runstate.EpochPosition // where to resume; Position is the next step times the new global batch size
 	Changes  []string               // descriptions of the differences that need Config.AllowChanges
 	Warnings []string
 
-	restarts []int // the IDs of the streams that get other lanes
+	restarts []int // the IDs of the streams whose number of lanes (parallel sequences of rows) changes
 }
 
-// Continue returns the run that goes on from a cursor with the present data. s is the state of that
-// cursor, and doesn't change.
+// Continue returns the run that resumes from cursor c with the current data. s is the state stored in c, and
+// is not modified.
 func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	n := Next{Run: Run{State: s}}
 	n.Sources = slices.Clone(s.Sources)
@@ -35,7 +44,9 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 		return n, err
 	}
 	next := n.stage(d)
-	n.Changes = append(n.Changes, n.mix(n.last(), n.Length).Changes(n.mix(next, d.length()))...)
+	savedMix := n.mix(n.last(), n.Length)
+	currentMix := n.mix(next, d.length())
+	n.Changes = append(n.Changes, savedMix.Changes(currentMix)...)
 	n.renumber(d, &next, len(s.Sources))
 	n.Slots *= max(1, next.Split)
 	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
@@ -44,19 +55,19 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 			"epoch; set an epoch length")
 	}
 	n.Length = d.length()
-	at = n.goOn(d, c.Tail, next, at, changed)
+	at = n.startStage(d, c.Tail, next, at, changed)
 	n.At = runstate.EpochPosition{Epoch: at[0], Position: n.last().Step(d.Global, at) * d.Global}
 	return n, nil
 }
 
-// position returns the epoch of a cursor with this state, and the number of its rows before the
-// cursor's step. After the last step, that is position 0 of the next epoch.
+// position converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
 func (s State) position(c sampler.Cursor) ([2]int, error) {
 	last := s.last()
 	at := last.Position(cmp.Or(last.Global, c.Global), c.Epoch, c.Step)
-	suits := c.Global == last.Global || last.Global == 0 && c.Global%s.Slots == 0
+	fillsSlotsEvenly := last.Global == 0 && c.Global%s.Slots == 0
+	batchMatchesStage := c.Global == last.Global || fillsSlotsEvenly
 	switch {
-	case !suits && c.Step > 0:
+	case !batchMatchesStage && c.Step > 0:
 		return at, fault.OtherBatchf("the global batch size %d in the saved state is not the value that it was saved "+
 			"with; do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at[0] > 0:
@@ -68,8 +79,7 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	return at, nil
 }
 
-// mix returns the weights of a stage for a comparison. length is the State.Length that goes with
-// it.
+// mix returns the weights of a stage and an epoch length (0 if unlimited), in a form that can be compared.
 func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
 	for id, source := range s.Sources {
@@ -83,36 +93,37 @@ func (s State) weights(stage sampler.EndlessStage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }
 
-// goOn ends the last stage at a position and appends next, unless the last stage also suits the
-// present data and global batch. changed says that the weights or the length differ. It returns the
-// position of the next step.
-func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
+// startStage ends the last stage at the given position and appends next, unless the last stage can simply
+// continue. changed means that the weights or the epoch length differ. It returns the position of the next
+// step.
+func (n *Next) startStage(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
+	epoch, row := at[0], at[1]
 	last := n.last()
 	changed = changed || next.Length != last.Length || next.Renumbers()
-	if !changed && last.Global == d.Global && d.firstRow(tail, at[1]) == at[1] {
+	tiedToSameBatch := last.Global == d.Global && d.firstRow(tail, row) == row
+	if !changed && tiedToSameBatch {
 		return at
 	}
-	if last.Global > 0 && last.From == at && !last.Renumbers() && len(n.Stages) > 1 && n.Stages[len(n.Stages)-2].To[0] == at[0] {
-		// The last stage was added for a global batch with which no step was taken. Undo it.
+	if n.lastStageIsUnused(at) {
+		// Remove it, reopen the stage before it, and try again from where that stage ended.
 		n.Stages = n.Stages[:len(n.Stages)-1]
-		before := &n.Stages[len(n.Stages)-1]
-		at, before.To = before.To, [2]int{}
-		return n.goOn(d, tail, next, at, !slices.Equal(n.weights(*before), next.Weights))
-	}
-	end := next.Length // of the rows that are read in an epoch
-	if tail == sampler.Drop && last.Global == 0 {
-		end -= next.Length % d.Global % max(1, d.World)
+		previous := &n.Stages[len(n.Stages)-1]
+		at = previous.To
+		previous.To = [2]int{}
+		weightsChanged := !slices.Equal(n.weights(*previous), next.Weights)
+		return n.startStage(d, tail, next, at, weightsChanged)
 	}
 	next.From = at
-	if d.Global%n.Slots != 0 || at[1]%d.Global != 0 && (at[1] < end || next.Split > 1) {
+	if n.mustTieToBatch(d, tail, next, row) {
 		next.Global = d.Global
-		next.From[1] = d.firstRow(tail, at[1])
+		next.From[1] = d.firstRow(tail, row)
 	}
-	if !changed && last.Global == 0 && next.Global == 0 {
+	neitherIsTied := last.Global == 0 && next.Global == 0
+	if !changed && neitherIsTied {
 		return at
 	}
 	if next.From[1] >= next.Length {
-		next.From = [2]int{at[0] + 1, 0}
+		next.From = [2]int{epoch + 1, 0}
 	}
 	last.To = at
 	n.Stages = n.Stages[:len(n.Stages)-1]
@@ -123,13 +134,42 @@ func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]
 	return next.From
 }
 
-// firstRow returns the position at which a stage with a new global batch begins. If the last step
-// of an epoch may be dropped or is split into batches, it must have the same size in all epochs. So
-// the position is then rounded up to a whole step. That skips no row of a lane: it only ends this
-// epoch earlier.
+// lastStageIsUnused reports whether the last stage was added in this epoch for a batch size with which no step was taken.
+func (n *Next) lastStageIsUnused(at [2]int) bool {
+	last := n.last()
+	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
+		return false
+	}
+	previous := n.Stages[len(n.Stages)-2]
+	addedInThisEpoch := previous.To[0] == at[0]
+	return last.Global > 0 && last.From == at && addedInThisEpoch
+}
+
+// mustTieToBatch reports whether the next stage, starting at the given row, must be tied to the batch size.
+// That is the case if the batch does not divide evenly among the slots, or if the stage starts in the middle
+// of a step.
+func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, next sampler.EndlessStage, row int) bool {
+	if d.Global%n.Slots != 0 {
+		return true
+	}
+	if row%d.Global == 0 {
+		return false
+	}
+	// A start in the middle of a step is harmless if the epoch is over, unless the slots are being split.
+	epochEnd := next.Length
+	if tail == sampler.Drop && n.last().Global == 0 {
+		lastStepRows := next.Length % d.Global
+		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
+	}
+	return row < epochEnd || next.Split > 1
+}
+
+// firstRow returns the row at which a stage with a new global batch size begins. If the last step of an epoch
+// may be dropped or is split into batches, it must have the same size in every epoch. The position is then
+// rounded up to a whole step. This skips no data, and only makes the current epoch shorter.
 func (d Data) firstRow(tail sampler.Tail, position int) int {
-	keepsLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
-	if d.Set.Endless() || !keepsLastStep {
+	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
+	if d.Set.Endless() || !needsFixedLastStep {
 		return position
 	}
 	return (position + d.Global - 1) / d.Global * d.Global

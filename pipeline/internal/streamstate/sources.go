@@ -14,38 +14,43 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Source is the stored description of a stream, or of a counted data set that is mixed with
-// streams.
+// This file matches the current sources of a run with those in its saved state, and checks what has changed. A
+// source's ID is its index in State.Sources. A lane is one of the parallel sequences of rows that a source is
+// read in, and a slot is a fixed part of the global batch.
+
+// Source is the saved description of a stream, or of a counted dataset (one whose row count is known) that is
+// mixed with streams.
 type Source struct {
 	Name  string `json:"name,omitempty"`
-	Path  string `json:"path"`  // a short form, for finding a source that has no name
-	Facts string `json:"facts"` // its settings, of which only the packing may change
+	Path  string `json:"path"`  // the abbreviated path, used to match a source that has no name
+	Facts string `json:"facts"` // the settings as text; only the packing settings may change
 
-	Lanes   int      `json:"lanes,omitempty"` // of a stream
+	Lanes   int      `json:"lanes,omitempty"` // the number of lanes of a stream; 0 for a counted dataset
 	Listing *listing `json:"listing,omitempty"`
 
-	// The format stream/1 lacks these fields of a stream.
+	// These fields of a stream were added in format stream/2.
 	FullRows    bool `json:"full_rows,omitempty"`    // see stream.Order
-	FirstLength int  `json:"first_length,omitempty"` // of its packed rows, if that has changed
-	// Resized has two sizes for each file that was replaced: the one in Listing, and the present one.
-	// The deal keeps using the first, so that no file moves to another group.
+	FirstLength int  `json:"first_length,omitempty"` // the original packed length, if it has changed
+	// Resized has two sizes for each file that was replaced: the one in Listing, and the current one.
+	// Files are still assigned to lanes by the first size, so that no file moves to a different lane.
 	Resized map[string][2]int64 `json:"resized,omitempty"`
 
-	// The format stream/2 lacks these.
-	EarlierLanes []int `json:"earlier_lanes,omitempty"` // the numbers of lanes that it has had before
-	Repacked     bool  `json:"repacked,omitempty"`      // whether what happens to long documents has changed
+	// These fields were added in format stream/3.
+	EarlierLanes []int `json:"earlier_lanes,omitempty"` // the previous numbers of lanes, oldest first
+	Repacked     bool  `json:"repacked,omitempty"`      // whether Packing.TooLong has changed
 
-	AutoLanes []int `json:"auto,omitempty"` // of a data set: see runstate.Data.OrderWith
+	AutoLanes []int `json:"auto,omitempty"` // the lanes of a counted dataset: see runstate.Data.OrderWith
 }
 
-// hasNewRules reports whether the source needs the format stream/2. A release that ignores the new
-// fields would give it other rows.
-func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
+// needsFormat2 reports whether the source needs the format stream/2. A release that ignores the new
+// fields would produce different rows.
+func (s Source) needsFormat2() bool { return s.FullRows || s.HasChanged() }
 
 // HasChanged reports whether the packing or the lanes of a stream have changed, or a file was replaced.
-// A new transform doesn't show here, but only when a lane is compared with its bookmarks.
+// A changed transform is not visible here. It is only detected by running the transform.
 func (s Source) HasChanged() bool {
-	return s.FirstLength > 0 || len(s.Resized) > 0 || len(s.EarlierLanes) > 0 || s.Repacked
+	packingChanged := s.FirstLength > 0 || s.Repacked
+	return packingChanged || len(s.Resized) > 0 || len(s.EarlierLanes) > 0
 }
 
 // AllLanes returns each number of lanes that a stream has had.
@@ -57,10 +62,10 @@ func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength(
 // PackedLength returns the length of a stream's packed rows, or 0.
 func (s Source) PackedLength() int { return runstate.SplitFacts(s.Facts).PackedLength() }
 
-// Rows returns the rows of a data set, or 0 for a stream.
+// Rows returns the rows of a dataset, or 0 for a stream.
 func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
 
-// add adds a source that the run hasn't had.
+// add adds a source that is new to the run.
 func (r *Run) add(d Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	component := Component{Source: source, ID: len(r.Sources)}
@@ -72,7 +77,7 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
-		added.AutoLanes = d.alone(source, r.firstSlots()).ChooseLanes()
+		added.AutoLanes = d.countedData(source, r.firstSlots()).ChooseLanes()
 	}
 	if added.Facts, err = d.facts(source, r.firstSlots(), added.AutoLanes); err != nil {
 		return err
@@ -84,9 +89,9 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
-// alone returns the runstate.Data that orders one counted data set of the mixture. That order has a
+// countedData returns the runstate.Data that orders one counted dataset of the mixture. That order has a
 // position for each slot, so the slots are its global batch.
-func (d Data) alone(source view.Source, slots int) runstate.Data {
+func (d Data) countedData(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }
 
@@ -94,7 +99,7 @@ func (d Data) alone(source view.Source, slots int) runstate.Data {
 func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
 	facts := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {
-		order, err := d.alone(source, slots).OrderWith(autoLanes)
+		order, err := d.countedData(source, slots).OrderWith(autoLanes)
 		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, facts, order))), err
 	}
 	if d.Order == "sequential" {
@@ -103,26 +108,24 @@ func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, err
 	return facts, nil
 }
 
-// matchSources finds the ID of each present source, checks the known sources, and adds the new
-// ones. It tries these rules in turn: the same name; then, if one of the two has no name, the same
-// path and data, the same data, or the same path; and last, if neither has a name, a position in
-// the mixture that equals the ID.
+// matchSources finds the ID of each current source, checks the known sources, and adds the new ones.
 func (n *Next) matchSources(d Data) error {
 	sources := d.Sources()
 	ids := slices.Repeat([]int{-1}, len(sources))
+	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
+	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name }
 	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
 	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
 	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
-	for _, same := range []func(i, id int) bool{
-		func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name },
-		func(i, id int) bool { return samePath(i, id) && sameData(i, id) },
-		sameData,
-		samePath,
-		func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" },
-	} {
+	samePathAndData := func(i, id int) bool { return samePath(i, id) && sameData(i, id) }
+	samePosition := func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" }
+
+	// Apply the rules from the most reliable to the least.
+	for _, matches := range []func(i, id int) bool{sameName, samePathAndData, sameData, samePath, samePosition} {
 		for i := range sources {
 			for id := range n.Sources {
-				if ids[i] < 0 && !slices.Contains(ids, id) && same(i, id) {
+				bothUnmatched := ids[i] < 0 && !slices.Contains(ids, id)
+				if bothUnmatched && matches(i, id) {
 					ids[i] = id
 				}
 			}
@@ -134,14 +137,14 @@ func (n *Next) matchSources(d Data) error {
 		if ids[i] < 0 {
 			err = n.add(d, source)
 		} else {
-			err = n.keep(d, source, ids[i])
+			err = n.continueSource(d, source, ids[i])
 		}
 		if err != nil {
 			return err
 		}
 		ids[i] = n.Components[i].ID
 		if source.Name == "" && ids[i] != i {
-			n.Mixed = ids
+			n.Mixed = ids // shares the slice, so it also gets the IDs that are assigned later
 		}
 	}
 	return nil
@@ -153,19 +156,19 @@ func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	if s := source.Stream(); s != nil {
 		return saved.Listing != nil && saved.Listing.has(within(commonFolder(s.Files()), s.Files()))
 	}
-	facts, _ := d.facts(source, n.firstSlots(), saved.AutoLanes) // add or keep returns the error
+	facts, _ := d.facts(source, n.firstSlots(), saved.AutoLanes) // add or continueSource reports the error later
 	return facts == saved.Facts
 }
 
-// keep checks that a present source can go on as the saved source id, and adds its component.
-func (n *Next) keep(d Data, source view.Source, id int) error {
+// continueSource checks that a current source can resume as the saved source id, and adds its component.
+func (n *Next) continueSource(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
 	facts, err := d.facts(source, n.firstSlots(), saved.AutoLanes)
 	if err != nil {
 		return err
 	}
-	if err := n.keepFacts(source, saved, facts); err != nil {
+	if err := n.updateFacts(source, saved, facts); err != nil {
 		return err
 	}
 	if path := pathOf(source); path != saved.Path {
@@ -175,25 +178,25 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
 		component.Folder = saved.Listing.folderOf(s.Files())
-		if component.Files, err = n.keepFiles(source, saved, within(component.Folder, s.Files())); err != nil {
+		if component.Files, err = n.originalFiles(source, saved, within(component.Folder, s.Files())); err != nil {
 			return err
 		}
-		n.keepLanes(d, component)
+		n.updateLanes(d, component)
 	}
 	n.Components = append(n.Components, component)
 	return nil
 }
 
-// keepFacts fails if a source has other facts than before. Only a stream's packed length may change, and
-// whether it drops longer documents.
-func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error {
+// updateFacts returns an error if a source's settings differ from the saved ones. A stream's packed length and
+// Packing.TooLong may differ, and are recorded as changes.
+func (n *Next) updateFacts(source view.Source, saved *Source, facts string) error {
 	if facts == saved.Facts {
 		return nil
 	}
 	then, now := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
 	if !then.DifferInPacking(now) {
 		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
-			"restore the original settings. %s", source.Label(), saved.Facts, facts, asNewSource)
+			"restore the original settings. %s", source.Label(), saved.Facts, facts, newSourceAdvice)
 	}
 	if then.PackedLength() != now.PackedLength() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d", source.Label(), then.PackedLength(), now.PackedLength()))
@@ -207,17 +210,21 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	return nil
 }
 
-// keepFiles returns the files of a stream as the run first dealt them: with the lost ones, and with
-// the old sizes of replaced ones. It notes replaced files as changes. It fails if there are new
-// files, or more lost ones than Options.SkipBad allows.
-func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.StreamFile) ([]shards.StreamFile, error) {
+// originalFiles reconstructs a stream's original file list from the current one, so that the files are
+// assigned to the same lanes as before. It restores missing files and the original sizes of replaced files,
+// and records each newly replaced file as a change. It returns an error if there are new files, or more
+// missing files than Options.SkipBad allows.
+func (n *Next) originalFiles(source view.Source, saved *Source, files []shards.StreamFile) ([]shards.StreamFile, error) {
+	const original, lastSeen = 0, 1 // the two sizes in an entry of resized
 	resized := map[string][2]int64{}
 	maps.Copy(resized, saved.Resized)
-	present := map[string]int64{}
+
+	// Undo the replacements that are already known, so that the comparison finds only new ones.
+	currentSize := map[string]int64{}
 	for i, f := range files {
-		present[f.Name] = f.Bytes
+		currentSize[f.Name] = f.Bytes
 		if sizes, ok := resized[f.Name]; ok {
-			files[i].Bytes = sizes[0]
+			files[i].Bytes = sizes[original]
 		}
 	}
 	changed := saved.Listing.compare(files)
@@ -235,23 +242,25 @@ func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.Strea
 			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
 			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: changed.removed}))
 	}
+
+	// Add the new replacements, and then report each file whose size differs from the last one seen.
 	for _, f := range changed.resized {
-		resized[f.name] = [2]int64{f.then, f.then}
+		resized[f.name] = [2]int64{original: f.then, lastSeen: f.then}
 	}
 	for i, f := range files {
 		sizes, ok := resized[f.Name]
 		if !ok {
 			continue
 		}
-		files[i].Bytes = sizes[0]
-		if now := present[f.Name]; now != sizes[1] {
-			n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), resizedFile{f.Name, sizes[1], now}))
-			resized[f.Name] = [2]int64{sizes[0], now}
+		files[i].Bytes = sizes[original]
+		if size := currentSize[f.Name]; size != sizes[lastSeen] {
+			n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), resizedFile{f.Name, sizes[lastSeen], size}))
+			resized[f.Name] = [2]int64{original: sizes[original], lastSeen: size}
 		}
 	}
 	saved.Resized = resized
 	return changed.withRemoved(files), nil
 }
 
-const asNewSource = "To use the new settings, add the source to a mixture under a new name and set " +
+const newSourceAdvice = "To use the new settings, add the source to a mixture under a new name and set " +
 	"Config.AllowChanges; the source then restarts from its first row, so rows that were already read are repeated"

@@ -15,8 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A sampler.Cursor.Order has a prefix, and then a State as JSON. The prefix has the oldest format
-// that can hold the state, since releases that know only an older one ignore unknown fields.
+// This file defines the saved state of a run that has streams, and its encoding. A stream is divided into
+// lanes, which are independent sequences of rows. The global batch is divided into slots, which take rows from
+// the lanes. A stage is a period of the run with fixed weights and epoch length.
+
+// The string sampler.Cursor.Order consists of one of these prefixes and a State as JSON. The oldest format
+// that can express the state is used. Older releases can then load the states that they understand, and reject
+// the others instead of ignoring unknown fields.
 const (
 	formatName = "stream/"
 	format1    = formatName + "1 "
@@ -26,41 +31,41 @@ const (
 
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
-	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) || slices.ContainsFunc(s.Sources, func(s Source) bool { return s.Repacked }) {
+	isRepacked := func(source Source) bool { return source.Repacked }
+	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
 	}
 	hasGlobal := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
-	if slices.ContainsFunc(s.Sources, Source.hasNewRules) || slices.ContainsFunc(s.Stages, hasGlobal) {
+	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, hasGlobal) {
 		return format2
 	}
 	return format1
 }
 
-// State is the choices and the history of a run. It is the same on all ranks, and its JSON is a
-// stored format. If a stored stage has neither rows nor weights, those of the stage before apply.
+// State contains the settings and the history of a run. It is the same on all ranks, and its JSON is a stored format.
 type State struct {
 	Slots   int                    `json:"slots"`
-	Length  int                    `json:"length,omitempty"` // of an epoch, before DropLast; 0 if it is endless
-	Sources []Source               `json:"sources"`          // all that the run has had; their indices are their IDs
+	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
+	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
 	Stages  []sampler.EndlessStage `json:"stages"`
-	// Mixed has the IDs of the present sources in the order of the mixture, if one without a name has
-	// another number there than its ID. It decides no rows, so any format may have it.
+	// Mixed lists the IDs of the current sources in mixture order. It is set only if the index of an unnamed
+	// source differs from its ID. It does not affect the rows, so it is allowed in every format.
 	Mixed []int `json:"mixed,omitempty"`
 }
 
 func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// firstSlots returns the slots with which the run began. Counted data sets are ordered for these.
+// firstSlots returns the run's initial number of slots, which the orders of non-stream sources are built for.
 func (s State) firstSlots() int {
 	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
 
-// Data is what a pipeline reads now, with the options that order it.
+// Data is the dataset that a pipeline currently reads, with the options that determine its order.
 type Data struct {
 	runstate.Data
 	DropLast bool
-	// KeepsLanes returns "" if an explicit number of lanes may replace that of a saved source. Otherwise it says
-	// what to do to change them. Only Continue calls it.
+	// KeepsLanes returns "" if the number of lanes of a saved source may be changed now. Otherwise it returns
+	// advice on how to change it. Only Continue calls it.
 	KeepsLanes func(id int) string
 }
 
@@ -74,12 +79,12 @@ type Run struct {
 type Component struct {
 	view.Source
 	ID int
-	// A stream has these: see stream.Order.
-	Files  []shards.StreamFile // with those that were lost since the run began
+	// These fields are set only for a stream: see stream.Order.
+	Files  []shards.StreamFile // includes the files that have gone missing since the run began
 	Folder string
 }
 
-// New returns the run that begins with some data.
+// New returns a new run over the given data.
 func New(d Data) (Run, error) {
 	r := Run{State: State{Slots: chooseSlots(d)}}
 	for _, source := range d.Sources() {
@@ -100,7 +105,7 @@ func (d Data) length() int {
 	return d.Set.Len()
 }
 
-// stage returns a stage with the present weights and length, and without a position. With DropLast,
+// stage returns a stage with the current weights and length, and without a position. With DropLast,
 // it rounds the length down to whole steps. The rows that follow belong to the next epoch, so none
 // is lost.
 func (r *Run) stage(d Data) sampler.EndlessStage {
@@ -128,7 +133,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		if source.Order, err = d.alone(component.Source, r.firstSlots()).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+		if source.Order, err = d.countedData(component.Source, r.firstSlots()).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}
@@ -136,7 +141,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 }
 
 // text returns sampler.Cursor.Order. A stage that continues the one before it doesn't repeat its
-// weights and length, since a batch that ramps up has many stages.
+// weights and length, since a run whose batch size ramps up has many stages.
 func (s State) text() string {
 	stages := s.Stages
 	s.Stages = slices.Clone(stages)
@@ -145,11 +150,11 @@ func (s State) text() string {
 			s.Stages[i].Length, s.Stages[i].Weights = 0, nil
 		}
 	}
-	text, _ := json.Marshal(s) // it has only text and integers
+	text, _ := json.Marshal(s) // cannot fail, since the state has only strings and integers
 	return s.prefix() + string(text)
 }
 
-// decode undoes text, without the prefix.
+// decode parses the JSON that the text method writes, and restores the omitted weights and lengths.
 func (s *State) decode(text string) error {
 	if err := json.Unmarshal([]byte(text), s); err != nil {
 		return err
@@ -190,11 +195,20 @@ func Parse(cursorOrder string) (s State, err error) {
 	return s, nil
 }
 
+// isValid reports whether a decoded source is either a well-formed stream or a well-formed non-stream dataset.
+func (s Source) isValid() bool {
+	if s.Listing == nil { // not a stream
+		return s.Lanes == 0 && !slices.ContainsFunc(s.AutoLanes, func(n int) bool { return n < 0 })
+	}
+	hasFiles := s.Listing.Files > 0 && len(s.Listing.Cells) > 0
+	lanesInRange := slices.Min(s.AllLanes()) > 0 && slices.Max(s.AllLanes()) <= bookmark.MaxLanes
+	return hasFiles && lanesInRange
+}
+
+// validate returns an error if a decoded state is inconsistent.
 func (s *State) validate() error {
 	for id, source := range s.Sources {
-		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && slices.Min(source.AllLanes()) > 0 && slices.Max(source.AllLanes()) <= bookmark.MaxLanes
-		isCounted := source.Listing == nil && source.Lanes == 0 && !slices.ContainsFunc(source.AutoLanes, func(n int) bool { return n < 0 })
-		if !isStream && !isCounted {
+		if !source.isValid() {
 			return fmt.Errorf("source %d has an invalid file list or number of stream lanes", id)
 		}
 	}
@@ -206,6 +220,11 @@ func (s *State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the list of training stages is empty")
 	}
-	o := sampler.Endless{Slots: s.Slots, Global: cmp.Or(s.last().Global, s.Slots), Sources: make([]sampler.EndlessSource, len(s.Sources)), Stages: s.Stages}
+	o := sampler.Endless{
+		Slots:   s.Slots,
+		Global:  cmp.Or(s.last().Global, s.Slots),
+		Sources: make([]sampler.EndlessSource, len(s.Sources)),
+		Stages:  s.Stages,
+	}
 	return o.Validate()
 }

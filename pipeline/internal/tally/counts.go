@@ -7,9 +7,17 @@ import (
 	"strings"
 )
 
+// This file stores and merges the counts of delivered rows and tokens. Each rank counts only its own batches,
+// called its share, and saves that share in its cursor (its saved position) as one word, with the counts in
+// base 36:
+//
+//	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING,...[@EPOCH.STEP]
+//
+// A share is lost if some of its steps could not be counted. Only ALL is stored then.
+
 // Count holds the totals delivered from one source.
 type Count struct {
-	All                   int  // the rows that the order has given to all ranks, in steps that weren't skipped
+	All                   int  // the rows delivered to all ranks together, not counting skipped steps
 	Rows, Tokens, Padding int  // this rank's share
 	Lost                  bool // whether the share is incomplete
 }
@@ -17,8 +25,8 @@ type Count struct {
 // Counts has a Count for each source, by its ID. It may lack the sources that were added later.
 type Counts []Count
 
-// Unrecorded returns the counts of a run that has saved none. rows has the rows that the order has given
-// of each source. All shares are lost.
+// Unrecorded returns the counts for a saved state that contains none. rows has the total number of rows drawn
+// from each source. All shares are marked as lost.
 func Unrecorded(rows []int) Counts {
 	c := make(Counts, len(rows))
 	for id := range c {
@@ -54,7 +62,7 @@ func (c Counts) markLost() {
 type RankCounts struct {
 	Rank, World int
 	Counts
-	// Since is set if the counts are older than their cursor, because the Go process had ended when
+	// Since is set if the counts are older than their cursor, because the reader process had exited when
 	// Python saved its state. The steps from Since to the cursor were delivered, but aren't counted.
 	Since *Position
 }
@@ -100,6 +108,7 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 	return run, nil
 }
 
+// parseRankCounts parses the stored form, without its leading "#".
 func parseRankCounts(text string) (saved RankCounts, ok bool) {
 	text, since, isOld := strings.Cut(text, "@")
 	if isOld {
@@ -111,23 +120,26 @@ func parseRankCounts(text string) (saved RankCounts, ok bool) {
 	}
 	rank, sources, _ := strings.Cut(text, ":")
 	n := parseNumbers(rank, "/", 10)
-	if len(n) != 2 || n[0] >= n[1] || n[1] > maxWorld {
+	if len(n) != 2 {
 		return saved, false
 	}
 	saved.Rank, saved.World = n[0], n[1]
+	if saved.Rank >= saved.World || saved.World > maxWorld {
+		return saved, false
+	}
 	for source := range strings.SplitSeq(sources, ",") {
 		n := parseNumbers(source, ".", 36)
 		if len(n) != 1 && len(n) != 2 && len(n) != 4 {
 			return saved, false
 		}
 		lost := len(n) == 1
-		n = append(n, 0, 0, 0)
+		n = append(n, 0, 0, 0) // omitted counts are zero
 		saved.Counts = append(saved.Counts, Count{All: n[0], Rows: n[1], Tokens: n[2], Padding: n[3], Lost: lost})
 	}
 	return saved, true
 }
 
-// maxWorld is more ranks than any run has.
+// maxWorld exceeds any real world size, so a larger value means that the data is corrupt.
 const maxWorld = 1 << 22
 
 // parseNumbers returns the numbers in a text, or nil if it has anything else.
@@ -142,8 +154,9 @@ func parseNumbers(text, separator string, base int) (all []int) {
 	return all
 }
 
-// CatchUp advances the counts that have Since to the position of their cursor. It can only update
-// Count.All, so their shares are lost. taken is Plan.Taken.
+// CatchUp advances outdated counts (see RankCounts.Since) to the position of their cursor. taken returns the
+// total rows of each source before a position. Only Count.All can be updated from that, so the shares are
+// lost.
 func (run RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
 	for i := range run {
 		saved := &run[i]

@@ -30,10 +30,10 @@
 //
 // # Counting on one rank
 //
-// A running total wouldn't do. Steps are read ahead of the loop, in any order and sometimes twice, and
-// the loop may skip some that were read. Also, a program may ask for the cursor of an earlier step
-// than the latest. So [History] (history.go) keeps a record for each recent step, and [History.At]
-// adds up only the records that the loop has passed.
+// A running total is not sufficient. Steps are read ahead of the training loop, in any order and sometimes
+// twice, and the loop may skip some that were read. A program may also ask for the cursor of an earlier step.
+// So [History] (history.go) keeps a record for each recent step, and [History.At] adds up only the records
+// that the training loop has passed.
 //
 // For that, it tracks streaks: runs of steps that were delivered consecutively. Each streak has the
 // counts at its start. A resume or a jump begins a new one. If the loop gets steps 0 to 9 and then 20

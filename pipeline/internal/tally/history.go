@@ -7,7 +7,14 @@ import (
 	"sync"
 )
 
-// Position is the position before a step.
+// This file counts the rows and tokens that one rank has delivered to the training loop, called the rank's share.
+//
+// Steps are read ahead and may then be skipped, so a running total would be wrong. Instead, History keeps a
+// record for each step that was read, and tracks streaks of steps that were delivered consecutively. The
+// counts at a position are those at the start of its streak, plus the records since. If one of these records
+// is missing, the share is marked as lost.
+
+// Position identifies the point just before a step.
 type Position struct{ Epoch, Step int }
 
 // Before reports whether p is earlier than other.
@@ -17,10 +24,11 @@ func (p Position) Before(other Position) bool {
 
 // Plan is what a History needs to know about the steps of its rank.
 type Plan struct {
-	Steps        int                  // in an epoch
-	Accumulation int                  // the steps in an optimizer step
-	Taken        func(Position) []int // the rows of all ranks, by source, in the optimizer steps that begin before a position
-	Ahead        int                  // the most steps that are read and not yet delivered
+	Steps        int // the number of steps in an epoch
+	Accumulation int // the number of gradient accumulation steps
+	// Taken returns the rows that all ranks draw from each source in the optimizer steps that begin before a position.
+	Taken func(Position) []int
+	Ahead int // the maximum number of steps that are read but not yet delivered
 }
 
 // Position returns the position before a step. The end of an epoch becomes the start of the next.
@@ -34,19 +42,18 @@ func (p Plan) Position(epoch, step int) Position {
 // After returns the position one step later.
 func (p Plan) After(at Position) Position { return p.Position(at.Epoch, at.Step+1) }
 
-// History knows the counts of a rank at each recent position: see the package comment. Several
-// goroutines may use it at once.
+// History provides the counts of a rank at each recent position. It is safe for concurrent use.
 type History struct {
 	Plan
 
 	mu      sync.Mutex
 	records map[Position]record
-	serial  int      // of the latest record
+	serial  int      // the serial number of the latest record
 	streaks []streak // in ascending order; the first starts with the run
-	reached Position // the position of the loop, as far as it is known
+	reached Position // the last known position of the training loop
 }
 
-// record is the share of one step.
+// record contains the counts of one step. Serial numbers increase in the order in which steps are read.
 type record struct {
 	Counts
 	serial int
@@ -54,7 +61,7 @@ type record struct {
 
 // streak is a run of steps that were delivered consecutively.
 type streak struct {
-	start  subtotal
+	start  subtotal // the counts before the first step
 	folded subtotal // start plus the records that fold has dropped
 	offset []int    // Count.All minus Plan.Taken, by source; skipped steps make them differ
 }
@@ -66,15 +73,16 @@ type subtotal struct {
 }
 
 const (
-	keptRecords = 1024 // beyond Plan.Ahead, since a program may save an earlier position than the latest
+	keptRecords = 1024 // kept in addition to Plan.Ahead, since a program may save the state of an earlier step
 	keptStreaks = 32
 )
 
-// New returns the history of a run that begins.
+// New returns the history of a new run.
 func New(plan Plan) *History {
 	sources := len(plan.Taken(Position{}))
 	start := subtotal{Counts: make(Counts, sources)}
-	return &History{Plan: plan, records: map[Position]record{}, streaks: []streak{{start, start, make([]int, sources)}}}
+	first := streak{start: start, folded: start, offset: make([]int, sources)}
+	return &History{Plan: plan, records: map[Position]record{}, streaks: []streak{first}}
 }
 
 // Record notes the share of a step that was read.
@@ -88,17 +96,23 @@ func (h *History) Record(at Position, share Counts) {
 	}
 }
 
-// fold drops the records before a serial number. The last streak keeps their sum.
+// fold frees the records that are older than a serial number, after adding them to the last streak's subtotal.
 func (h *History) fold(serial int) {
 	folded := &h.streaks[len(h.streaks)-1].folded
 	folded.Counts = slices.Clone(folded.Counts)
-	for r, ok := h.records[folded.Position]; ok && r.serial < serial; r, ok = h.records[folded.Position] {
+	for {
+		r, ok := h.records[folded.Position]
+		if !ok || r.serial >= serial {
+			break
+		}
 		folded.add(r.Counts)
 		folded.Position = h.After(folded.Position)
 	}
 	// Old records after the folded position stay a little longer, since workers finish out of order.
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
-		return at.Before(folded.Position) && r.serial < serial || r.serial < serial-h.Ahead
+		isFolded := at.Before(folded.Position) && r.serial < serial
+		isExpired := r.serial < serial-h.Ahead
+		return isFolded || isExpired
 	})
 }
 
@@ -107,7 +121,7 @@ func (h *History) At(at Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	counts, complete := h.countsAt(at)
-	if complete && h.reached.Before(at) { // a loader of the program's own has delivered the steps
+	if complete && h.reached.Before(at) { // a custom loader has delivered the steps without calling Deliver
 		h.reached = at
 	}
 	return counts
@@ -126,7 +140,11 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 		sum = current.start
 	}
 	sum.Counts = slices.Clone(sum.Counts)
-	for r, ok := h.records[sum.Position]; ok && sum.Before(at); r, ok = h.records[sum.Position] {
+	for sum.Before(at) {
+		r, ok := h.records[sum.Position]
+		if !ok {
+			break
+		}
 		sum.add(r.Counts)
 		sum.Position = h.After(sum.Position)
 	}
@@ -135,17 +153,22 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	for id, rows := range taken {
 		sum.Counts[id].All = max(0, rows+current.offset[id])
 	}
-	if !complete { // a source has lost its share only if it can have had rows in the streak
-		start := Position{current.start.Epoch, current.start.Step - current.start.Step%h.Accumulation}
-		for id, rows := range h.Taken(start) {
-			sum.Counts[id].Lost = sum.Counts[id].Lost || taken[id] > rows || current.start.Counts[id].All < sum.Counts[id].All
+	if !complete {
+		// The missing records affect only the sources that may have been read during the streak.
+		start := current.start.Position
+		start.Step -= start.Step % h.Accumulation // round down to an optimizer step
+		for id, takenAtStart := range h.Taken(start) {
+			mayHaveBeenRead := taken[id] > takenAtStart || sum.Counts[id].All > current.start.Counts[id].All
+			if mayHaveBeenRead {
+				sum.Counts[id].Lost = true
+			}
 		}
 	}
 	return sum.Counts, complete
 }
 
-// Resume begins a streak with the counts of a cursor. If counts is nil, it uses its own counts at that
-// position, whose shares are lost unless it has the records of the earlier steps.
+// Resume begins a streak with the counts of a saved state. If counts is nil, it uses the history's own counts
+// at that position.
 func (h *History) Resume(at Position, counts Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -155,14 +178,14 @@ func (h *History) Resume(at Position, counts Counts) {
 	h.beginStreak(at, counts)
 }
 
-// Jump notes that the loop had reached one position, and goes on at another.
+// Jump records that the training loop has reached position from, and continues at position to.
 func (h *History) Jump(from, to Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.jump(from, to)
 }
 
-// Deliver notes that the loop gets the step at a position.
+// Deliver records that the training loop receives the step at a position.
 func (h *History) Deliver(at Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -174,7 +197,9 @@ func (h *History) jump(from, to Position) {
 	if from == to {
 		return
 	}
-	if to.Before(from) && from == h.After(h.streaks[len(h.streaks)-1].start.Position) { // the program has peeked at one batch, and starts again: don't count that batch twice
+	// If the program has only peeked at one batch and now starts over, do not count that batch twice.
+	deliveredOneStep := from == h.After(h.streaks[len(h.streaks)-1].start.Position)
+	if deliveredOneStep && to.Before(from) {
 		if counts, complete := h.countsAt(to); complete {
 			h.beginStreak(to, counts)
 			return
@@ -197,7 +222,7 @@ func (h *History) beginStreak(at Position, counts Counts) {
 	}
 	h.streaks = append(h.streaks[:kept], streak{start, start, offset})
 	if len(h.streaks) > keptStreaks {
-		h.streaks = slices.Delete(h.streaks, 1, 2)
+		h.streaks = slices.Delete(h.streaks, 1, 2) // drop the oldest streak other than the first
 	}
 	h.reached = at
 }
