@@ -28,7 +28,7 @@ func (o *options) compare(ctx context.Context, results []bench.Result) error {
 		return fmt.Errorf("--against: %w", err)
 	}
 	if compared == 0 {
-		return fmt.Errorf("--against %s: it has none of the results of this run", o.against)
+		return fmt.Errorf("--against file %s has no results in common with this run", o.against)
 	}
 	for _, c := range worse {
 		line := fmt.Sprintf("worse: %s %s: %s %s, was %s", c.After.Measure, c.After.Workload, chart.Number(c.After.Value), c.After.Unit, chart.Number(c.Before.Value))
@@ -38,9 +38,9 @@ func (o *options) compare(ctx context.Context, results []bench.Result) error {
 		fmt.Fprintln(os.Stderr, printable.Line(line))
 	}
 	if worse != nil {
-		return fmt.Errorf("%d of %d results are worse than in %s, in at least %d of %d runs", len(worse), compared, o.against, mostRuns-1, mostRuns)
+		return fmt.Errorf("%d of %d results are worse than the baseline %s in at least %d of %d runs", len(worse), compared, o.against, mostRuns-1, mostRuns)
 	}
-	fmt.Fprintf(os.Stderr, "none of %d results is worse than in %s\n", compared, o.against)
+	fmt.Fprintf(os.Stderr, "none of the %d results is worse than the baseline %s\n", compared, o.against)
 	return nil
 }
 
@@ -60,7 +60,8 @@ func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench
 		for _, suspect := range suspects {
 			i := slices.IndexFunc(again, sameAs(suspect))
 			if i < 0 {
-				return nil, compared, fmt.Errorf("%s %s seems worse, and a new process didn't give that result", suspect.Measure, suspect.Workload)
+				return nil, compared, fmt.Errorf("cannot confirm a possible regression in benchmark %s %s: "+
+					"the rerun produced no result for it", suspect.Measure, suspect.Workload)
 			}
 			results = append(slices.Clip(results), again[i])
 		}
@@ -91,7 +92,7 @@ func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (re
 	}
 	for _, group := range groupBy(suspects, o.selection) {
 		selected := o.selection(group[0])
-		cli.Say("%s seems worse: measuring it again", selected)
+		cli.Say("possible regression in benchmark %s; measuring it again", selected)
 		cmd := exec.CommandContext(ctx, self, append([]string{"--again=" + selected}, os.Args[1:]...)...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it then ends its processes
 		var messages bytes.Buffer
@@ -102,11 +103,11 @@ func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (re
 		}
 		if err != nil {
 			os.Stderr.Write(messages.Bytes())
-			return nil, fmt.Errorf("measuring %s again: %w", selected, err)
+			return nil, fmt.Errorf("failed to rerun benchmark %s: %w", selected, err)
 		}
 		more, err := o.parseResults(bytes.NewReader(out))
 		if err != nil {
-			return nil, fmt.Errorf("measuring %s again: %w", selected, err)
+			return nil, fmt.Errorf("failed to parse the results of rerunning benchmark %s: %w", selected, err)
 		}
 		results = append(results, more...)
 	}

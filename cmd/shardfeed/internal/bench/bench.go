@@ -40,31 +40,34 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure the speed of loading and training",
-		Long: `Measure the speed of your own data, or of shardfeed itself.
+		Long: `Measure how fast your dataset loads, or benchmark shardfeed itself.
 
-With --data, measure a data set of yours: the time to the first batch, the speed
-with a few settings of workers and prefetch, and the bottleneck. --time limits
-the whole run, to 50s by default. --json, --against, --plot and --seed apply.
+With --data, bench measures your dataset. It reports the time to the first
+batch, the throughput with several worker and prefetch settings, and the
+bottleneck. --time limits the whole run (default 50s). You can also use --json,
+--against, --plot and --seed.
 
-Without --data, measure each stage of loading and training on generated data,
-and compare it with a limit of this machine. For example, copying rows is
-compared with memcpy, and training with the same steps on a fixed batch. A ratio
-above 1 means better than the limit. Ratios depend less on the machine than
-absolute values. The first run writes the data below the user's cache directory,
-or --dir. Every byte of an epoch is verified before its speed is measured.
+Without --data, bench measures each stage of loading and training on generated
+data, and compares it with a reference on the same machine. For example, copying
+rows is compared with memcpy, and training is compared with running the same
+steps on a fixed batch. A ratio above 1 means better than the reference. Ratios
+depend less on the machine than absolute values do. The first run writes the
+data to the user's cache directory, or to --dir. Every byte of an epoch is
+verified before its speed is measured.
 
-With --against, the exit status is 1 if a result is worse than in earlier runs,
-beyond noise. A result that seems worse is measured up to five more times, in
-new processes. Append three or more runs to the file to see changes below 40 %.
+With --against, the exit status is 1 if a result is significantly worse than in
+earlier runs. A possible regression is measured up to five more times, in new
+processes. To detect changes below 40%, append three or more runs to the file.
 
-Some measures run only if --measure names them: see --list. remote counts what
-ranks download from a server on this machine. soak checks that memory, open
-files and the cache don't grow during 30 minutes of training, or during --time.
+Some benchmarks run only if you select them with --measure (see --list).
+"remote" counts how much the ranks download from a local server. "soak" checks
+that memory use, the number of open files and the cache do not grow during 30
+minutes of training, or for the duration set by --time.
 
-With --recipes, measure whole Python programs beside other loaders, and print
-Markdown tables. Install those first, with bench/peers/setup in a clone of
-shardfeed. --list, --clean, --json, --plot and --draw then apply to the recipes,
-and --time is 1s by default.`,
+With --recipes, bench compares shardfeed with other loaders in complete Python
+programs, and prints Markdown tables. Install the other loaders first by running
+bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
+--json, --plot and --draw apply to the recipes, and --time defaults to 1s.`,
 		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
   shardfeed bench --list
   shardfeed bench --workload image --measure load
@@ -88,20 +91,20 @@ and --time is 1s by default.`,
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&o.Workloads, "workload", nil, "only measure these workloads (see --list)")
-	f.StringSliceVar(&o.Measures, "measure", nil, "only take these measures (see --list); load means all that start with load/")
+	f.StringSliceVar(&o.Measures, "measure", nil, "only run these benchmarks (see --list); load selects all that start with load/")
 	f.DurationVar(&o.Time, "time", 600*time.Millisecond, "how long to measure each value")
-	f.BoolVar(&o.Long, "long", false, "add larger sizes to the scale measures, which takes minutes")
-	f.Uint64Var(&o.Seed, "seed", 1, "seed of the data and the sample order")
+	f.BoolVar(&o.Long, "long", false, "run the scale benchmarks with larger sizes too, which takes several minutes")
+	f.Uint64Var(&o.Seed, "seed", 1, "random seed for the generated data and the sampling order")
 	cli.OutputVar(f, &o.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
-	f.StringVar(&o.Soak.Python, "python", "python3", "a Python that has the package shardfeed, for the measure soak")
+	f.StringVar(&o.Soak.Python, "python", "python3", "Python interpreter for the soak benchmark; it must have shardfeed installed")
 	addPeers(f, &o.Config)
 	o.recipes.add(f)
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each result")
 	f.StringVar(&o.against, "against", "", "compare with earlier results, from a file written with --json")
-	cli.OutputVar(f, &o.plot, "plot", "directory for pictures of the results, as PNG and SVG")
-	f.StringVar(&o.draw, "draw", "", "only draw the results in this file, written with --json, into --plot")
-	f.BoolVar(&o.list, "list", false, "list the workloads and the measures")
-	f.BoolVar(&o.clean, "clean", false, "only remove the data of earlier runs")
+	cli.OutputVar(f, &o.plot, "plot", "directory in which to save PNG and SVG charts of the results")
+	f.StringVar(&o.draw, "draw", "", "plot the results in this --json output file instead of measuring; requires --plot")
+	f.BoolVar(&o.list, "list", false, "list the workloads and benchmarks")
+	f.BoolVar(&o.clean, "clean", false, "remove the data generated by earlier runs and exit")
 	f.BoolVar(&o.rank, "rank", false, "")
 	f.MarkHidden("rank")
 	f.StringVar(&o.again, "again", "", "")
@@ -147,13 +150,13 @@ func (o *options) run(cmd *cobra.Command) error {
 // prepare checks the options and reads the earlier results.
 func (o *options) prepare() (err error) {
 	if o.Time <= 0 {
-		return fmt.Errorf("--time is %v: give a duration such as 1s", o.Time)
+		return fmt.Errorf("invalid --time %v: must be a positive duration such as 1s", o.Time)
 	}
 	if err := o.Validate(); err != nil {
 		return err
 	}
 	if o.draw != "" && o.plot == "" {
-		return errors.New("--draw needs --plot DIR")
+		return errors.New("--draw requires --plot DIR")
 	}
 	if o.against != "" {
 		if o.earlier, err = o.readResults(o.against); err != nil {

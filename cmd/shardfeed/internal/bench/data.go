@@ -33,16 +33,19 @@ type dataOptions struct {
 
 func (d *dataOptions) add(cmd *cobra.Command) {
 	f := cli.NewFlagSet()
-	f.StringVar(&d.path, "data", "", "measure this data set: a file, directory, pattern or URL")
+	f.StringVar(&d.path, "data", "", "dataset to measure: a file, directory, glob pattern or URL")
 	cli.StartGroup(f, "data", "Your own data")
-	f.DurationVar(&d.stepTime, "step-time", 0, "time of a training step, such as 50ms: shows how busy an accelerator would be")
-	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "samples in a batch")
-	f.IntVar(&d.cfg.Workers, "workers", 0, "batches that are read at once, in the first setting (0 means one for each core)")
-	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "batches that are read ahead, in the first setting (0 means two for each worker, or up to 32 small ones)")
-	f.StringVar(&d.cfg.Order, "order", "shuffled", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming:auto, streaming, torch or sequential; also for the measures remote and soak, whose default is streaming:auto")
+	f.DurationVar(&d.stepTime, "step-time", 0, "duration of a training step, such as 50ms; used to estimate accelerator utilization")
+	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "number of samples per batch")
+	f.IntVar(&d.cfg.Workers, "workers", 0, "number of batches to read concurrently in the first setting tested (0 means one per core)")
+	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "number of batches to prefetch in the first setting tested (0 means two per "+
+		"worker, or up to 32 small batches)")
+	f.StringVar(&d.cfg.Order, "order", "shuffled", "sampling order: shuffled (or keyed), interleaved (or lanes), "+
+		"streaming:auto, streaming, torch or sequential; "+
+		"also applies to the remote and soak benchmarks, which default to streaming:auto")
 	f.IntVar(&d.lanes, "lanes", 0, input.LanesUsage)
-	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "scale image files to this height and width (default: each keeps its size)")
-	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
+	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "resize images to this height and width (default: no resizing)")
+	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size, how to crop images", []string{"center", "random", "whole", "none"})
 	f.BoolVar(&d.cfg.Images.Flip, "image-flip", false, "flip half of the images horizontally")
 	d.input = input.New(cmd)
 	f.StringSliceVar(&d.input.Columns, "columns", nil, "names of the columns to read (default all)")
@@ -61,34 +64,34 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 			return // see remoteOptions
 		}
 		if own && !measuring {
-			err = fmt.Errorf("--%s needs --data", flag.Name)
+			err = fmt.Errorf("--%s requires --data", flag.Name)
 		}
 		if measuring && !own && !shared {
-			err = fmt.Errorf("--%s doesn't work with --data", flag.Name)
+			err = fmt.Errorf("--%s cannot be combined with --data", flag.Name)
 		}
 	})
 	switch {
 	case err != nil, !measuring:
 		return err
 	case d.path == "":
-		return errors.New("--data is empty: give a file, directory, pattern or URL")
+		return errors.New("--data must not be empty; specify a file, directory, glob pattern or URL")
 	case d.cfg.BatchSize < 1:
-		return fmt.Errorf("--batch-size is %d: give at least 1", d.cfg.BatchSize)
+		return fmt.Errorf("invalid --batch-size %d: must be at least 1", d.cfg.BatchSize)
 	case d.cfg.Workers < 0, d.cfg.Prefetch < 0:
-		return fmt.Errorf("--workers is %d and --prefetch is %d: neither may be negative", d.cfg.Workers, d.cfg.Prefetch)
+		return fmt.Errorf("--workers and --prefetch must not be negative, but got %d and %d", d.cfg.Workers, d.cfg.Prefetch)
 	case d.stepTime < 0:
-		return fmt.Errorf("--step-time is %v: give a duration such as 50ms", d.stepTime)
+		return fmt.Errorf("invalid --step-time %v: must not be negative", d.stepTime)
 	case d.cfg.Images.Height < 0:
-		return fmt.Errorf("--image-size is %d: give a number of pixels", d.cfg.Images.Height)
+		return fmt.Errorf("invalid --image-size %d: must not be negative", d.cfg.Images.Height)
 	case f.Changed("image-crop") && d.cfg.Images.Height == 0:
-		return errors.New("--image-crop needs --image-size")
+		return errors.New("--image-crop requires --image-size")
 	}
 	if d.cfg.Order == "streaming:auto" && d.lanes == 0 { // the pipeline chooses its lanes
 		return nil
 	}
 	_, err = sampler.ForBatch(d.cfg.Order, nil, 1, d.lanes)
 	if err != nil {
-		return fmt.Errorf("--order is %q: %w", d.cfg.Order, err)
+		return fmt.Errorf("invalid --order %q: %w", d.cfg.Order, err)
 	}
 	return nil
 }
@@ -119,7 +122,7 @@ func (o *options) runData(cmd *cobra.Command) error {
 	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
 	clearLine()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 && !fault.IsPassing(err) {
-		err = fmt.Errorf("%w (--skip-bad allows some bad rows)", err)
+		err = fmt.Errorf("%w (set --skip-bad to skip bad rows)", err)
 	}
 	if report.FirstBatch == 0 {
 		return err
@@ -138,7 +141,8 @@ func (o *options) runData(cmd *cobra.Command) error {
 		return fmt.Errorf("--against: %w", err)
 	}
 	if !slices.ContainsFunc(o.earlier, sameAs(speed)) {
-		return fmt.Errorf("--against %s: it has no run of %s: give the same --data, --batch-size and --step-time", o.against, speed.Workload)
+		return fmt.Errorf("--against file %s has no results for %s; "+
+			"use the same --data, --batch-size and --step-time as in the earlier run", o.against, speed.Workload)
 	}
 	return o.compare(cmd.Context(), []bench.Result{speed})
 }

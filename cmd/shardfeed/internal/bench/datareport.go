@@ -86,7 +86,7 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 // epoch depends on what the caches hold, and the best setting on chance.
 func (r dataResult) speed() (bench.Result, error) {
 	if len(r.Settings) == 0 {
-		return bench.Result{}, errors.New("the run has measured only the first epoch: raise --time")
+		return bench.Result{}, errors.New("the benchmark only had time to measure the first epoch; increase --time")
 	}
 	name := fmt.Sprintf("%s in batches of %d", r.Data, r.BatchSize)
 	if r.StepTime > 0 {
@@ -109,7 +109,7 @@ func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 		}
 		var r dataResult
 		if json.Unmarshal([]byte(line), &r) != nil || r.Data == "" {
-			return nil, fmt.Errorf("line %d is not a result of bench --data --json: found %.80q", i+1, line)
+			return nil, fmt.Errorf("line %d: expected output of bench --data --json, but got %.80q", i+1, line)
 		}
 		speed, err := r.speed()
 		if err != nil {
@@ -162,13 +162,13 @@ func (r dataResult) writeAdvice(w io.Writer) {
 	slowStart := first.Bottleneck == "download" || first.Bottleneck != "none" && lasted > 1
 	if slowStart && first.Bottleneck != best.Bottleneck {
 		fmt.Fprintf(w, "Bottleneck of the first epoch: %s. %s\n", first.Bottleneck, first.Advice)
-		title = "Bottleneck after it"
+		title = "Bottleneck after the first epoch"
 	}
 	fmt.Fprintf(w, "%s: %s. %s\n", title, best.Bottleneck, best.Advice)
 	if r.StepTime > 0 {
 		fmt.Fprintf(w, "With steps of %s, an accelerator would be busy %.0f %% of the time.\n", inTimeUnit(r.StepTime), 100*best.Busy)
 	} else {
-		fmt.Fprintln(w, "This loop only waits. Give --step-time to see whether the data keeps up with your training.")
+		fmt.Fprintln(w, "No training step was simulated. Pass --step-time to see whether data loading keeps up with your training.")
 	}
 	if r.Note != "" {
 		fmt.Fprintln(w, r.Note)

@@ -11,14 +11,15 @@ import (
 
 // addPeers adds --peers, whose value is optional.
 func addPeers(f *pflag.FlagSet, c *bench.Config) {
-	f.Var(peersValue{c}, "peers", "compare with other systems instead of limits; install them with bench/peers/setup, and select some with --peers=torch,grain")
+	f.Var(peersValue{c}, "peers", "compare with other libraries instead of the built-in references; "+
+		"install them with bench/peers/setup, and select some with --peers=torch,grain")
 	f.Lookup("peers").NoOptDefVal = "all"
 }
 
 type peersValue struct{ *bench.Config }
 
 func (v peersValue) Set(names string) error {
-	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Say("left out: %s: %v", what, why) }}
+	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Say("skipping %s: %v", what, why) }}
 	if names != "all" {
 		v.Peers.Names = strings.Split(names, ",")
 	}

@@ -32,24 +32,27 @@ type recipeOptions struct {
 }
 
 func (r *recipeOptions) add(f *pflag.FlagSet) {
-	f.StringSliceVar(&r.names, "recipes", nil, "measure whole recipes in a Python loop beside other loaders; select some with --recipes=train,csv")
+	f.StringSliceVar(&r.names, "recipes", nil, "compare with other loaders in complete Python programs (recipes); "+
+		"select some with --recipes=train,csv")
 	f.Lookup("recipes").NoOptDefVal = "all"
-	f.IntVar(&r.rounds, "rounds", 5, "how often each recipe runs, in turns with the other loaders")
-	cli.OutputVar(f, &r.results, "results", "JSON file that collects the results of recipes (default results.json beside their data)")
-	f.BoolVar(&r.tiny, "tiny", false, "run recipes on little data, to test the setup")
+	f.IntVar(&r.rounds, "rounds", 5, "number of times to run each recipe, alternating between the loaders")
+	cli.OutputVar(f, &r.results, "results", "JSON file in which to collect recipe results (default results.json in the "+
+		"recipe data directory)")
+	f.BoolVar(&r.tiny, "tiny", false, "run the recipes on tiny datasets to test the setup")
 }
 
 // check refuses flags that would have no effect.
 func (r *recipeOptions) check(f *pflag.FlagSet) error {
-	unused, problem := []string{"rounds", "results", "tiny"}, "needs"
+	unused, format := []string{"rounds", "results", "tiny"}, "--%s requires --recipes"
 	if f.Changed("recipes") {
-		unused, problem = []string{"workload", "measure", "long", "seed", "peers", "against"}, "doesn't work with"
+		unused = []string{"workload", "measure", "long", "seed", "peers", "against"}
+		format = "--%s cannot be combined with --recipes"
 	}
 	if i := slices.IndexFunc(unused, f.Changed); i >= 0 {
-		return fmt.Errorf("--%s %s --recipes", unused[i], problem)
+		return fmt.Errorf(format, unused[i])
 	}
 	if r.rounds < 1 {
-		return fmt.Errorf("--rounds is %d: give at least 1", r.rounds)
+		return fmt.Errorf("invalid --rounds %d: must be at least 1", r.rounds)
 	}
 	return nil
 }
@@ -87,7 +90,7 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 		err = callRecipes(ctx, "run", args)
 		exit, ok := errors.AsType[*exec.ExitError](err)
 		if ok && exit.ExitCode() == recipesIncomplete {
-			err = errors.New("a recipe has no result for shardfeed: see the reason above")
+			err = errors.New("at least one benchmark recipe produced no result for shardfeed; see the output above for the reason")
 		} else if err != nil {
 			return err
 		}
@@ -113,7 +116,7 @@ func (o *options) showRecipes(ctx context.Context, results string, args []string
 		return err
 	}
 	if err := drawRecipes(o.plot, text); err != nil {
-		return fmt.Errorf("drawing %s: %w", results, err)
+		return fmt.Errorf("failed to plot the results in %s: %w", results, err)
 	}
 	return nil
 }
@@ -131,7 +134,7 @@ func callRecipes(ctx context.Context, action string, args []string) error {
 	}
 	venv := filepath.Join(cache, "shardfeed", "peers")
 	if _, err := os.Stat(filepath.Join(venv, "clone", "bench", "recipes")); err != nil {
-		return fmt.Errorf("the recipes are not installed: run bench/peers/setup in a clone of shardfeed: %w", err)
+		return fmt.Errorf("the benchmark recipes are not installed: %w; run bench/peers/setup in a clone of shardfeed", err)
 	}
 	path := filepath.Join(venv, "clone", "bench") + string(os.PathListSeparator) + filepath.Join(venv, "clone", "python")
 	cmd := exec.CommandContext(ctx, filepath.Join(venv, "bin", "python"), append([]string{"-m", "recipes", action}, args...)...)
@@ -181,7 +184,7 @@ func drawRecipes(dir string, text []byte) error {
 		}
 	}
 	if panels == nil {
-		return errors.New("it has no speeds: measure a recipe such as train")
+		return errors.New("the results file contains no throughput measurements; run a benchmark such as --recipes=train first")
 	}
 	return drawPanels(filepath.Join(dir, "recipes"), panels, 3, 310, "The speed of a Python loop", results.Hardware)
 }

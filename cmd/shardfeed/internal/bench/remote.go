@@ -15,12 +15,12 @@ func (o *options) remoteOptions(f *pflag.FlagSet) error {
 	remote := slices.ContainsFunc(o.Measures, func(name string) bool { return strings.HasPrefix(name, "remote") })
 	if f.Changed("order") && !f.Changed("data") {
 		if !remote && !soak {
-			return errors.New("--order needs --data, or the measure remote or soak")
+			return errors.New("--order requires --data, --measure remote or --measure soak")
 		}
 		o.Order = o.data.cfg.Order
 	}
 	if f.Changed("python") && !soak {
-		return errors.New("--python needs --measure soak")
+		return errors.New("--python requires --measure soak")
 	}
 	if f.Changed("time") {
 		o.Soak.Time = o.Time

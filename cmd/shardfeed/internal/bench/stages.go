@@ -68,7 +68,8 @@ func warnOfNoise(w io.Writer, results []bench.Result) {
 		}
 	}
 	if wide > 0 {
-		fmt.Fprintf(w, "%d of %d ratios vary by more than %.0f %%, since the machine is busy.\nMeasure again when it is idle, or with a longer --time.\n", wide, len(results), 100*noisy)
+		fmt.Fprintf(w, "%d of %d ratios vary by more than %.0f %% because the machine is busy.\nRun the benchmark again when "+
+			"the machine is idle, or increase --time.\n", wide, len(results), 100*noisy)
 	}
 }
 

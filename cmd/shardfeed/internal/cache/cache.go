@@ -32,14 +32,14 @@ func newCache() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "cache [NAME | SOURCE]...",
-		Short: "List or remove the data sets in the cache",
-		Long: `List the entries of the cache, with their size, last use and source. Choose
+		Short: "List or remove cached datasets",
+		Long: `List cache entries with their size, time of last use and source. You can select
 entries by name, by the path or URL of their source, or with --stale.
 
-With --remove, remove the chosen entries. They are made again when they are
-needed. Files that shardfeed didn't write are never removed.
+With --remove, the selected entries are removed. They are rebuilt the next time
+they are needed. Files that shardfeed did not write are never removed.
 
-SHARDFEED_CACHE names the directory of the cache.`,
+Set SHARDFEED_CACHE to change the cache directory.`,
 		Example: `  shardfeed cache
   shardfeed cache --remove data/train.csv
   shardfeed cache --remove --stale
@@ -47,9 +47,9 @@ SHARDFEED_CACHE names the directory of the cache.`,
 		RunE: func(_ *cobra.Command, names []string) error { return o.run(names) },
 	}
 	f := cmd.Flags()
-	f.BoolVar(&o.remove, "remove", false, "remove the chosen entries")
-	f.BoolVar(&o.stale, "stale", false, "choose entries that are outdated or abandoned")
-	f.BoolVar(&o.all, "all", false, "choose all entries")
+	f.BoolVar(&o.remove, "remove", false, "remove the selected entries")
+	f.BoolVar(&o.stale, "stale", false, "select entries that are outdated or abandoned")
+	f.BoolVar(&o.all, "all", false, "select all entries")
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each entry")
 	return cmd
 }
@@ -58,9 +58,9 @@ func (o *options) run(names []string) error {
 	chosen := o.stale || len(names) > 0
 	switch {
 	case o.all && chosen:
-		return cli.Usagef("--all chooses every entry: leave out --stale and the names")
+		return cli.Usagef("--all cannot be combined with --stale or with entry names")
 	case o.remove && !o.all && !chosen:
-		return cli.Usagef("--remove: name the entries, or add --stale or --all")
+		return cli.Usagef("--remove requires cache entry names, --stale or --all")
 	}
 	root, err := cachedir.Root("")
 	if err != nil {
@@ -95,7 +95,7 @@ func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, 
 		}
 		removed = append(removed, e)
 		if _, err := os.Lstat(e.Dir); err == nil {
-			cli.Say("%s stays, with files that others have written", e.Dir)
+			cli.Say("directory %s was kept because it contains files that shardfeed did not write", e.Dir)
 		}
 	}
 	return removed, errors.Join(errs...)
@@ -113,7 +113,8 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 			}
 		}
 		if !found {
-			return nil, cli.Usagef("the cache has no entry with the name or source %q: 'shardfeed cache' lists the entries, and --remove removes them", name)
+			return nil, cli.Usagef("no cache entry has the name or source %q; "+
+				"run 'shardfeed cache' to list entries, or use --remove to remove them", name)
 		}
 	}
 	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {

@@ -23,7 +23,8 @@ func CheckApart(sources []string, out string) error {
 		below, inside := strings.CutPrefix(out, prefix+"/")
 		hidden := strings.Contains("/"+below, "/.") || strings.Contains("/"+below, "/_")
 		if inside && !hidden {
-			return fmt.Errorf("%s lies inside the source %s, whose data it would become: name another prefix", redact.Path(out), redact.Path(source))
+			return fmt.Errorf("output %s is inside source %s and would be read as input; "+
+				"choose a different output prefix", redact.Path(out), redact.Path(source))
 		}
 	}
 	return nil

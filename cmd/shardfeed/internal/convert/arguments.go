@@ -17,7 +17,7 @@ func parsePart(text string) (part, parts int, err error) {
 }
 
 func wrongPart(text string) error {
-	return fmt.Errorf("--part %s: give a number and how many parts there are, from 0/8 to 7/8", text)
+	return fmt.Errorf("invalid --part %s: must be INDEX/COUNT with 0 <= INDEX < COUNT, such as 0/8", text)
 }
 
 // joinPaths returns one path for several, with braces as in a shell.
@@ -27,7 +27,7 @@ func joinPaths(paths []string) (string, error) {
 	}
 	for _, p := range paths {
 		if strings.ContainsAny(p, "{,}") {
-			return "", cli.Usagef("%s: only a single source can have braces or commas in its name", p)
+			return "", cli.Usagef("source path %s must not contain braces or commas when multiple sources are specified", p)
 		}
 	}
 	return "{" + strings.Join(paths, ",") + "}", nil

@@ -41,22 +41,22 @@ func newConvert() *cobra.Command {
 	var o convertOptions
 	cmd := &cobra.Command{
 		Use:   "convert SOURCE… --out DIR",
-		Short: "Convert any data set to shards",
-		Long: `Write a data set to Arrow IPC shards with checksums. A source is a file, a
-directory, a pattern or a URL, as for inspect. Several sources make one data
-set. Its rows are in the order of the files' names, and each file is read once.
+		Short: "Convert any dataset to shards",
+		Long: `Convert a dataset to Arrow IPC shards with checksums. Each SOURCE is a file,
+directory, glob pattern or URL, as for inspect. Multiple sources are combined
+into one dataset. Rows are ordered by file name, and each file is read once.
 
-The output directory appears when it is complete. A conversion that fails or is
-interrupted leaves nothing behind.
+The output directory appears only when it is complete. A conversion that fails
+or is interrupted leaves nothing behind.
 
-With --part i/n, each of n processes writes a share of the shards, for example
-in a Slurm array: i is from 0 to n-1. The last one that ends completes the
-output, which is the same as that of one process. If a process was killed, run
-it again.
+To divide the work among n processes, for example in a Slurm job array, pass
+--part i/n with i from 0 to n-1. The last process to finish completes the
+output, which is identical to what a single process would write. If a process is
+killed, run it again.
 
-DIR may be an s3://, gs:// or az:// URL. Each shard is then uploaded while the
-next is written, and the parts need no shared disk. Readers refuse the shards
-until all are there.`,
+DIR may be an s3://, gs:// or az:// URL. In that case, each shard is uploaded
+while the next one is written, and the processes do not need a shared disk. The
+dataset cannot be opened until all shards have been uploaded.`,
 		Example: `  shardfeed convert s3://bucket/train/*.parquet --out data/train
   shardfeed convert corpus --out gs://bucket/train
   shardfeed convert photos --out data --split test=0.1 --shuffle
@@ -65,15 +65,16 @@ until all are there.`,
 	}
 	f := cmd.Flags()
 	cli.TargetVar(f, &o.out, "out", "output directory or URL, which must be empty or not exist")
-	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
-	f.StringVar(&o.size, "size", "128MB", "approximate size of a shard, if --rows isn't set")
-	f.StringToStringVar(&o.split, "split", nil, "divide the rows at random among subdirectories, as in test=0.1; the remaining rows go to train")
+	f.IntVar(&o.Rows, "rows", 0, "number of rows per shard")
+	f.StringVar(&o.size, "size", "128MB", "approximate size of each shard, unless --rows is set")
+	f.StringToStringVar(&o.split, "split", nil, "randomly split the rows into subdirectories, such as test=0.1; "+
+		"the remaining rows go to train")
 	f.BoolVar(&o.Shuffle, "shuffle", false, "shuffle the rows")
-	f.Uint64Var(&o.Seed, "seed", 0, "seed of --shuffle and --split")
+	f.Uint64Var(&o.Seed, "seed", 0, "random seed for --shuffle and --split")
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to write (default all)")
-	f.StringVar(&o.part, "part", "0/1", "write a share of the shards, as in 3/100")
-	f.StringVar(&o.images, "images", "", "IDX file with images, instead of a source")
-	f.StringVar(&o.labels, "labels", "", "IDX file with their labels")
+	f.StringVar(&o.part, "part", "0/1", "write only part i of n of the shards, such as 3/100")
+	f.StringVar(&o.images, "images", "", "IDX image file to convert instead of SOURCE")
+	f.StringVar(&o.labels, "labels", "", "IDX label file for --images")
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each directory of shards")
 	o.input = input.New(cmd)
 	o.input.Define(f, "split")
@@ -87,11 +88,11 @@ func (o *convertOptions) parse() (err error) {
 	o.Split = map[string]float64{}
 	for name, share := range o.split {
 		if o.Split[name], err = strconv.ParseFloat(share, 64); err != nil {
-			return fmt.Errorf("--split %s=%s: give a name and a share of the rows, as in test=0.1", name, share)
+			return fmt.Errorf("invalid --split %s=%s: expected NAME=FRACTION, such as test=0.1", name, share)
 		}
 	}
 	if o.Size, err = disk.ParseSize(o.size); err != nil {
-		return fmt.Errorf("--size: %w", err)
+		return fmt.Errorf("invalid --size: %w", err)
 	}
 	if o.Part, o.Parts, err = parsePart(o.part); err != nil {
 		return err
@@ -104,7 +105,7 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 		return cli.Usage(err)
 	}
 	if (len(sources) == 0) == (o.images == "") {
-		return cli.Usagef("give the data to convert")
+		return cli.Usagef("specify the data to convert with either SOURCE arguments or --images, but not both")
 	}
 	if err := cli.CheckApart(sources, o.out); err != nil {
 		return err
@@ -205,7 +206,8 @@ func withMissingSource(sources []string, err error) error {
 	for _, source := range sources {
 		isPlainPath := !strings.ContainsAny(source, ":*?[{")
 		if _, missing := os.Lstat(source); isPlainPath && os.IsNotExist(missing) {
-			return fmt.Errorf("the source %s is no file or folder: name the data first, and the output after --out. Also, %w", source, err)
+			return fmt.Errorf("source %s does not exist; "+
+				"pass the input as an argument and the output with --out (additional error: %w)", source, err)
 		}
 	}
 	return err

@@ -23,27 +23,28 @@ func newIndex() *cobra.Command {
 	var o indexOptions
 	cmd := &cobra.Command{
 		Use:   "index DATA… --out FILE",
-		Short: "Index a data set, so that training starts at once",
-		Long: `Write the names, sizes, versions, columns and row counts of a data set's files
-to an index. Open FILE in place of DATA: no data file is touched until its rows
-are needed, except for local token files, which are read in place.
-FILE may be an s3://, gs:// or az:// URL in the bucket of the data.
+		Short: "Index a dataset so that training starts immediately",
+		Long: `Write an index with the names, sizes, versions, columns and row counts of a
+dataset's files. When you open FILE instead of DATA, no data file is accessed
+until its rows are needed, except for local token files, which are read in
+place. FILE may be an s3://, gs:// or az:// URL in the same bucket as the data.
 
-The index stores the flags that decide the rows, such as --split and --tokens.
-If the command is killed, run it again: it skips the finished files.
+The index stores the flags that affect the rows, such as --split and --tokens.
+If the command is killed, run it again. It skips the files already indexed.
 
-With --part i/n, each of n processes reads a share of the files, for example
-in a Slurm array: i is from 0 to n-1. The last one that ends writes FILE. All
-need its directory, unless it is a URL.`,
+To divide the work among n processes, for example in a Slurm job array, pass
+--part i/n with i from 0 to n-1. The last process to finish writes FILE. Unless
+FILE is a URL, all processes must have access to its directory.`,
 		Example: `  shardfeed index s3://bucket/train/ --out s3://bucket/train.index
   shardfeed index data --out data/train.index --part $SLURM_ARRAY_TASK_ID/100`,
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, args) },
 	}
 	f := cmd.Flags()
 	cli.TargetVar(f, &o.out, "out", "`FILE` or URL to write, such as train.index")
-	f.StringVar(&o.part, "part", "0/1", "read a share of the files, as in 3/100")
-	f.StringSliceVar(&o.Lengths, "lengths", nil, "store the lengths of the lists in `COLUMN`, so that packing needn't download all rows")
-	f.BoolVar(&o.json, "json", false, "print a JSON object that says whether the index is complete")
+	f.StringVar(&o.part, "part", "0/1", "index only part i of n of the files, such as 3/100")
+	f.StringSliceVar(&o.Lengths, "lengths", nil, "store the lengths of the lists in `COLUMN`, "+
+		"so that packing does not have to download all rows")
+	f.BoolVar(&o.json, "json", false, "print a JSON object that reports whether the index is complete")
 	o.input = input.New(cmd)
 	o.input.Define(f)
 	cmd.MarkFlagRequired("out")
@@ -56,7 +57,7 @@ func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 		return cli.Usage(wrongPart(o.part))
 	}
 	if len(sources) == 0 {
-		return cli.Usagef("give the data to index")
+		return cli.Usagef("missing argument: specify the dataset to index")
 	}
 	path, err := joinPaths(sources)
 	if err != nil {
@@ -73,9 +74,9 @@ func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	case o.json:
 		return json.NewEncoder(os.Stdout).Encode(map[string]any{"index": o.out, "complete": complete})
 	case complete:
-		cli.Say("%s is complete", o.out)
+		cli.Say("index %s is complete", o.out)
 	default:
-		cli.Say("part %s is done: the last part that ends writes %s", o.part, o.out)
+		cli.Say("part %s is done; the last part to finish will write the index %s", o.part, o.out)
 	}
 	return nil
 }

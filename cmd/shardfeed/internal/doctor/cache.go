@@ -15,15 +15,16 @@ func cacheChecks() []check {
 		entries, err = cachedir.Describe(root)
 	}
 	if err != nil {
-		return []check{{"cache", "location", missing, err.Error(), "set SHARDFEED_CACHE to a directory that you can write"}}
+		return []check{{"cache", "location", missing, err.Error(), "set SHARDFEED_CACHE to a writable directory"}}
 	}
 	location := check{"cache", "location", ok, root, ""}
 	if disk.Shared(root) {
 		location.Status = note
-		location.Fix = "random reads from a network file system are slow: set SHARDFEED_CACHE to a local disk"
+		location.Fix = "random reads from a network file system are slow; set SHARDFEED_CACHE to a directory on a local disk"
 	}
 	if err := cachedir.CheckWritable(root); err != nil {
-		location = check{"cache", "location", missing, err.Error(), "remote data and most formats need it, such as Parquet, JSON and folders of photos"}
+		location = check{"cache", "location", missing, err.Error(), "a writable cache is required for remote data and for most " +
+			"formats, such as Parquet, JSON and image directories"}
 	}
 	total := int64(0)
 	for _, e := range entries {
@@ -32,7 +33,7 @@ func cacheChecks() []check {
 	budget := defaultBudget(root, total)
 	limit, err := cachedir.Limit(0)
 	if err != nil {
-		budget = check{"cache", "budget", missing, err.Error(), "correct SHARDFEED_CACHE_SIZE"}
+		budget = check{"cache", "budget", missing, err.Error(), "set SHARDFEED_CACHE_SIZE to a valid size, such as 500GB"}
 	} else if limit > 0 {
 		budget = check{"cache", "budget", ok, disk.FormatSize(limit), ""}
 	}
@@ -42,12 +43,12 @@ func cacheChecks() []check {
 
 // defaultBudget describes the budget of a cache whose size the user hasn't limited. used is its current size.
 func defaultBudget(root string, used int64) check {
-	budget := check{"cache", "budget", ok, "a tenth of the disk stays free", ""}
+	budget := check{"cache", "budget", ok, "10% of the disk is kept free", ""}
 	free, size := cachedir.DiskFree(root)
 	if b := cachedir.DefaultBudget(free, size, used); b.Reserve < size/10 {
 		budget.Status = note
 		budget.Found = b.String()
-		budget.Fix = "the disk is nearly full: free some space, or set SHARDFEED_CACHE to a directory on another disk"
+		budget.Fix = "the disk is nearly full; free up space, or set SHARDFEED_CACHE to a directory on a different disk"
 	}
 	return budget
 }

@@ -65,19 +65,20 @@ func (m machine) clusterChecks(add adder) {
 	case m.err != nil:
 		add("cluster", "launcher", missing, m.err.Error(), "")
 	case w.Size < 2:
-		add("cluster", "launcher", ok, "none: train would start ranks on this machine", "")
+		add("cluster", "launcher", ok, "none detected; shardfeed train would start its own ranks", "")
 	default:
-		add("cluster", "launcher", ok, fmt.Sprintf("this is rank %d of %d (%s); %d of them are on %s", w.Rank, w.Size, m.cluster.variable, w.LocalSize, m.host), "")
+		add("cluster", "launcher", ok, fmt.Sprintf("this is rank %d of %d (%s), with %d running on %s", w.Rank, w.Size, m.cluster.variable, w.LocalSize, m.host), "")
 	}
 	if m.mpirun == "" {
-		add("cluster", "mpirun", missing, "it is not installed", "only needed if it is to start the ranks: apt install openmpi-bin (Debian, Ubuntu)")
+		add("cluster", "mpirun", missing, "not installed",
+			"only required if you start ranks with mpirun; to install it, run apt install openmpi-bin (Debian, Ubuntu)")
 	} else {
 		add("cluster", "mpirun", ok, m.mpirun, "")
 	}
 	if m.shared {
 		add("cluster", "directory", ok, m.dir+" is on a network file system", "")
 	} else if m.dir != "" {
-		add("cluster", "directory", ok, m.dir+" is on no known network file system", "")
+		add("cluster", "directory", ok, m.dir+" is not on a known network file system", "")
 	}
 	var names []string
 	for _, v := range m.environ {

@@ -30,22 +30,24 @@ func Command(version string) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Show what this machine offers for training",
-		Long: `Show what this machine offers for training, and how to install what is missing:
-CPUs, memory, GPUs with their driver and libraries, what a cluster says about
-this process, and the cache.
+		Short: "Check this machine's hardware and libraries for training",
+		Long: `Check this machine's training setup, and show how to install anything that is
+missing. The report covers CPUs, memory, GPUs with their driver and libraries,
+the cluster environment, and the cache.
 
-With --gpus it tests all GPUs instead: a copy from pinned memory and its overlap
-with compute, each kernel, an all-reduce, and a few steps of training. It prints
-their speeds. The exit status is 1 if one fails or differs from the CPU's
-result. To test several machines, start one rank for each GPU, as with srun.
+With --gpus, doctor tests all GPUs instead and prints their speeds. It tests
+copying from pinned memory, overlapping copies with compute, each kernel, an
+all-reduce, and a few training steps. The exit status is 1 if a test fails or
+its result differs from the CPU's. To test several machines, start one rank per
+GPU, for example with srun.
 
-With --ranks, start it as you start the training: srun shardfeed doctor --ranks.
-Then the ranks connect as in a run, and compare their clocks and directories.
-One rank on each machine reports.
+With --ranks, the ranks connect to each other as they do in training, and
+compare their clocks and working directories. Start the command the same way as
+your training job, for example: srun shardfeed doctor --ranks. One rank on each
+machine prints a report.
 
-With --need the exit status is 1 if one of the named checks is missing: gpu,
-nccl, cublas, openblas, turbojpeg, deflate or webp.`,
+With --need, the exit status is 1 if any of the specified components is missing:
+gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 		Example: `  shardfeed doctor
   shardfeed doctor --gpus
   shardfeed doctor --need gpu,nccl --json
@@ -64,7 +66,7 @@ nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 	f := cmd.Flags()
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each check")
 	f.StringSliceVar(&o.need, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg, deflate, webp")
-	f.BoolVar(&o.ranks, "ranks", false, "check that the ranks that a launcher has started find each other")
+	f.BoolVar(&o.ranks, "ranks", false, "check that ranks started by torchrun, mpirun or srun can connect to each other")
 	f.BoolVar(&o.gpus, "gpus", false, "test copies, kernels, NCCL and training on all GPUs")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "ranks")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "need")
@@ -89,7 +91,7 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 	checks := slices.Concat(m.examine(), ofRanks, cacheChecks())
 	for _, name := range o.need {
 		if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
-			return cli.Usagef("--need %s: use gpu, nccl, cublas, openblas, turbojpeg, deflate or webp", name)
+			return cli.Usagef("invalid --need %s: must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp", name)
 		}
 	}
 	if err := report(os.Stdout, checks, o.json); err != nil {
@@ -102,7 +104,7 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 		}
 	}
 	if lacking != nil {
-		return fmt.Errorf("this machine lacks %s", strings.Join(lacking, ", "))
+		return fmt.Errorf("required components are missing on this machine: %s", strings.Join(lacking, ", "))
 	}
 	return nil
 }

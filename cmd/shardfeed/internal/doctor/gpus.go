@@ -104,7 +104,7 @@ func (m machine) launchTests(ctx context.Context, add func(gpuCheck)) error {
 		return err
 	}
 	if found.Ranks == 0 {
-		return errors.New("this process sees no GPU: run shardfeed doctor for details")
+		return errors.New("no GPU is visible to this process; run shardfeed doctor for details")
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -116,7 +116,7 @@ func (m machine) launchTests(ctx context.Context, add func(gpuCheck)) error {
 	}
 	defer results.Close()
 	cli.Say("testing %d of %d GPUs", found.Ranks, len(found.Devices))
-	ctx, cancel := context.WithTimeoutCause(ctx, 15*time.Minute, errors.New("no result after 15 minutes: the driver hangs"))
+	ctx, cancel := context.WithTimeoutCause(ctx, 15*time.Minute, errors.New("the GPU tests timed out after 15 minutes; the driver may be unresponsive"))
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {

@@ -72,13 +72,13 @@ func (m machine) examine() (checks []check) {
 	add("program", "build", ok, m.build, "")
 	m.path(add)
 
-	add("processors", "cores", ok, fmt.Sprintf("%d of %d for this process", m.cpus, runtime.NumCPU()), "")
-	m.library(add, "processors", "products", "to use no system library, set SHARDFEED_BLAS to vek or go")
-	m.library(add, "processors", "openblas", "it makes training in Go on CPUs twice as fast")
+	add("processors", "cores", ok, fmt.Sprintf("%d of %d available to this process", m.cpus, runtime.NumCPU()), "")
+	m.library(add, "processors", "products", "to multiply matrices without a system library, set SHARDFEED_BLAS to vek or go")
+	m.library(add, "processors", "openblas", "OpenBLAS makes CPU training in Go twice as fast")
 	m.imageKernels(add)
 	m.jpeg(add)
-	m.library(add, "processors", "deflate", "only PNG files need it: it decodes them about three times as fast")
-	m.library(add, "processors", "webp", "only WebP files need it: it decodes them more than twice as fast")
+	m.library(add, "processors", "deflate", "libdeflate is only used for PNG files, which it decodes about three times as fast")
+	m.library(add, "processors", "webp", "libwebp is only used for WebP files, which it decodes more than twice as fast")
 
 	m.memory(add)
 	m.gpu(add)
@@ -88,14 +88,14 @@ func (m machine) examine() (checks []check) {
 
 // path adds the check of the system calls with which Python gets its batches.
 func (m machine) path(add adder) {
-	const fallbacks = "portable: batches are in temporary files, and workers are spawned"
+	const fallbacks = "portable: batches are stored in temporary files, and workers are spawned"
 	switch {
 	case m.system == "windows":
-		add("program", "path", missing, "Python's Loader, Dataset and Stream need Linux or macOS", "install shardfeed in WSL")
+		add("program", "path", missing, "Python's Loader, Dataset and Stream require Linux or macOS", "install shardfeed in WSL")
 	case !m.isPortable:
-		add("program", "path", ok, "Linux: batches are in memory files", "")
+		add("program", "path", ok, "Linux: batches are stored in shared memory", "")
 	case m.system == "linux":
-		add("program", "path", note, fallbacks, "unset "+portable.Variable+" for Linux's own")
+		add("program", "path", note, fallbacks, "unset "+portable.Variable+" to use the Linux-specific implementation")
 	default:
 		add("program", "path", ok, fallbacks, "")
 	}
@@ -104,7 +104,7 @@ func (m machine) path(add adder) {
 // imageKernels adds the check of the instructions that resize and change images.
 func (m machine) imageKernels(add adder) {
 	if m.kernels == "scalar" {
-		add("processors", "kernels", note, "scalar", "images are several times as fast with AVX2 or NEON")
+		add("processors", "kernels", note, "scalar", "image processing is several times as fast on CPUs with AVX2 or NEON")
 		return
 	}
 	add("processors", "kernels", ok, m.kernels, "")
@@ -113,12 +113,14 @@ func (m machine) imageKernels(add adder) {
 // jpeg adds the checks of the decoders for JPEG files.
 func (m machine) jpeg(add adder) {
 	if !m.fastJPEG {
-		add("processors", "jpeg", missing, "the built-in fast decoder needs x86-64 with AVX2", "libjpeg-turbo takes its place")
-		m.library(add, "processors", "turbojpeg", "it decodes JPEG files several times as fast")
+		add("processors", "jpeg", missing, "the built-in fast decoder requires x86-64 with AVX2",
+			"libjpeg-turbo is used instead if it is installed")
+		m.library(add, "processors", "turbojpeg", "libjpeg-turbo decodes JPEG files several times as fast")
 		return
 	}
-	add("processors", "jpeg", ok, "the built-in fast decoder reads baseline files, which most photos are", "")
-	m.library(add, "processors", "turbojpeg", "only progressive and CMYK JPEG files need it: it decodes them several times as fast, and some rare kinds can't be decoded without it")
+	add("processors", "jpeg", ok, "the built-in fast decoder handles baseline JPEG, the most common kind", "")
+	m.library(add, "processors", "turbojpeg", "libjpeg-turbo is only needed for progressive and CMYK JPEG files; "+
+		"it decodes them several times as fast, and some rare variants cannot be decoded without it")
 }
 
 // library adds a check that loads a library.
@@ -154,7 +156,8 @@ func (m machine) memory(add adder) {
 		add("memory", "page-locked", ok, "no limit", "")
 	case err != nil: // not Linux
 	case limit < enough:
-		add("memory", "page-locked", note, "at most "+text, "NCCL needs more for InfiniBand or RoCE between machines; raise it with ulimit -l unlimited, LimitMEMLOCK=infinity (systemd) or --ulimit memlock=-1 (Docker)")
+		add("memory", "page-locked", note, "at most "+text, "NCCL requires a higher locked memory limit for InfiniBand or "+
+			"RoCE; raise it with ulimit -l unlimited, LimitMEMLOCK=infinity (systemd) or --ulimit memlock=-1 (Docker)")
 	default:
 		add("memory", "page-locked", ok, text, "")
 	}
@@ -172,28 +175,32 @@ func (m machine) gpu(add adder) {
 	case err == nil:
 		add("GPU", "driver", ok, cuda.Version, "")
 	case driver == "" && len(nodes) == 0:
-		add("GPU", "driver", missing, err.Error(), "only needed for NVIDIA GPUs, in version 520 or later: apt install nvidia-driver (Debian), ubuntu-drivers install (Ubuntu); a container needs the NVIDIA Container Toolkit and --gpus all")
+		add("GPU", "driver", missing, err.Error(), "to use NVIDIA GPUs, install driver version 520 or later with apt install "+
+			"nvidia-driver (Debian) or ubuntu-drivers install (Ubuntu); containers require the NVIDIA Container Toolkit and --gpus all")
 	default:
-		add("GPU", "driver", missing, fmt.Sprintf("the kernel has %s, device nodes: %d, but libcuda.so.1: %s", strings.TrimSpace(driver), len(nodes), err.Error()),
-			"the kernel module and libcuda.so.1 must have the same version: reboot after an update; a container needs the NVIDIA Container Toolkit and --gpus all")
+		add("GPU", "driver", missing, fmt.Sprintf("found kernel module %s (device nodes: %d), but cannot use libcuda.so.1: %s", strings.TrimSpace(driver), len(nodes), err.Error()),
+			"the kernel module and libcuda.so.1 must have the same version, so reboot after a driver update; "+
+				"containers require the NVIDIA Container Toolkit and --gpus all")
 	}
 	if list, set := m.variable("CUDA_VISIBLE_DEVICES"); set {
 		add("GPU", "visible", note, fmt.Sprintf("CUDA_VISIBLE_DEVICES is %q", list), "")
 	}
 	var kernel probe.Finding
 	if len(cuda.Devices) == 0 {
-		add("GPU", "gpu", missing, "this process sees none", "")
+		add("GPU", "gpu", missing, "no GPU is visible to this process", "")
 	} else {
 		kernel = m.devices(add, cuda.Devices)
 	}
-	m.library(add, "GPU", "nccl", "only needed to train in Go on several GPUs, in version 2.19 or later: pip install nvidia-nccl-cu12, or install libnccl2 from NVIDIA's repository")
-	const cublasFix = "makes training in Go on a GPU much faster: pip install nvidia-cublas-cu12, or set SHARDFEED_CUBLAS to the path of a libcublas.so"
+	m.library(add, "GPU", "nccl", "NCCL (2.19 or later) is only required for multi-GPU training in Go; "+
+		"run pip install nvidia-nccl-cu12, or install libnccl2 from NVIDIA's repository")
+	const cublasFix = "cuBLAS makes GPU training in Go much faster; " +
+		"run pip install nvidia-cublas-cu12, or set SHARDFEED_CUBLAS to the path of libcublas.so"
 	// A cuBLAS that loads may still fail to start, which only an open GPU shows.
 	switch version, started := strings.CutPrefix(kernel.Version, "cuBLAS "); {
 	case started:
 		add("GPU", "cublas", ok, version, "")
 	case kernel.Version != "":
-		add("GPU", "cublas", missing, cmp.Or(kernel.Log, "products use "+kernel.Version), cublasFix)
+		add("GPU", "cublas", missing, cmp.Or(kernel.Log, "matrix multiplication uses "+kernel.Version), cublasFix)
 	default:
 		m.library(add, "GPU", "cublas", cublasFix)
 	}
@@ -204,9 +211,10 @@ func (m machine) devices(add adder, names []string) probe.Finding {
 	found := strings.Join(names, "; ")
 	kernel, err := m.probe("kernel")
 	if err != nil {
-		add("GPU", "gpu", missing, fmt.Sprintf("%s: %v", found, err), "only training in Go needs these kernels: Python's loaders use the GPU through PyTorch or JAX")
+		add("GPU", "gpu", missing, fmt.Sprintf("%s: %v", found, err), "these kernels are only required for training in Go; "+
+			"the Python loaders use the GPU through PyTorch or JAX")
 	} else {
-		add("GPU", "gpu", ok, found, "a kernel runs on the first; to test all, run shardfeed doctor --gpus")
+		add("GPU", "gpu", ok, found, "a test kernel ran on the first GPU; to test all GPUs, run shardfeed doctor --gpus")
 	}
 	lines, err := m.gpus()
 	for _, line := range lines {
@@ -216,7 +224,8 @@ func (m machine) devices(add adder, names []string) probe.Finding {
 		add("GPU", "inventory", missing, err.Error(), "")
 	}
 	if 0 < m.shmBytes && m.shmBytes < 1<<30 {
-		add("GPU", "/dev/shm", note, disk.FormatSize(m.shmBytes), "NCCL may need more to connect several GPUs: use --shm-size=1g (Docker), or mount an emptyDir with medium: Memory there (Kubernetes)")
+		add("GPU", "/dev/shm", note, disk.FormatSize(m.shmBytes), "NCCL may require more shared memory to connect multiple "+
+			"GPUs; use --shm-size=1g (Docker), or mount an emptyDir with medium: Memory at /dev/shm (Kubernetes)")
 	}
 	return kernel
 }

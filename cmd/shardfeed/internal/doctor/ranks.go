@@ -29,7 +29,8 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	}
 	w := c.world
 	if w.Size < 2 {
-		return nil, cli.Usagef("--ranks: this process is alone: start it as you start the training, such as srun shardfeed doctor --ranks")
+		return nil, cli.Usagef("--ranks requires at least 2 ranks; " +
+			"start this command the same way as your training job, for example: srun shardfeed doctor --ranks")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -107,16 +108,16 @@ func compareRanks(peers []peer, addr, dir string, writeErr error) []check {
 	clocks := check{"ranks", "clocks", ok, "no difference of a second or more was found", ""}
 	off := slices.IndexFunc(peers, func(p peer) bool { return p.off >= time.Second })
 	if off > 0 {
-		clocks = check{"ranks", "clocks", note, fmt.Sprintf("rank %d (%s) and rank 0 differ by %v", off, peers[off].Host, peers[off].off.Round(time.Second)),
-			"object stores reject requests if a clock is wrong by minutes: install chrony on each machine"}
+		clocks = check{"ranks", "clocks", note, fmt.Sprintf("the clocks of rank %d (%s) and rank 0 differ by %v", off, peers[off].Host, peers[off].off.Round(time.Second)),
+			"object storage rejects requests if the clock is off by several minutes; install chrony on each machine"}
 	}
-	files := check{"ranks", "files", ok, "all ranks see what rank 0 writes to " + dir, ""}
-	const share = "to resume, all ranks must see the checkpoints: put them on a file system that all machines share"
+	files := check{"ranks", "files", ok, "all ranks can see files that rank 0 writes to " + dir, ""}
+	const share = "resuming requires that all ranks can read the checkpoints; store them on a shared file system"
 	blind := slices.IndexFunc(peers, func(p peer) bool { return !p.Sees })
 	if writeErr != nil {
-		files = check{"ranks", "files", note, fmt.Sprintf("rank 0 can't write to its working directory: %v", writeErr), share}
+		files = check{"ranks", "files", note, fmt.Sprintf("rank 0 cannot write to its working directory: %v", writeErr), share}
 	} else if blind > 0 {
-		files = check{"ranks", "files", note, fmt.Sprintf("rank %d (%s) doesn't see what rank 0 writes to %s", blind, peers[blind].Host, dir), share}
+		files = check{"ranks", "files", note, fmt.Sprintf("rank %d (%s) cannot see files that rank 0 writes to %s", blind, peers[blind].Host, dir), share}
 	}
 	return []check{connected, clocks, files}
 }

@@ -81,7 +81,7 @@ func (b *buffer) reserve(n int) error {
 	for b.file != nil && b.reserved < n {
 		written, err := b.file.WriteAt(make([]byte, min(n-b.reserved, 1<<20)), int64(b.offset+b.reserved))
 		if err != nil {
-			return fmt.Errorf("make room for a batch: %w: free some space, or set TMPDIR to another folder", err)
+			return fmt.Errorf("failed to reserve disk space for a batch: %w; free up space, or set TMPDIR to a different directory", err)
 		}
 		b.reserved += written
 	}
@@ -145,7 +145,7 @@ func (a *arena) grow(size int) error {
 	}
 	memory, file, err := sharedMemory(a.Temporary, size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
-		return fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
+		return fmt.Errorf("failed to allocate %d bytes of shared memory: %w", size*count, err)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -81,7 +81,8 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 	case op.Name == "bucket":
 		return d.BucketBy(pipeline.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
 	}
-	return d, fmt.Errorf("feed: unknown operation %q: the Python package may have another version than the command", op.Name)
+	return d, fmt.Errorf("feed: unknown operation %q; "+
+		"check that the Python package and the shardfeed command are the same version", op.Name)
 }
 
 func named(names []string, sets []pipeline.Dataset, weights []float64) (sources []pipeline.Source) {

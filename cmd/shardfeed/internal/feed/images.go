@@ -166,19 +166,19 @@ func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 			return nil, err
 		}
 		if len(m) != 2 || m[0] != shareMessage {
-			return nil, fmt.Errorf("feed: memory %d wasn't shared", b.Memory)
+			return nil, fmt.Errorf("feed: shared memory region %d was not received from Python", b.Memory)
 		}
 		fd, err := s.socket.descriptor()
 		if err != nil {
 			return nil, err
 		}
 		if s.memories[int(m[1])], err = mapShared(fd); err != nil {
-			return nil, fmt.Errorf("feed: map Python's memory: %w", err)
+			return nil, fmt.Errorf("feed: failed to map shared memory received from Python: %w", err)
 		}
 	}
 	memory := s.memories[b.Memory]
 	if b.Offset < 0 || b.Size < 0 || b.Size > len(memory)-b.Offset {
-		return nil, fmt.Errorf("feed: a byte range is outside memory %d", b.Memory)
+		return nil, fmt.Errorf("feed: byte range is out of bounds for shared memory region %d", b.Memory)
 	}
 	return memory[b.Offset:][:b.Size], nil
 }

@@ -49,7 +49,7 @@ func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 	for i := range inputs {
 		var err error
 		if inputs[i], err = s.deferredInput(&d.Inputs[i]); err != nil {
-			return nil, fmt.Errorf("input %d of the deferred images: %w", i, err)
+			return nil, fmt.Errorf("invalid input image %d: %w", i, err)
 		}
 	}
 	s.replayer.Replay(inputs, d.WidthFirst)
@@ -73,11 +73,11 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 	}
 	switch size := len(input.Data); {
 	case d.Depth != deferred.File && d.Depth != deferred.Gray && d.Depth != deferred.RGB:
-		return input, fmt.Errorf("its depth is %d, and not 0, 1 or 4", d.Depth)
+		return input, fmt.Errorf("invalid pixel depth %d: must be 0, 1 or 4", d.Depth)
 	case d.Width < 0 || d.Height < 0:
-		return input, fmt.Errorf("it has %d×%d pixels", d.Width, d.Height)
+		return input, fmt.Errorf("invalid image size %d×%d: width and height must not be negative", d.Width, d.Height)
 	case d.Depth != deferred.File && float64(d.Depth)*float64(d.Width)*float64(d.Height) != float64(size): // an int could overflow
-		return input, fmt.Errorf("it has %d bytes for %d×%d pixels of depth %d", size, d.Width, d.Height, d.Depth)
+		return input, fmt.Errorf("buffer size of %d bytes does not match a %d×%d image with %d bytes per pixel", size, d.Width, d.Height, d.Depth)
 	}
 	input.Results = make([]deferred.Result, len(d.Results))
 	for j := range d.Results {
@@ -99,14 +99,14 @@ func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err 
 	}
 	switch {
 	case r.Channels != 1 && r.Channels != 3:
-		return r, fmt.Errorf("it has %d channels, and not 1 or 3", r.Channels)
+		return r, fmt.Errorf("invalid number of channels %d: must be 1 or 3", r.Channels)
 	case !slices.Contains([]deferred.Form{deferred.Image, deferred.Planes, deferred.Interleaved, deferred.Strided}, r.Form):
-		return r, fmt.Errorf("its form %q is unknown", r.Form)
+		return r, fmt.Errorf("unknown output format %q", r.Form)
 	case len(r.Table) == 0:
 	case r.Form == deferred.Image:
-		return r, fmt.Errorf("its form %q takes no table", r.Form)
+		return r, fmt.Errorf("output format %q does not support a lookup table", r.Form)
 	case !slices.Contains([]int{1, 2, 4, 8}, r.ValueSize()) || len(r.Table) != 256*r.Channels*r.ValueSize():
-		return r, fmt.Errorf("its table has %d bytes for %d channels", len(r.Table), r.Channels)
+		return r, fmt.Errorf("invalid lookup table size of %d bytes for %d channels", len(r.Table), r.Channels)
 	}
 	if b := d.Output; d.Fresh && b.Size > 0 {
 		pages := s.memories[b.Memory][b.Offset-b.Offset%os.Getpagesize() : b.Offset+b.Size]

@@ -84,7 +84,7 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	n := len(all.Seeds)
 	if len(all.Transform) != n || len(all.Sizes) != n || len(all.Paths) != n || len(all.Rows) != n {
-		return nil, errors.New("feed: the lists of the jobs have different lengths")
+		return nil, errors.New("feed: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
 	}
 	input, err := s.bytesOf(all.Input)
 	if err != nil {
@@ -99,7 +99,7 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	for i := range jobs {
 		transform, size, row := all.Transform[i], all.Sizes[i], all.Rows[i]
 		if transform < 0 || transform >= len(all.Transforms) || size < 0 || size > len(input) {
-			return nil, fmt.Errorf("feed: job %d has no transform or no file", i)
+			return nil, fmt.Errorf("feed: transform index or input size is out of range for image %d", i)
 		}
 		jobs[i] = fileJob{transform: all.Transforms[transform], seed: all.Seeds[i], input: input[:size:size], isPath: all.Paths[i]}
 		input = input[size:]
@@ -107,7 +107,7 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 			continue
 		}
 		if rowSize <= 0 || row < 0 || row >= len(output)/rowSize {
-			return nil, fmt.Errorf("feed: the row of job %d is outside the output", i)
+			return nil, fmt.Errorf("feed: output row is out of range for image %d", i)
 		}
 		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
 		if start := row * rowSize; all.Fresh {
@@ -149,7 +149,7 @@ func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.B
 		return nil, err
 	}
 	if !info.Mode().IsRegular() || info.Size() > largest {
-		return nil, errors.New("it is no regular file of up to 1 GiB")
+		return nil, errors.New("the image must be a regular file no larger than 1 GiB")
 	}
 	buffer.Reset()
 	buffer.Grow(int(info.Size()) + bytes.MinRead)

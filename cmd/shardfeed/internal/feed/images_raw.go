@@ -96,13 +96,14 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 		return nil, err
 	}
 	if all.Start < 0 || all.Start >= all.Count || all.Count > len(output) || len(all.Order) != 0 && len(all.Order) != all.Count {
-		return nil, errors.New("feed: there are no raw images, or their lists differ in length")
+		return nil, errors.New("feed: invalid raw image request: the image count is inconsistent with the start index, " +
+			"output size or group list")
 	}
 	groups := make([]rawImage, len(all.Groups)) // each with the input that is left
 	for i := range all.Groups {
 		group := &all.Groups[i]
 		if !group.Layout.IsValid() {
-			return nil, fmt.Errorf("feed: group %d of the raw images has the layout %v", i, group.Layout)
+			return nil, fmt.Errorf("feed: raw image group %d has invalid layout %v", i, group.Layout)
 		}
 		groups[i].layout = &group.Layout
 		if groups[i].transform, err = s.parse(group.Ops); err != nil {
@@ -120,7 +121,7 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 			number = all.Order[i]
 		}
 		if number < 0 || number >= len(groups) || len(groups[number].input) < groups[number].layout.Len() {
-			return nil, fmt.Errorf("feed: raw image %d has no pixels", i)
+			return nil, fmt.Errorf("feed: pixel data is missing for raw image %d", i)
 		}
 		group := &groups[number]
 		size := group.layout.Len()

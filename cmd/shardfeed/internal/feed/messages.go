@@ -20,7 +20,8 @@ const (
 	maxFrame = 32 << 10
 )
 
-var errNoDescriptor = errors.New("feed: a descriptor is missing from a message: the Python package may have another version than the command")
+var errNoDescriptor = errors.New("feed: message is missing a file descriptor; " +
+	"check that the Python package and the shardfeed command are the same version")
 
 // messageSocket is Go's end of the message socket. One goroutine receives, and any may send.
 type messageSocket struct {
@@ -63,7 +64,8 @@ func (s *messageSocket) receive() ([]int64, error) {
 	}
 	length := binary.NativeEndian.Uint64(s.unread)
 	if length == 0 || length%8 != 0 || length > maxFrame-lengthSize {
-		return nil, fmt.Errorf("feed: a message claims to have %d bytes: the Python package may have another version than the command", length)
+		return nil, fmt.Errorf("feed: invalid message length %d; "+
+			"check that the Python package and the shardfeed command are the same version", length)
 	}
 	end := lengthSize + int(length)
 	if err := s.fill(end); err != nil {
@@ -87,7 +89,7 @@ func (s *messageSocket) fill(n int) error {
 			arrived, err = descriptorsIn(s.rights[:rights], flags)
 		}
 		if err != nil {
-			return fmt.Errorf("feed: read from the socket: %w", err)
+			return fmt.Errorf("feed: failed to read from the socket: %w", err)
 		}
 		s.unread = s.buffer[:kept+read]
 		s.descriptors = append(s.descriptors, arrived...)
@@ -149,7 +151,7 @@ func unixConn(socket int) (*net.UnixConn, error) {
 	}
 	unix, ok := conn.(*net.UnixConn)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("feed: descriptor %d isn't a Unix socket", socket), conn.Close())
+		return nil, errors.Join(fmt.Errorf("feed: file descriptor %d is not a Unix socket", socket), conn.Close())
 	}
 	return unix, nil
 }

@@ -245,23 +245,26 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		value, named := r.Pad[c.Name]
 		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
 		case named && !list:
-			return nil, fmt.Errorf("pad names column %q, whose rows are not lists of different lengths: leave it out, or store arrays so that only their first axis differs", c.Name)
+			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists; "+
+				"remove it from pad, or store arrays that differ only in their first dimension", c.Name)
 		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
 		case !named && list && c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1: // as v0.3.0 gave most such lists
-			r.Warn(fmt.Sprintf("column %q has lists of uint8, which come as bytes: for a tensor, pad them with pad={%q: 0}", c.Name, c.Name))
+			r.Warn(fmt.Sprintf("column %q contains lists of uint8, which are returned as bytes; "+
+				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))
 			c.Kind = "binary"
 		case !named && list:
 			return nil, needsPad(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
-			return nil, fmt.Errorf("fill has a number for column %q, which has text: use text, as in fill={%q: \"\"}", c.Name, c.Name)
+			return nil, fmt.Errorf("the fill value for text column %q must be a string, but got a number; "+
+				"for example, pass fill={%q: \"\"}", c.Name, c.Name)
 		}
 		all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: value != nil})
 	}
 	for name := range r.Pad {
 		if !slices.ContainsFunc(all, func(c Column) bool { return c.Name == name }) {
-			return nil, fmt.Errorf("pad names column %q, which the batches don't have", name)
+			return nil, fmt.Errorf("column %q is specified in pad, but is not one of the loaded columns", name)
 		}
 	}
 	return all, nil
@@ -269,14 +272,17 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 
 // needsPad returns the error for a column of lists that Request.Pad doesn't name.
 func needsPad(column string) error {
-	return fmt.Errorf("the rows of column %q may differ in length, since its type doesn't fix it: pad them with pad={%q: 0}, or get them end to end, with their offsets, with pad={%q: None}; or choose other columns", column, column, column)
+	return fmt.Errorf("column %q has a variable-length list type; "+
+		"pass pad={%q: 0} to pad the lists, pass pad={%q: None} to get concatenated values with offsets, "+
+		"or exclude the column", column, column, column)
 }
 
 // describeGroups is describe for buckets and packed rows, whose lists are all padded.
 func (r Request) describeGroups(columns []shards.Column) (all []Column, err error) {
 	for name, value := range r.Pad {
 		if value == nil {
-			return nil, fmt.Errorf("pad has None for column %q, but buckets and packed rows are always padded: use a number", name)
+			return nil, fmt.Errorf("the pad value for column %q cannot be None because bucketed and packed rows are always "+
+				"padded; specify a number", name)
 		}
 	}
 	for _, c := range columns {

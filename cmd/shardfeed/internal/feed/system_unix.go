@@ -44,7 +44,7 @@ func unlinkedFile(temporary *temporaryName) (*os.File, error) {
 	name := cmp.Or(temporary.path, filepath.Join(os.TempDir(), "shardfeed-"+rand.Text()))
 	file, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("%w: set TMPDIR to a folder that you can write to", err)
+		return nil, fmt.Errorf("%w; set TMPDIR to a writable directory", err)
 	}
 	if err := os.Remove(file.Name()); err != nil {
 		return nil, errors.Join(err, file.Close())
@@ -68,7 +68,7 @@ func rightsOf(fd int) []byte { return unix.UnixRights(fd) }
 // descriptorsIn returns the descriptors that a read from a socket has brought. flags are those of the read.
 func descriptorsIn(rights []byte, flags int) (fds []int, err error) {
 	if flags&unix.MSG_CTRUNC != 0 {
-		return nil, errors.New("a descriptor was lost, since too many files are open: raise ulimit -n")
+		return nil, errors.New("failed to receive a file descriptor: too many open files; raise the limit with ulimit -n")
 	}
 	controls, err := unix.ParseSocketControlMessage(rights)
 	if err != nil {

@@ -108,7 +108,7 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 		source, found := w.scanned[call.Held]
 		w.mu.Unlock()
 		if !found {
-			return nil, true, fmt.Errorf("feed: no rows are held as %d", call.Held)
+			return nil, true, fmt.Errorf("feed: unknown row buffer ID %d", call.Held)
 		}
 		result, err = w.replace(ctx, c.source, source)
 		return result, true, err
@@ -159,7 +159,7 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 		*c.calls = *json.NewDecoder(c.socket) // without the bytes that the old one has read ahead
 	}()
 	if held.rows == nil || held.hasBlock {
-		return 0, errors.New("feed: a block has come before its rows")
+		return 0, errors.New("feed: protocol error: received an output block before its source rows were read")
 	}
 	held.rows.Retain() // the socket may still ask for their files
 	source := writing.Source{Rows: held.rows.Len(), Declared: held.declared, Release: held.rows.Release}
@@ -192,7 +192,7 @@ func (s *server) serveWrite(ctx context.Context, c caller, to Writing) {
 	ctx = upload.WithSession(context.WithoutCancel(ctx), warn) // the end of its input stops it, after it has saved its rows
 	var result ended
 	if err := writing.Write(ctx, to.Out, to.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
-		result = ended{printable.Text(redact.Text(cmp.Or(err.Error(), "the write has failed"))), writing.Exception(err)}
+		result = ended{printable.Text(redact.Text(cmp.Or(err.Error(), "the write failed"))), writing.Exception(err)}
 	}
 	_ = json.NewEncoder(c.socket).Encode(map[string]ended{"ended": result}) // Python may have gone
 	_ = c.socket.CloseWrite()

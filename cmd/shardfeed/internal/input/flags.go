@@ -19,7 +19,8 @@ import (
 )
 
 // LanesUsage is the help of the flag --lanes.
-const LanesUsage = "number of lanes: all ranks together read at most this many shards at a time (0 means 128 for --order interleaved, 1024 for streaming)"
+const LanesUsage = "number of lanes, which is the maximum number of shards read at a time across all ranks (0 means 128 " +
+	"for --order interleaved, 1024 for streaming)"
 
 // Flags has the values of the flags that say how to read data, such as --split and --fill.
 type Flags struct {
@@ -47,21 +48,26 @@ func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 		return name
 	}
 	set.StringVar(&f.Split, free("split"), "", "split to read, such as train, train+test or all")
-	set.StringVar(&f.Config, free("config"), "", "subset to read, among the configs in a Hugging Face data set card")
-	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "replace nulls by a number or text, as in age=0,city=unknown; a value without a column applies to all")
-	set.IntVar(&f.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
-	set.Var(cacheSizeValue{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
-	set.DurationVar(&f.Timeout, "data-timeout", 0, "how long to wait for a store that is down (default 5m)")
-	set.BoolVar(&f.CopyFiles, "copy-files", false, "copy local images, audio, video and token files to the cache, so that later epochs spare a file server")
-	set.StringVar(&f.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
+	set.StringVar(&f.Config, free("config"), "", "config (subset) to read, as listed in the Hugging Face dataset card")
+	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "replace nulls with a number or string, "+
+		"such as age=0,city=unknown; a value without a column name applies to all columns")
+	set.IntVar(&f.SkipBad, "skip-bad", 0, "skip up to this many samples that cannot be read")
+	set.Var(cacheSizeValue{}, "cache-size", "cache size limit for decoded data, such as 500GB (default: keep 10% of the disk free)")
+	set.DurationVar(&f.Timeout, "data-timeout", 0, "how long to wait for remote storage that is unavailable (default 5m)")
+	set.BoolVar(&f.CopyFiles, "copy-files", false, "copy local image, audio, video and token files to the cache, "+
+		"to reduce file server load in later epochs")
+	set.StringVar(&f.Field, "field", "", "for JSON: the `KEY` that contains the rows, such as data or result.rows")
 	set.StringVar(&f.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
-	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "types of columns: city=category, and for CSV also zip=string and others")
-	set.Var(&csvValue{settings: f.CSV}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
-	set.IntVar(&f.Tokens, "tokens", 0, "for files of tokens: the number of tokens in a row (default 1024)")
-	set.TextVar(&f.TokenType, "token-type", batch.Type(0), "for files of tokens that don't store their type: uint16, uint32 or another type")
-	set.BoolVar(&f.Documents, "documents", false, "for files of tokens: end rows where documents end")
+	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "column types, such as city=category; "+
+		"CSV also supports other types, such as zip=string")
+	set.Var(&csvValue{settings: f.CSV}, "csv", "for CSV: pandas.read_csv options, such as skiprows=2,encoding=cp1252")
+	set.IntVar(&f.Tokens, "tokens", 0, "for token files: the number of tokens per row (default 1024)")
+	set.TextVar(&f.TokenType, "token-type", batch.Type(0), "for token files that do not store their data type: the type, "+
+		"such as uint16 or uint32")
+	set.BoolVar(&f.Documents, "documents", false, "for token files: split rows at document boundaries")
 	set.IntVar(&f.EndOfText, "end-of-text", 0, "with --documents: the token that separates documents, such as 50256")
-	set.StringVar(&f.Marker, "marker", "", "with --documents: whether that token comes first or last in a document (default: detected)")
+	set.StringVar(&f.Marker, "marker", "", "with --documents: whether the separator token comes first or last in a "+
+		"document (default: detected)")
 }
 
 func (f *Flags) setFill(column, text string) error {
@@ -72,7 +78,7 @@ func (f *Flags) setFill(column, text string) error {
 	}
 	integer, isInteger := new(big.Int).SetString(text, 10)
 	if err != nil || isInteger && new(big.Float).SetInt(integer).Cmp(big.NewFloat(value)) != 0 {
-		return fmt.Errorf("column %q: %s would be rounded: use a number up to 2^53", column, text)
+		return fmt.Errorf("column %q: fill value %s cannot be represented exactly as a float64; use a number up to 2^53", column, text)
 	}
 	f.Fill[column] = value
 	return nil
@@ -120,7 +126,7 @@ func (v *columnsValue) Set(text string) error {
 		}
 		i := strings.LastIndexByte(pair, '=')
 		if i < 1 {
-			return fmt.Errorf("%q is not a column and its %s", pair, strings.ToLower(v.kind))
+			return fmt.Errorf("expected COLUMN=%s, but got %q", v.kind, pair)
 		}
 		if err := v.set(pair[:i], pair[i+1:]); err != nil {
 			return err
@@ -144,7 +150,7 @@ func (v *csvValue) Set(text string) error {
 	for pair := range strings.SplitSeq(lines, "\n") {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok {
-			return fmt.Errorf("%q is not a setting and its value, as in skiprows=2", pair)
+			return fmt.Errorf("invalid CSV option %q: expected NAME=VALUE, such as skiprows=2", pair)
 		}
 		v.settings[name] = value
 		v.pairs = append(v.pairs, pair)

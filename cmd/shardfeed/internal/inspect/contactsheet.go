@@ -37,7 +37,7 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	columns := table.Columns()
 	pictures := slices.IndexFunc(columns, hasImages)
 	if pictures < 0 {
-		return nil, errors.New("--png: no column has images: they are files, or uint8 of the shape H×W, H×W×3 or 3×H×W")
+		return nil, errors.New("--png requires a column that contains image files, or uint8 arrays of shape H×W, H×W×3 or 3×H×W")
 	}
 	labels := slices.IndexFunc(columns, func(c shards.Column) bool { return len(c.Classes) > 0 })
 	if labels < 0 {

@@ -30,21 +30,21 @@ func newInspect() *cobra.Command {
 	var o inspectOptions
 	cmd := &cobra.Command{
 		Use:   "inspect PATH",
-		Short: "Show the columns and first rows of a data set",
-		Long: `Show the columns of a data set and its first rows. PATH is a file, a directory,
-a pattern or a URL. Data that isn't Arrow is decoded first, and kept for later
+		Short: "Show the columns and first rows of a dataset",
+		Long: `Show the columns and first rows of a dataset. PATH is a file, directory, glob
+pattern or URL. Formats other than Arrow are decoded first and cached for later
 runs.
 
-With --digest, print the SHA-256 of each column's values, one row after the
-other: numbers are little-endian, text and bytes as they are, booleans one byte
-each, and images RGB pixels.`,
+With --digest, inspect prints the SHA-256 of each column's values in row order.
+Numbers are hashed in little-endian byte order, strings and bytes as they are,
+booleans as one byte each, and images as RGB pixels.`,
 		Example: `  shardfeed inspect data/train
   shardfeed inspect --json --digest mnist/train
   shardfeed inspect --columns label,image.path mnist/train
   shardfeed inspect --png sheet.png photos`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return cli.Usagef("give one path to inspect")
+				return cli.Usagef("expected exactly one path to inspect, but got %d", len(args))
 			}
 			return o.run(cmd.Context(), args[0])
 		},
@@ -52,7 +52,7 @@ each, and images RGB pixels.`,
 	f := cmd.Flags()
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to read (default all)")
 	f.BoolVar(&o.digest, "digest", false, "read all rows, and print a SHA-256 for each column")
-	cli.OutputVar(f, &o.sheet, "png", "write a picture with up to 64 images and their labels to this file")
+	cli.OutputVar(f, &o.sheet, "png", "write a grid of up to 64 images and their labels to this PNG file")
 	f.BoolVar(&o.json, "json", false, "print a JSON object")
 	o.input = input.New(cmd)
 	o.input.Define(f)

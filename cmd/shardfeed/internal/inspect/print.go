@@ -168,7 +168,7 @@ func printUnread(w io.Writer, files []string) error {
 		}
 	}
 	if left > 0 {
-		fmt.Fprintf(&text, "not read: %d more, which shardfeed inspect --json lists\n", left)
+		fmt.Fprintf(&text, "not read: %d more; run shardfeed inspect --json for the full list\n", left)
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

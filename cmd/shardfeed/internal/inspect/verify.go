@@ -23,20 +23,20 @@ func newVerify() *cobra.Command {
 	var data *input.Flags
 	cmd := &cobra.Command{
 		Use:   "verify PATH…",
-		Short: "Check data for damage",
-		Long: `Read data sets completely, decode their images, compare shards with the
-checksums in index.json, if there is one, and print a line for each bad file.
-Files that other commands can't read are bad, too. All splits and configs are
-read, unless you choose one. Files that look like data and aren't read are
-listed.
+		Short: "Check datasets for corruption",
+		Long: `Check datasets for corruption, and print a line for each bad file. This command
+reads all data, decodes all images, and checks shards against the checksums in
+index.json, if it exists. A file that other commands cannot read also counts as
+bad. All splits and configs are checked unless you select one. Files that look
+like data but were not read are listed too.
 
-The exit status is 1 if a file is bad.`,
+The exit status is 1 if any file is bad.`,
 		Example: `  shardfeed verify data/train data/test
   shardfeed verify photos
   shardfeed verify --json data/train/part-00003.arrow`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return cli.Usagef("give the directories or files to verify")
+				return cli.Usagef("missing argument: specify the directories or files to verify")
 			}
 			return verify(cmd, args, data.Options, asJSON)
 		},
@@ -110,7 +110,7 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 	case asJSON:
 		return nil
 	case warnings > 0:
-		verdict = "no damage, but " + cli.Count(warnings, "warning")
+		verdict = "no corruption found, but " + cli.Count(warnings, "warning")
 	}
 	_, err := fmt.Printf("%s, %s: %s\n", cli.Count(all.Files, "file"), cli.Count(all.Rows, "row"), verdict)
 	return err

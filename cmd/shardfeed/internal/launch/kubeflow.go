@@ -37,7 +37,8 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 		if n > 0 {
 			values["nproc"] = strconv.Itoa(n)
 		} else if each == "gpu" {
-			return fmt.Errorf("PET_NPROC_PER_NODE is gpu, but this pod has none: %w: give --nproc", cmp.Or(err, errors.New("the driver finds no GPU")))
+			return fmt.Errorf("PET_NPROC_PER_NODE is set to gpu, but no GPU is available in this pod: %w; set --nproc explicitly",
+				cmp.Or(err, errors.New("the driver did not find any GPU")))
 		}
 	}
 	if values["nnodes"] != "" && values["nnodes"] != "1" {
@@ -53,7 +54,8 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 			continue
 		}
 		if err := f.Set(name, value); err != nil {
-			return fmt.Errorf("the variables of Kubeflow for torchrun (PET_…) say --%s %s: %w: give --%s", name, value, err, name)
+			return fmt.Errorf("invalid --%s %s from Kubeflow's PET_* environment variables: "+
+				"%w; set --%s explicitly", name, value, err, name)
 		}
 	}
 	return nil

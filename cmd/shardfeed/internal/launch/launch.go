@@ -18,31 +18,32 @@ func Command() *cobra.Command {
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "launch [flags] -- PROGRAM [ARGUMENT…]",
-		Short: "Start a program as several ranks",
-		Long: `Start a program several times on this machine, as the ranks of one run. Each
-rank gets the variables that torchrun sets: RANK, WORLD_SIZE, LOCAL_RANK,
-LOCAL_WORLD_SIZE, MASTER_ADDR, MASTER_PORT, TORCHELASTIC_RESTART_COUNT and more.
+		Short: "Launch a program on multiple ranks",
+		Long: `Start multiple copies of a program on this machine as the ranks of one job. Each
+rank gets the environment variables that torchrun sets, including RANK,
+WORLD_SIZE, LOCAL_RANK, LOCAL_WORLD_SIZE, MASTER_ADDR, MASTER_PORT and
+TORCHELASTIC_RESTART_COUNT.
 
-If a rank fails, the launcher stops the others. It restarts all ranks up to
---max-restarts times, and then exits with status 1. If the launcher is
-interrupted or killed, all ranks end. It forwards SIGUSR1 and SIGUSR2 to them.
+If a rank fails, shardfeed launch stops the other ranks. It restarts all ranks
+up to --max-restarts times, and then exits with status 1. If it is interrupted
+or killed, all ranks are stopped. SIGUSR1 and SIGUSR2 are forwarded to them.
 
-To use several machines, run a launcher on each of them, with --nnodes and
---rdzv. If a rank fails, the ranks on all machines end. In a pod of Kubeflow,
-these options come from the variables that it sets for torchrun.
+To use multiple machines, run shardfeed launch on each one with --nnodes and
+--rdzv. If a rank fails, the ranks on all machines are stopped. In a Kubeflow
+pod, these options are read from the variables that Kubeflow sets for torchrun.
 
-With --prefix or --log-dir the output of the ranks goes through pipes, line by
-line.`,
+With --prefix or --log-dir, each rank's output is captured through pipes and
+forwarded line by line.`,
 		Example: `  shardfeed launch --nproc 4 -- ./mytrainer --lr 0.1
   shardfeed launch --nproc auto --max-restarts 3 --log-dir logs -- python train.py
   shardfeed launch --nnodes 2 --node-rank 1 --rdzv node0:29400 --nproc 8 -- \
     shardfeed train --device cuda`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return cli.Usagef("no program to launch: give it after --, with its arguments")
+				return cli.Usagef("no program to launch; specify the program and its arguments after --")
 			}
 			if timeout < 0 {
-				return cli.Usagef("--timeout is %v: give a duration such as 30s, or 0", timeout)
+				return cli.Usagef("invalid --timeout %v: must not be negative", timeout)
 			}
 			if err := ReadPod(cmd.Flags(), false); err != nil {
 				return err
@@ -52,7 +53,8 @@ line.`,
 			}
 			several := rendezvous.RankVariable()
 			if several != "" && !strings.HasPrefix(several, "RANK=") && o.Nodes == 1 {
-				cli.Say("this process is one of several (%s), and each starts its own run: use --nnodes for a single run", several)
+				cli.Say("shardfeed launch is running in multiple processes (%s), and each will start an independent job; "+
+					"use --nnodes to start a single job", several)
 			}
 			cfg := o.Config()
 			cfg.Args = args

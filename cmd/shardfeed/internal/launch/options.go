@@ -33,16 +33,18 @@ type Options struct {
 // Define defines the flags in f.
 func (o *Options) Define(f *pflag.FlagSet) {
 	o.Nproc = 2
-	f.Var((*rankCount)(&o.Nproc), "nproc", "number of ranks to start on this machine; auto means one for each CPU")
-	f.StringVar(&o.masterAddr, "master-addr", "", "address of this machine, at which ranks connect to rank 0 (default 127.0.0.1)")
-	f.Uint16Var(&o.masterPort, "master-port", 0, "port at which ranks connect to rank 0 (0 means any free port)")
-	f.Uint16Var(&o.maxRestarts, "max-restarts", 0, "how often to restart all ranks after a failure")
-	cli.OutputVar(f, &o.logDir, "log-dir", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
+	f.Var((*rankCount)(&o.Nproc), "nproc", "number of ranks to start on this machine; auto means one per CPU")
+	f.StringVar(&o.masterAddr, "master-addr", "", "address of this machine that ranks use to connect to rank 0 (default 127.0.0.1)")
+	f.Uint16Var(&o.masterPort, "master-port", 0, "port that ranks use to connect to rank 0 (0 means any free port)")
+	f.Uint16Var(&o.maxRestarts, "max-restarts", 0, "maximum number of times to restart all ranks after a failure")
+	cli.OutputVar(f, &o.logDir, "log-dir", "directory for per-rank logs, such as attempt-0/rank-3/stdout.log (default none)")
 	f.BoolVar(&o.prefix, "prefix", false, "start each line of output with [RANK]")
-	f.Uint16Var(&o.Nodes, "nnodes", 1, "number of machines; start a launcher on each of them, where only --node-rank and --nproc may differ")
-	f.Uint16Var(&o.Node, "node-rank", 0, "number of this machine, starting at 0")
-	f.StringVar(&o.rendezvous, "rdzv", "", "HOST:PORT of machine 0, to which the launchers connect; set SHARDFEED_RDZV_SECRET to the same value on all machines to reject others")
-	f.DurationVar(&o.rendezvousTimeout, "rdzv-timeout", 5*time.Minute, "how long the launchers wait for each other")
+	f.Uint16Var(&o.Nodes, "nnodes", 1, "number of machines; run the same command on each one, "+
+		"changing only --node-rank and optionally --nproc")
+	f.Uint16Var(&o.Node, "node-rank", 0, "index of this machine, starting at 0")
+	f.StringVar(&o.rendezvous, "rdzv", "", "rendezvous address (HOST:PORT of machine 0); "+
+		"set SHARDFEED_RDZV_SECRET to the same value on all machines to reject unauthorized connections")
+	f.DurationVar(&o.rendezvousTimeout, "rdzv-timeout", 5*time.Minute, "how long to wait for all machines to connect")
 	f.DurationVar(&o.grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped")
 }
 
@@ -50,13 +52,13 @@ func (o *Options) Define(f *pflag.FlagSet) {
 func (o *Options) Validate() error {
 	switch {
 	case o.Nodes < 1:
-		return fmt.Errorf("--nnodes is %d: give at least 1", o.Nodes)
+		return fmt.Errorf("invalid --nnodes %d: must be at least 1", o.Nodes)
 	case o.Node >= o.Nodes:
-		return fmt.Errorf("--node-rank is %d, but --nnodes is %d: machines are numbered from 0", o.Node, o.Nodes)
+		return fmt.Errorf("invalid --node-rank %d: must be less than --nnodes (%d)", o.Node, o.Nodes)
 	case o.Nodes > 1 && o.rendezvous == "":
-		return errors.New("--nnodes needs --rdzv HOST:PORT, the address of machine 0")
+		return errors.New("--nnodes requires --rdzv HOST:PORT, the address of machine 0")
 	case o.Nodes > 1 && o.maxRestarts > 0:
-		return errors.New("--max-restarts can't be used with --nnodes: restart the launchers instead")
+		return errors.New("--max-restarts cannot be combined with --nnodes; to restart, rerun the command on every machine")
 	}
 	return nil
 }
@@ -118,7 +120,7 @@ func (n *rankCount) Set(text string) error {
 	}
 	count, err := strconv.Atoi(text)
 	if err != nil || count < 1 {
-		return errors.New("give at least 1, or auto")
+		return errors.New("the number of ranks must be a positive integer or auto")
 	}
 	*n = rankCount(count)
 	return nil

@@ -74,17 +74,17 @@ func (s split) prepare(ctx context.Context, dir string, progress func(string)) e
 			return nil
 		}
 		if _, err := os.Lstat(shards); err == nil {
-			progress(fmt.Sprintf("replacing damaged shards: %v", damage))
+			progress(fmt.Sprintf("replacing corrupt shards: %v", damage))
 			if err := remove(shards); err != nil {
 				return unwritable(dir, err)
 			}
 		}
-		progress(fmt.Sprintf("converting the %d %s images of MNIST into %s", s.rows, s.name, shards))
+		progress(fmt.Sprintf("converting %d MNIST %s images to shards in %s", s.rows, s.name, shards))
 		if err := s.convert(ctx, shards); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
-	return fmt.Errorf("mnist: %s: the shards are still damaged after 3 attempts: %w", shards, s.open(shards))
+	return fmt.Errorf("mnist: the shards in %s are still corrupt after 3 attempts to rebuild them: %w", shards, s.open(shards))
 }
 
 // open checks the shards and their checksums.
@@ -162,5 +162,5 @@ func remove(dir string) error {
 }
 
 func unwritable(dir string, err error) error {
-	return fmt.Errorf("mnist: can't write the cache %s: %w: use another directory with --cache DIR", dir, err)
+	return fmt.Errorf("mnist: cannot write to cache directory %s: %w; choose a different directory with --cache DIR", dir, err)
 }

@@ -32,7 +32,7 @@ func inspectDriver() (f Finding, err error) {
 	}
 	n, err := cuda.Count()
 	if errors.Is(err, cuda.NoDevice) {
-		return Finding{Version: "it is installed"}, nil
+		return Finding{Version: "installed"}, nil
 	}
 	if err != nil {
 		return f, err
@@ -77,7 +77,7 @@ func runKernel() (blas string, err error) {
 	}
 	last, err := verdict()
 	if err == nil && last != 1 {
-		err = errors.New("a kernel gives a wrong result")
+		err = errors.New("the GPU test kernel returned an incorrect result")
 	}
 	return engine.BLAS, err
 }

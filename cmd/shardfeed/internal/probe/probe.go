@@ -57,14 +57,14 @@ func ask(program string, args ...string) (Finding, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if ctx.Err() != nil {
-		return Finding{}, errors.New("loading it hangs")
+		return Finding{}, errors.New("timed out while loading the library")
 	}
 	var a answer
 	if err == nil {
 		err = json.Unmarshal(out, &a)
 	}
 	if err != nil {
-		return Finding{}, fmt.Errorf("loading it ends the program: %w: %s", err, strings.TrimSpace(string(out)+stderr.String()))
+		return Finding{}, fmt.Errorf("the subprocess that loads the library failed: %w: %s", err, strings.TrimSpace(string(out)+stderr.String()))
 	}
 	a.Log = strings.TrimSpace(stderr.String())
 	if a.Error != "" {
@@ -102,7 +102,7 @@ func Answer(w io.Writer, name string) error {
 	case "cublas":
 		a.Version, err = cublasVersion()
 	default:
-		err = fmt.Errorf("no library %q", name)
+		err = fmt.Errorf("unknown library %q", name)
 	}
 	if err != nil {
 		a.Error = err.Error()

@@ -26,7 +26,7 @@ func newConsumed() *cobra.Command {
 			var cursor sampler.Cursor
 			err := json.NewDecoder(cmd.InOrStdin()).Decode(&cursor)
 			if err != nil {
-				err = fmt.Errorf("sampler: the cursor is damaged: %w", err)
+				err = fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 			} else {
 				answer.Sources, err = pipeline.Consumed(cursor)
 			}

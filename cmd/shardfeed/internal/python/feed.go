@@ -17,13 +17,14 @@ func newFeed() *cobra.Command {
 	var tablesOf, imagesOf int
 	cmd := &cobra.Command{
 		Use:    "feed SOCKET",
-		Short:  "Give batches to Python's Loader",
+		Short:  "Serve batches to the Python Loader",
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			socket, err := strconv.Atoi(args[0])
 			if err != nil {
-				return cli.Usagef("SOCKET is %q: Python's Loader starts this command with the number of a descriptor", args[0])
+				return cli.Usagef("invalid SOCKET %q: must be a file descriptor number; "+
+					"this command is for internal use by the Python Loader", args[0])
 			}
 			leaveSignalsToPython()
 			if imagesOf != 0 {

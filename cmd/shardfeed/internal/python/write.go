@@ -54,7 +54,7 @@ func newWrite() *cobra.Command {
 			case "join":
 				err = writing.Join(ctx, out, answers)
 			default:
-				return cli.Usagef("there is no action %q", action)
+				return cli.Usagef("unknown action %q", action)
 			}
 			switch name := writing.Exception(err); name {
 			case "":
@@ -66,10 +66,11 @@ func newWrite() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().IntVar(&rows, "rows", 0, "rows in a shard (0 means about 128 MiB)")
+	cmd.Flags().IntVar(&rows, "rows", 0, "number of rows per shard (0 means about 128 MiB per shard)")
 	cmd.Flags().StringVar(&action, "action", "write", "write, check, check-again, watch, begin, discard or join")
-	cmd.Flags().BoolVar(&reached, "reached", false, "the store has answered this machine before, so even the first request waits out an outage")
-	cmd.Flags().IntVar(&warnings, "warnings", 0, "descriptor that gets warnings (0 means none)")
+	cmd.Flags().BoolVar(&reached, "reached", false, "object storage was reachable earlier, "+
+		"so retry even the first request during an outage")
+	cmd.Flags().IntVar(&warnings, "warnings", 0, "file descriptor to write warnings to (0 means none)")
 	return cmd
 }
 

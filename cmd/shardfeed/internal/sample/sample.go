@@ -54,26 +54,25 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sample --n N|--data DIR",
 		Short: "Print the order in which a rank visits samples",
-		Long: `Print the numbers of the samples that a rank visits in an epoch, in order, one
-per line. They include the padding that makes the ranks equal.
+		Long: `Print the indices of the samples that a rank visits in an epoch, in order, one
+per line. This includes the padding that gives all ranks the same sample count.
 
-The orders are:
-  shuffled        a full shuffle, new in each epoch
-  interleaved     shuffles within a few shards at a time, for large data
+The sampling orders are:
+  shuffled        a full shuffle that changes every epoch
+  interleaved     shuffles within a few shards at a time, for large datasets
   streaming:auto  each machine reads only its share of the shards
-  streaming       the same, with up to 1024 lanes, or up to --lanes
-  torch           the order of PyTorch's DistributedSampler
-  sequential      the stored order
+  streaming       like streaming:auto, with up to --lanes lanes (default 1024)
+  torch           the same order as PyTorch's DistributedSampler
+  sequential      the order in which the samples are stored
 
-The order is computed, not stored, so --skip takes no time, except for
---order torch.
+The order is computed on demand, so --skip is instant except with --order torch.
 
---where STEP:ROW prints a single sample: the one in row ROW of the rank's part
-of global batch STEP. --when SAMPLE does the reverse, for all ranks. Both count
-from 0 and need the --global of the run.
+--where STEP:ROW prints the sample in row ROW of the rank's batch at step STEP.
+--when SAMPLE does the reverse lookup across all ranks. Both count from 0, and
+require --global to be the global batch size of your training run.
 
---report shows how well the order mixes the shards, and how many shards a rank
-reads, beside the other orders.`,
+--report shows how well the order mixes the shards and how many shards a rank
+reads, compared with the other orders.`,
 		Example: `  shardfeed sample --n 10
   shardfeed sample --n 60000 --world 4 --rank 1 --epoch 3 --limit 5
   shardfeed sample --n 1000000000 --world 8 --rank 3 --skip 100000000 --limit 5
@@ -100,16 +99,18 @@ reads, beside the other orders.`,
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.n, "n", 0, "number of samples")
-	f.IntVar(&o.shards, "shards", 1, "number of equal shards that hold the --n samples")
-	f.StringVar(&o.data, "data", "", "data set to use instead of --n")
+	f.IntVar(&o.shards, "shards", 1, "number of equally sized shards to divide the --n samples into")
+	f.StringVar(&o.data, "data", "", "dataset to use instead of --n")
 	f.IntVar(&o.d.World, "world", 1, "number of ranks")
 	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
-	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
+	f.Uint64Var(&o.d.Seed, "seed", 0, "random seed for the sampling order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
-	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, streaming:auto, torch or sequential")
+	f.StringVar(&o.order, "order", "keyed", "sampling order: shuffled (or keyed), interleaved (or lanes), streaming, "+
+		"streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
-	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
-	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
+	f.StringVar(&o.tail, "tail", "pad", "what to do if the samples do not divide evenly among the ranks: "+
+		"pad (repeat samples), drop (omit the remainder) or uneven (some ranks get one more)")
+	f.IntVar(&o.d.Global, "global", 0, "global batch size (0 means 128 with --report, otherwise one sample per rank)")
 	f.IntVar(&o.skip, "skip", 0, "skip this many of the rank's samples")
 	f.IntVar(&o.limit, "limit", -1, "print at most this many samples (-1 means all)")
 	f.BoolVar(&o.report, "report", false, "show how well the order mixes the shards")
@@ -131,27 +132,28 @@ func (o *options) prepare() (err error) {
 	asks := o.report || o.where != "" || o.changed("when")
 	switch {
 	case o.n < 0:
-		return cli.Usagef("--n is %d: give the number of samples", o.n)
+		return cli.Usagef("invalid --n %d: the number of samples must not be negative", o.n)
 	case o.shards < 1:
-		return cli.Usagef("--shards is %d: give the number of shards", o.shards)
+		return cli.Usagef("invalid --shards %d: must be at least 1", o.shards)
 	case o.d.World < 1:
-		return cli.Usagef("--world is %d: give the number of ranks", o.d.World)
+		return cli.Usagef("invalid --world %d: the number of ranks must be at least 1", o.d.World)
 	case o.epoch < 0, o.skip < 0:
-		return cli.Usagef("--epoch is %d and --skip is %d: neither may be negative", o.epoch, o.skip)
+		return cli.Usagef("--epoch and --skip must not be negative, but got %d and %d", o.epoch, o.skip)
 	case o.limit < -1:
-		return cli.Usagef("--limit is %d: give a number of samples, or -1 for all", o.limit)
+		return cli.Usagef("invalid --limit %d: must be at least 0, or -1 for no limit", o.limit)
 	case asks && (o.changed("skip") || o.changed("limit")):
-		return cli.Usagef("--skip and --limit are for the list of samples: they can't be used with --report, --where and --when")
+		return cli.Usagef("--skip and --limit cannot be combined with --report, --where or --when")
 	case o.json && !asks:
-		return cli.Usagef("--json is for --report, --where and --when: the list of samples has one number per line")
+		return cli.Usagef("--json requires --report, --where or --when")
 	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
-		return cli.Usagef("--order lanes depends on the shards: give --data DIR, or --shards N for equal ones")
+		return cli.Usagef("--order lanes requires shard sizes; pass --data DIR, or --shards N for equally sized shards")
 	}
 	if err := o.countRows(); err != nil {
 		return err
 	}
 	if o.order == "torch" && int64(o.n) > mostTorch {
-		return cli.Usagef("--order torch keeps the permutation of an epoch in memory, %d GiB for --n %d: use --order keyed, which computes it", o.n>>27, o.n)
+		return cli.Usagef("--order torch would require %d GiB of memory to shuffle %d samples; "+
+			"use --order keyed, which does not store the permutation", o.n>>27, o.n)
 	}
 	if o.report && o.d.Global == 0 {
 		o.d.Global = max(128, o.d.World)
@@ -186,7 +188,7 @@ func (o *options) chosenOrder() (sampler.Order, error) {
 func (o *options) countRows() error {
 	if o.data == "" {
 		if o.shards > mostShards {
-			return cli.Usagef("--shards is %d: give at most %d", o.shards, mostShards)
+			return cli.Usagef("invalid --shards %d: must be at most %d", o.shards, mostShards)
 		}
 		o.rows = make([]int, o.shards)
 		for i := range o.rows {
@@ -215,7 +217,8 @@ func (o *options) rowsFor(order string) []int {
 
 func (o *options) printReport() error {
 	if o.n < o.d.Global {
-		return cli.Usagef("--report needs at least one global batch: there are %s, and --global is %d", cli.Count(o.n, "sample"), o.d.Global)
+		return cli.Usagef("--report requires at least one full global batch, "+
+			"but the dataset has %s and --global is %d", cli.Count(o.n, "sample"), o.d.Global)
 	}
 	bar := cli.ProgressBar{Format: "%d / %d samples"}
 	q := measure(o.d, o.epoch, o.rows, bar.Set)
@@ -246,12 +249,12 @@ func (o *options) printWhere() error {
 	step, stepErr := strconv.Atoi(stepText)
 	row, rowErr := strconv.Atoi(rowText)
 	if stepErr != nil || rowErr != nil || step < 0 || row < 0 {
-		return cli.Usagef("--where is %q: give STEP:ROW, as in 340:17; both count from 0", o.where)
+		return cli.Usagef("invalid --where %q: expected STEP:ROW with zero-based indices, such as 340:17", o.where)
 	}
 	sample, err := o.d.SampleAt(o.epoch, step, row)
 	if err != nil {
 		if o.d.Global == 0 {
-			err = fmt.Errorf("%w; without --global a step is one sample of each rank", err)
+			err = fmt.Errorf("%w; without --global, each step has only one sample per rank", err)
 		}
 		return cli.Usage(err)
 	}
@@ -264,11 +267,11 @@ func (o *options) printWhere() error {
 
 func (o *options) printWhen() error {
 	if o.when < 0 || o.when >= o.n {
-		return cli.Usagef("--when is %d: there are %s, counted from 0", o.when, cli.Count(o.n, "sample"))
+		return cli.Usagef("--when index %d is out of range for a dataset with %s", o.when, cli.Count(o.n, "sample"))
 	}
 	visits := o.d.Visits(o.epoch, o.when)
 	if visits == nil && !o.json {
-		_, err := fmt.Printf("left out in epoch %d: --tail drop skips the last samples\n", o.epoch)
+		_, err := fmt.Printf("not visited in epoch %d because --tail drop skips the last samples\n", o.epoch)
 		return err
 	}
 	for i, v := range visits {

@@ -81,7 +81,8 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 		b.Release()
 		for row, label := range labels {
 			if label < 0 || label >= o.classes {
-				return fmt.Errorf("%s: sample %d has the label %d, outside 0 … %d: correct it, or set --classes to the number of classes", path, first+row, label, o.classes-1)
+				return fmt.Errorf("%s: sample %d has label %d, which is out of range [0, %d]; "+
+					"fix the label, or set --classes to the number of classes", path, first+row, label, o.classes-1)
 			}
 		}
 	}
@@ -92,7 +93,8 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 // so that a mistake is reported once and not by each rank.
 func (o *options) check(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
-		return cli.Usagef("--global-batch is %d, less than --nproc, which is %d: each rank needs at least one sample a step", o.globalBatch, nproc)
+		return cli.Usagef("--global-batch (%d) must be at least --nproc (%d) so that every rank gets "+
+			"a sample in each step", o.globalBatch, nproc)
 	}
 	train, test, err := o.openData(ctx, 0, nproc, nil)
 	if err != nil {

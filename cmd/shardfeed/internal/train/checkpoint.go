@@ -16,7 +16,8 @@ import (
 func (o *options) findStart(train *images) (loop.Start, error) {
 	p, err := loop.FindStartOf(o.checkpoint, train)
 	if err == nil && p.Resumed && !o.resume && !restarted() {
-		err = fmt.Errorf("--checkpoint %s holds a run at step %d: add --resume to continue it, or use another directory", o.checkpoint, p.Updates)
+		err = fmt.Errorf("directory %s already contains a checkpoint at step %d; "+
+			"add --resume to continue from it, or use a different --checkpoint directory", o.checkpoint, p.Updates)
 	}
 	return p, err
 }

@@ -64,7 +64,7 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 		return fmt.Errorf("--config: %w", err)
 	}
 	if len(text) > maxConfig {
-		return fmt.Errorf("--config: %s has more than %d bytes: name a file of options", file, maxConfig)
+		return fmt.Errorf("--config file %s exceeds the maximum size of %d bytes; specify a TOML configuration file", file, maxConfig)
 	}
 	values := map[string]any{}
 	err = toml.Unmarshal(text, &values)
@@ -96,12 +96,12 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 func setUnchanged(flags *pflag.FlagSet, name string, value any) error {
 	f := flags.Lookup(name)
 	if !configurable(f) {
-		return fmt.Errorf("there is no option %s for a file", name)
+		return fmt.Errorf("option %s is unknown or cannot be set in a configuration file", name)
 	}
 	switch value.(type) {
 	case string, bool, int64, float64:
 	default:
-		return fmt.Errorf("option %s: expected one string, number or boolean, found %T", name, value)
+		return fmt.Errorf("option %s: expected a string, number or boolean, but got %T", name, value)
 	}
 	if f.Changed {
 		return nil

@@ -70,49 +70,56 @@ type options struct {
 }
 
 func (o *options) dataFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.data, "data", "", "data set with the columns image and label, or a folder of images with a folder for each class (default MNIST)")
+	f.StringVar(&o.data, "data", "", "dataset with image and label columns, "+
+		"or an image directory with one subdirectory per class (default MNIST)")
 	o.input.Define(f, "config")
-	f.IntVar(&o.classes, "classes", 10, "number of classes, if the data doesn't name them; labels start at 0")
-	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and crop the edges (default: all have the size of the first)")
-	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
-	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
-	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, streaming:auto, torch or sequential")
+	f.IntVar(&o.classes, "classes", 10, "number of classes, if the dataset has no class names; labels start at 0")
+	f.IntVar(&o.imageSize, "image-size", 0, "resize and crop images to this height and width (default: "+
+		"all images must be the same size as the first)")
+	f.IntVar(&o.globalBatch, "global-batch", 128, "global batch size: the number of samples per step across all ranks")
+	f.Uint64Var(&o.seed, "seed", 0, "random seed for the sampling order, initial weights and dropout")
+	f.StringVar(&o.order, "order", "keyed", "sampling order: shuffled (or keyed), interleaved (or lanes), streaming, "+
+		"streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
-	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
-	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
+	f.StringVar(&o.tail, "tail", "pad", "what to do if the last samples of an epoch do not divide evenly among the ranks: "+
+		"pad, drop, or uneven (some ranks get fewer)")
+	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST dataset (default shardfeed in the user's cache directory)")
 }
 
 func (o *options) trainingFlags(f *pflag.FlagSet) {
 	cli.OneOfVar(f, &o.model, "model", "model", models)
-	f.IntVar(&o.epochs, "epochs", 4, "passes over the training data")
-	f.IntVar(&o.steps, "steps", 0, "stop after this many updates, including those before a resume (0 means no limit)")
+	f.IntVar(&o.epochs, "epochs", 4, "number of passes over the training data")
+	f.IntVar(&o.steps, "steps", 0, "stop after this many optimizer steps, including those before resuming (0 means no limit)")
 	cli.OneOfVar(f, &o.optimizer, "optimizer", "optimizer", optimizers)
-	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw; for sgd 0.04 with the cnn and 0.2 with the others)")
-	cli.OneOfVar(f, &o.schedule, "schedule", "how the learning rate falls; step divides it by 10 after each third of the run", schedules)
-	f.IntVar(&o.warmup, "warmup", 0, "updates during which the learning rate rises, before the schedule")
-	f.Float64Var(&o.momentum, "momentum", 0.9, "momentum of sgd")
+	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw, 0.04 for sgd with --model cnn, "+
+		"and 0.2 for sgd with other models)")
+	cli.OneOfVar(f, &o.schedule, "schedule", "learning rate schedule (step divides the rate by 10 after each third of the run)", schedules)
+	f.IntVar(&o.warmup, "warmup", 0, "number of optimizer steps of learning rate warmup before the schedule starts")
+	f.Float64Var(&o.momentum, "momentum", 0.9, "momentum factor for sgd")
 	f.BoolVar(&o.nesterov, "nesterov", false, "use Nesterov momentum")
-	f.Float64Var(&o.weightDecay, "weight-decay", 0, "weight decay; biases and norm layers have none")
-	f.Float64Var(&o.clipNorm, "clip-norm", 0, "maximum norm of all gradients together (0 means no limit)")
+	f.Float64Var(&o.weightDecay, "weight-decay", 0, "weight decay; not applied to biases and normalization layers")
+	f.Float64Var(&o.clipNorm, "clip-norm", 0, "maximum total gradient norm (0 means no limit)")
 	f.Float64Var(&o.clipValue, "clip-value", 0, "maximum absolute value of each gradient (0 means no limit)")
-	f.IntVar(&o.accumulate, "accumulate", 1, "steps whose gradients are accumulated for an update")
-	cli.OneOfVar(f, &o.nonFinite, "non-finite", "what to do if a loss or gradient is infinite or NaN: end the run, or skip the update", policies)
+	f.IntVar(&o.accumulate, "accumulate", 1, "number of gradient accumulation steps")
+	cli.OneOfVar(f, &o.nonFinite, "non-finite", "whether to stop training or skip the optimizer step if a loss or "+
+		"gradient is infinite or NaN", policies)
 	f.Float64Var(&o.dropout, "dropout", 0, "dropout rate before the last layer")
-	f.BoolVar(&o.syncBN, "syncbn", false, "compute the statistics of batch norm over all ranks")
-	f.StringVar(&o.freeze, "freeze", "", "don't train parameters whose names have these prefixes, as in conv1,bn1")
+	f.BoolVar(&o.syncBN, "syncbn", false, "synchronize batch norm statistics across all ranks")
+	f.StringVar(&o.freeze, "freeze", "", "freeze parameters whose names start with these prefixes, such as conv1,bn1")
 }
 
 func (o *options) checkpointFlags(f *pflag.FlagSet) {
 	cli.OutputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
-	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "updates between checkpoints (0 means one at the end of each epoch)")
+	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "number of optimizer steps between checkpoints (0 means save at "+
+		"the end of each epoch)")
 	f.IntVar(&o.keep, "keep", 2, "number of checkpoints to keep, besides the one with the best test accuracy (0 means all)")
-	f.BoolVar(&o.resume, "resume", false, "continue from the newest checkpoint in --checkpoint, if there is one")
+	f.BoolVar(&o.resume, "resume", false, "resume from the latest checkpoint in --checkpoint, if there is one")
 }
 
 func (o *options) outputFlags(f *pflag.FlagSet) {
-	f.BoolVar(&o.json, "json", false, "print a JSON object for each update, for each epoch, and at the end")
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each optimizer step, for each epoch, and at the end")
 	cli.OutputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
-	f.StringVar(&o.compare, "compare", "", "train once with each of these numbers of ranks and compare the runs: 1,2,4,4+syncbn")
+	f.StringVar(&o.compare, "compare", "", "train once with each of these world sizes, such as 1,2,4,4+syncbn, and compare the runs")
 	cli.OutputVar(f, &o.out, "out", "directory for the results of --compare: compare.png, compare.svg and compare.json")
 	f.StringVar(&o.config, "config", "", "TOML file with values for these options")
 }
@@ -123,10 +130,11 @@ func (o *options) rankFlags(f *pflag.FlagSet) {
 	o.launch.Define(f)
 	f.Lookup("grace").Usage += "; with --checkpoint, the default is " + savingTime.String()
 	f.StringVar(&o.initMethod, "init-method", "env://", "how ranks started by another program find each other: env://, tcp://HOST:PORT or file:///PATH; add ?rank=R&world_size=W unless RANK and WORLD_SIZE are set")
-	f.DurationVar(&o.timeout, "timeout", 60*time.Second, "how long a rank waits for another before it reports it as failed (0 means forever); NCCL's start gets at least 10 minutes")
+	f.DurationVar(&o.timeout, "timeout", 60*time.Second, "how long to wait for another rank before reporting it as failed "+
+		"(0 means forever); NCCL initialization is allowed at least 10 minutes")
 	f.Float64Var(&o.firstBucket, "first-bucket-mb", 1, "size in MiB of the first bucket of gradients to all-reduce")
-	f.Float64Var(&o.bucket, "bucket-mb", 25, "size in MiB of the other buckets")
-	cli.OneOfVar(f, &o.gradDtype, "grad-dtype", "type of gradients sent between GPUs", dtypes)
+	f.Float64Var(&o.bucket, "bucket-mb", 25, "size in MiB of the remaining gradient buckets")
+	cli.OneOfVar(f, &o.gradDtype, "grad-dtype", "data type of gradients sent between GPUs", dtypes)
 	// Old versions of torchrun pass --local-rank or --local_rank. Package
 	// rendezvous compares it with LOCAL_RANK.
 	f.Int(localRank, 0, "")

@@ -135,7 +135,8 @@ func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
 	for k, label := range labels {
 		if label < 0 || int(label) >= len(numbers) || int(T(numbers[label])) != numbers[label] {
-			return fmt.Errorf("the label %d has no number in the training data: give both the same classes", label)
+			return fmt.Errorf("label %d cannot be mapped to a class of the training data; "+
+				"use the same classes for training and testing", label)
 		}
 		labels[k] = T(numbers[label])
 	}
@@ -152,7 +153,8 @@ func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 	if want := i.decoding; want.Crop == "none" {
 		size, sizeErr := imageSizeAt(ctx, i.Table(), row, i.upright)
 		if sizeErr == nil && (size.X != want.Width || size.Y != want.Height) {
-			err = fmt.Errorf("the image has %d×%d pixels, and the first one %d×%d: scale all with --image-size", size.X, size.Y, want.Width, want.Height)
+			err = fmt.Errorf("image size %d×%d does not match the size of the first image, %d×%d; "+
+				"use --image-size to resize all images", size.X, size.Y, want.Width, want.Height)
 		}
 	}
 	return input.RowError(i.Table(), i.path, row, err)
@@ -182,13 +184,13 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 		n += len(slices.Compact(samples))
 	}
 	if n > o.input.SkipBad {
-		return tooManyBad(o.input.SkipBad, fmt.Errorf("there are %d", n))
+		return tooManyBad(o.input.SkipBad, fmt.Errorf("found %d bad samples across all ranks", n))
 	}
 	return nil
 }
 
 func tooManyBad(limit int, err error) error {
-	return fmt.Errorf("more than %d samples can't be read (--skip-bad): %w: shardfeed verify names them", limit, err)
+	return fmt.Errorf("the number of unreadable samples exceeds --skip-bad %d: %w; run shardfeed verify to list the bad files", limit, err)
 }
 
 // followsShards reports whether an order depends on the shards.

@@ -42,7 +42,8 @@ func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, e
 		case o.model == "resnet":
 			net = nn.SmallResNet(channels, height, width, o.classes)
 		case min(height, width) < smallest:
-			return nil, fmt.Errorf("%s: images of %d×%d: --model cnn needs at least %d×%d; use --model mlp", set.path, height, width, smallest, smallest)
+			return nil, fmt.Errorf("%s: image size %d×%d is too small for --model cnn, "+
+				"which requires at least %d×%d; use --model mlp", set.path, height, width, smallest, smallest)
 		default:
 			net = nn.CNN(channels, height, width, o.classes)
 		}
@@ -63,11 +64,13 @@ func (o *options) planes(shape []int) (channels, height, width int, err error) {
 	case len(shape) == 2, len(shape) == 3 && shape[2] == 1:
 		return 1, shape[0], shape[1], nil
 	case len(shape) == 3 && shape[2] <= most && shape[0] > most:
-		return 0, 0, 0, fmt.Errorf("images of shape %v have the channels last: --model %s needs [channels, height, width]; transpose the arrays, or store image files", shape, o.model)
+		return 0, 0, 0, fmt.Errorf("image shape %v is channels-last, but --model %s requires [channels, height, width]; "+
+			"transpose the arrays, or store image files", shape, o.model)
 	case len(shape) == 3:
 		return shape[0], shape[1], shape[2], nil
 	}
-	return 0, 0, 0, fmt.Errorf("images of shape %v: --model %s needs [height, width] or [channels, height, width]; use --model mlp, or convert the images", shape, o.model)
+	return 0, 0, 0, fmt.Errorf("unsupported image shape %v: --model %s requires [height, width] or [channels, height, "+
+		"width]; use --model mlp, or convert the images", shape, o.model)
 }
 
 // freezeParams freezes the parameters whose names have a prefix in --freeze.
@@ -89,7 +92,7 @@ func (o *options) freezeParams(net []nn.Layer) error {
 	}
 	for _, prefix := range prefixes {
 		if !used[prefix] {
-			return cli.Usagef("--freeze %s: no parameter has a name with this prefix; there are %s", prefix, strings.Join(names, ", "))
+			return cli.Usagef("--freeze prefix %s does not match any parameter; available parameters: %s", prefix, strings.Join(names, ", "))
 		}
 	}
 	return nil

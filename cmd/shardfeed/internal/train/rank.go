@@ -131,7 +131,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		},
 	}.Train(ctx, b.Group)
 	if errors.Is(err, loop.ErrStopped) {
-		return fmt.Errorf("%w: %s has a checkpoint: go on with --resume", err, o.checkpoint)
+		return fmt.Errorf("%w; add --resume to continue from the checkpoint in %s", err, o.checkpoint)
 	}
 	if err != nil {
 		return o.advise(ctx, err, b)
@@ -170,13 +170,14 @@ func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 // isn't finite.
 func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
 	if device.OutOfMemory(err) {
-		return fmt.Errorf("%w: try a --global-batch below %d, with --accumulate for the same updates, or more GPUs", err, o.globalBatch)
+		return fmt.Errorf("%w; use more GPUs, or reduce --global-batch (currently %d) and increase --accumulate to keep the "+
+			"effective batch size", err, o.globalBatch)
 	}
 	if _, ok := errors.AsType[*trainer.NonFiniteError](err); !ok {
 		return err
 	}
 	if n, countErr := b.Overflows(ctx); countErr == nil && n > 0 {
-		return fmt.Errorf("%w: %d gradients overflowed bfloat16: try --grad-dtype float32", err, n)
+		return fmt.Errorf("%w: %d gradients overflowed bfloat16; try --grad-dtype float32", err, n)
 	}
-	return fmt.Errorf("%w: try a lower --lr than %v, or --clip-norm", err, o.lr)
+	return fmt.Errorf("%w; try lowering --lr (currently %v) or setting --clip-norm", err, o.lr)
 }

@@ -162,9 +162,9 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 		if err != nil || slices.Equal(s.train.shape, s.test.shape) {
 			return s, err
 		}
-		err := fmt.Errorf("images have the shape %v in %s, but %v in %s", s.train.shape, train, s.test.shape, path)
+		err := fmt.Errorf("image shapes do not match: got %v in %s, but %v in %s", s.train.shape, train, s.test.shape, path)
 		if s.train.decoding.Width > 0 {
-			err = fmt.Errorf("%w: scale all with --image-size", err)
+			err = fmt.Errorf("%w; use --image-size to resize all images", err)
 		}
 		return s, err
 	}
@@ -189,12 +189,12 @@ func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []strin
 		}
 		for _, name := range c.Classes {
 			if classes != nil && !slices.Contains(classes, name) {
-				return fmt.Sprintf("the training data doesn't have its class %q", name)
+				return fmt.Sprintf("class %q does not appear in the training data", name)
 			}
 		}
 		return ""
 	}
-	return "it has no labels"
+	return "the split has no label column"
 }
 
 // mayHoldAnything reports whether a folder has a name such as dev or eval. Such a folder may be a
@@ -227,9 +227,9 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 	case pixels.Kind != "image" && (pixels.Type != batch.Uint8 || pixels.Values() == 0):
 		return s, fmt.Errorf("%s: column %v: images must be fixed-size lists of uint8", path, pixels.Field)
 	case len(label.Shape) > 0 || label.Type != batch.Uint8 && label.Type != batch.Int32 && label.Type != batch.Int64:
-		return s, fmt.Errorf("%s: column %v: a label must be one uint8, int32 or int64", path, label.Field)
+		return s, fmt.Errorf("%s: column %v: labels must be scalars of type uint8, int32 or int64", path, label.Field)
 	case s.rows == 0:
-		return s, fmt.Errorf("%s has no rows", path)
+		return s, fmt.Errorf("dataset %s has no rows", path)
 	case pixels.Kind != "image":
 		return s, nil
 	}

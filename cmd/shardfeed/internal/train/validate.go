@@ -15,7 +15,7 @@ func (o *options) validate() error {
 	errs := []error{o.launch.Validate()}
 	check := func(name string, value any, valid bool, want string) {
 		if !valid {
-			errs = append(errs, fmt.Errorf("--%s is %v: give %s", name, value, want))
+			errs = append(errs, fmt.Errorf("invalid --%s %v: must be %s", name, value, want))
 		}
 	}
 	atLeast := func(name string, value, least int) {
@@ -31,26 +31,26 @@ func (o *options) validate() error {
 	atLeast("checkpoint-every", o.checkpointEvery, 0)
 	atLeast("keep", o.keep, 0)
 	fraction := func(name string, value float64) {
-		check(name, value, value >= 0 && value < 1, "a number from 0 to less than 1")
+		check(name, value, value >= 0 && value < 1, "at least 0 and less than 1")
 	}
 	fraction("momentum", o.momentum)
 	fraction("dropout", o.dropout)
 	finite := func(name string, value float64) {
-		check(name, value, value >= 0 && !math.IsInf(value, 0), "a number that isn't negative")
+		check(name, value, value >= 0 && !math.IsInf(value, 0), "a finite, non-negative number")
 	}
 	finite("lr", o.lr)
 	finite("weight-decay", o.weightDecay)
 	finite("clip-norm", o.clipNorm)
 	finite("clip-value", o.clipValue)
-	check("first-bucket-mb", o.firstBucket, o.firstBucket > 0 && !math.IsInf(o.firstBucket, 0), "a number above 0")
-	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a number above 0")
-	check("timeout", o.timeout, o.timeout >= 0, "a duration such as 30s, or 0")
+	check("first-bucket-mb", o.firstBucket, o.firstBucket > 0 && !math.IsInf(o.firstBucket, 0), "a finite, positive number")
+	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a finite, positive number")
+	check("timeout", o.timeout, o.timeout >= 0, "a non-negative duration such as 30s")
 	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
 	if err != nil && (o.order != pipeline.StreamingAuto || o.lanes != 0) {
-		errs = append(errs, fmt.Errorf("--order is %q: %w", o.order, err))
+		errs = append(errs, fmt.Errorf("invalid --order %q: %w", o.order, err))
 	}
 	if _, err := sampler.ParseTail(o.tail); err != nil {
-		errs = append(errs, fmt.Errorf("--tail is %q: %w", o.tail, err))
+		errs = append(errs, fmt.Errorf("invalid --tail %q: %w", o.tail, err))
 	}
 
 	refuse := func(wrong bool, format string, args ...any) {
@@ -58,18 +58,18 @@ func (o *options) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov needs --optimizer sgd and a --momentum above 0")
-	refuse(o.syncBN && o.model == "mlp", "--syncbn needs --model cnn or resnet: the %s has no batch norm", o.model)
-	refuse(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every need --checkpoint DIR")
+	refuse(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov requires --optimizer sgd and a positive --momentum")
+	refuse(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn or resnet; model %s has no batch norm layers", o.model)
+	refuse(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every require --checkpoint DIR")
 	if o.compare == "" {
-		refuse(o.out != "", "--out needs --compare")
+		refuse(o.out != "", "--out requires --compare")
 		return errors.Join(errs...)
 	}
 	o.entries, err = compare.ParseEntries(o.compare)
 	errs = append(errs, err)
-	refuse(o.out == "", "--compare needs --out DIR for its pictures")
-	refuse(o.checkpoint != "" || o.samplesLog != "", "--compare can't be used with --checkpoint or --samples-log")
-	refuse(o.syncBN, "--syncbn can't be used with --compare: add +syncbn to the entries that need it, as in 1,2,2+syncbn")
-	refuse(o.isRank(), "--compare starts its own ranks: unset RANK and leave out --init-method")
+	refuse(o.out == "", "--compare requires --out DIR")
+	refuse(o.checkpoint != "" || o.samplesLog != "", "--compare cannot be combined with --checkpoint or --samples-log")
+	refuse(o.syncBN, "--syncbn cannot be combined with --compare; add +syncbn to individual entries instead, such as 1,2,2+syncbn")
+	refuse(o.isRank(), "--compare starts its own ranks and cannot run inside a distributed job; unset RANK and omit --init-method")
 	return errors.Join(errs...)
 }

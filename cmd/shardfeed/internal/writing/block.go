@@ -163,7 +163,7 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 			continue
 		}
 		if int(cell.Piece) >= len(parts) || cell.Row < 0 || int(cell.Row) >= lengths[cell.Piece] {
-			return c, fmt.Errorf("column %q refers to a value that doesn't exist", c.Name)
+			return c, fmt.Errorf("column %q contains a value index that is out of range", c.Name)
 		}
 		c.Cells[row] = parts[cell.Piece].Cell(int(cell.Row))
 		c.Cells[row].Piece += first[cell.Piece]
@@ -180,7 +180,7 @@ func sourceColumn(source Source, key string) (c typed.Column, err error) {
 		c, found, err = source.Column(key)
 	}
 	if err == nil && !found {
-		err = fmt.Errorf("a row refers to column %q, which the source's rows don't have", key)
+		err = fmt.Errorf("a row refers to column %q, which does not exist in the source dataset", key)
 	}
 	return c, err
 }
@@ -215,7 +215,7 @@ func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []colty
 		size = int(p.Offsets[p.Rows]) * p.Item().RowBytes()
 	}
 	if size < 0 || size > math.MaxInt32 {
-		return p, fmt.Errorf("%d rows have %d bytes: rows can have 1 GiB", p.Rows, size)
+		return p, fmt.Errorf("a batch of %d rows is too large (%d bytes); the maximum row size is 1 GiB", p.Rows, size)
 	}
 	p.Data = make([]byte, size)
 	if _, err := io.ReadFull(in, p.Data); err != nil {

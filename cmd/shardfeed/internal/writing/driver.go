@@ -163,7 +163,7 @@ func Join(ctx context.Context, out string, answers io.Writer) error {
 	if err != nil {
 		return err
 	}
-	incomplete := refuse("%s lacks the rows of some parts: write it again with resume=True", out)
+	incomplete := refuse("output %s is incomplete because some parts have not been written; call write() again with resume=True", out)
 	if o.Parts == 0 {
 		return incomplete
 	}

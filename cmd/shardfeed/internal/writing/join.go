@@ -24,10 +24,11 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 	}
 	hasRows := slices.ContainsFunc(states, func(s state) bool { return s.Tables > 0 })
 	if !hasRows && p.temporary { // it has no transform
-		return nil, refuse("the data has no rows: there is nothing to write")
+		return nil, refuse("nothing to write: the dataset has no rows")
 	}
 	if !hasRows {
-		return nil, errors.Join(refuse("the data has no rows, or the transform has returned None for all: there is nothing to write"), a.Clean())
+		return nil, errors.Join(refuse("nothing to write: the dataset has no rows, "+
+			"or the transform returned None for every row"), a.Clean())
 	}
 	if p.isReleased() {
 		err = fitTables(ctx, a, parts)

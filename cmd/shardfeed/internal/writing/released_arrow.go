@@ -105,7 +105,7 @@ func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows
 	}
 	defer table.Close()
 	if table.Len() != a.Rows {
-		return fmt.Errorf("the input is incomplete: it has %d of %d rows", table.Len(), a.Rows)
+		return fmt.Errorf("the input is incomplete: received %d of %d rows", table.Len(), a.Rows)
 	}
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: j.shardRows()})
 	if err != nil {

@@ -32,7 +32,7 @@ func (c column) holds() string {
 		return c.stores()
 	}
 	if c.Holds == "int" {
-		return "an integer beyond 64 bits"
+		return "an integer wider than 64 bits"
 	}
 	return "a " + c.Holds
 }
@@ -68,7 +68,8 @@ func merge(before, now []column) ([]column, error) {
 			k = slices.Index(moreNames, name)
 		}
 		if k < 0 {
-			return nil, fmt.Errorf("its columns are %q, and %q before: give all rows the same columns", moreNames, keyNames)
+			return nil, fmt.Errorf("the row has columns %q, but earlier rows have %q; "+
+				"all rows must have the same columns", moreNames, keyNames)
 		}
 		var err error
 		if keys[i], err = mergeKey(keys[i], more[k]); err != nil {
@@ -85,7 +86,8 @@ func mergeColumn(old, now column) (merged column, err error) {
 	typed := !old.Empty && !now.Empty
 	if typed {
 		if old.Unit != now.Unit {
-			return old, fmt.Errorf("column %q has times, and values of another type: convert one of them", now.Name)
+			return old, fmt.Errorf("column %q mixes date or time values with values of a different type; "+
+				"convert them to a single type", now.Name)
 		}
 		if merged, err = widen(old, now); err != nil {
 			return old, err
@@ -99,9 +101,10 @@ func mergeColumn(old, now column) (merged column, err error) {
 	case typed && slices.Equal(now.Shape, old.Shape):
 		return merged, nil
 	case len(now.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(now.Shape[1:], old.Shape[1:]):
-		return old, fmt.Errorf("column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images", now.Name, now.Shape, old.Shape)
+		return old, fmt.Errorf("column %q has shape %v, but had shape %v in earlier rows; "+
+			"make all dimensions except the first equal, or return PIL images", now.Name, now.Shape, old.Shape)
 	case !typed && (old.isBytes() || now.isBytes()):
-		return old, fmt.Errorf("column %q has lists, and text, bytes or images: convert one of them", now.Name)
+		return old, fmt.Errorf("column %q mixes lists with text, bytes or images; convert the values to a single type", now.Name)
 	case old.Empty && !now.Empty:
 		merged = now
 	}

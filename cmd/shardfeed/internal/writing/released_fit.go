@@ -117,7 +117,8 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 			}
 		}
 		if len(c.Data) > math.MaxInt32 {
-			return c, nil, refuse("column %q has more than 2 GiB of JSON in %d rows: give its values one type", want.key(), r.count)
+			return c, nil, refuse("column %q exceeds 2 GiB when %d rows are encoded as JSON; "+
+				"convert the values to a single type", want.key(), r.count)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))
 	}

@@ -146,7 +146,8 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 		return old.whole(), nil
 	}
 	mixed := a.Mixed || b.Mixed
-	err := fmt.Errorf("column %q is %s, and %s before: convert one of them", a.key(), b.holds(), a.holds())
+	err := fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+
+		"convert the values to a single type", a.key(), b.holds(), a.holds())
 	if a.isPlain() && b.isPlain() || a.Holds == b.Holds && a.Holds != "dict" && a.Kind == b.Kind {
 		var c column
 		c, err = mergeColumn(a, b)

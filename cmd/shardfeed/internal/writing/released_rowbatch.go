@@ -70,7 +70,8 @@ func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 			size = int(c.Offsets[b.Rows]) * f.Item().RowBytes()
 		}
 		if size < 0 || size > math.MaxInt32 {
-			return b, fmt.Errorf("column %s has %d bytes in a batch of %d rows: rows can have 1 GiB", f.Name, size, b.Rows)
+			return b, fmt.Errorf("column %s is too large (%d bytes in a batch of %d rows); "+
+				"the maximum row size is 1 GiB", f.Name, size, b.Rows)
 		}
 		c.Data = make([]byte, size)
 		if _, err := io.ReadFull(in, c.Data); err != nil {

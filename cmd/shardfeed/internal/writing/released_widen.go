@@ -31,7 +31,8 @@ func widen(old, now column) (column, error) {
 	case numbers && old.Holds != "" && !old.Negative && isWord(old.Type) && isWord(now.Type): // Python's integers have no type
 		old.Type = batch.Uint64
 	default:
-		return old, fmt.Errorf("column %q is %s, and %s before: convert one of them", now.Name, now.stores(), old.stores())
+		return old, fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+
+			"convert the values to a single type", now.Name, now.stores(), old.stores())
 	}
 	if old.Type == batch.Float64 && old.Large != "" {
 		return old, tooLarge(old.Name, old.Large)
@@ -51,7 +52,8 @@ func isFloat(t batch.Type) bool {
 }
 
 func tooLarge(column, integer string) error {
-	return refuse("column %q has floats, and the integer %s, which float64 would round: use only integers, or convert it with float()", column, integer)
+	return refuse("column %q mixes floats with the integer %s, which float64 cannot represent exactly; "+
+		"use only integers, or convert the value with float()", column, integer)
 }
 
 // firstLarge returns the first integer of a column that float64 would round, or "".

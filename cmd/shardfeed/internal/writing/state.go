@@ -86,16 +86,18 @@ func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 func (j Job) check(s state, dir string) error {
 	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
 	case stored != "" && own == "":
-		return refuse("%s was begun with an executor: give write an executor again, of any kind, or %s", dir, job.StartAgain(dir))
+		return refuse("the unfinished write in %s was started with an executor; "+
+			"pass any executor to write() to resume it, or %s", dir, job.StartAgain(dir))
 	case stored != "" && own != stored: // a resume takes the stored token
-		return refuse("%s belongs to another call of write, which has begun meanwhile: wait for that call, or call write again with resume=True", dir)
+		return refuse("%s is in use by a more recent call to write(); "+
+			"wait for that call to finish, or call write() again with resume=True", dir)
 	}
 	var changes []string
 	if s.Version != j.Version {
-		changes = append(changes, "another version of shardfeed wrote them")
+		changes = append(changes, "the rows were written by a different version of shardfeed")
 	}
 	if s.Parts != j.Parts {
-		changes = append(changes, fmt.Sprintf("the number of parts was %d, and is %d now", s.Parts, j.Parts))
+		changes = append(changes, fmt.Sprintf("the number of parts changed from %d to %d", s.Parts, j.Parts))
 	}
 	fingerprint := j.Fingerprint
 	if changes != nil { // these explain why the hashes differ
@@ -105,5 +107,6 @@ func (j Job) check(s state, dir string) error {
 	if changes == nil {
 		return nil
 	}
-	return refuse("%s has rows of a different write: %s: use the same source and options, or %s", dir, strings.Join(changes, "; "), job.StartAgain(dir))
+	return refuse("%s contains rows that were written with different settings: %s; "+
+		"use the same source and options, or %s", dir, strings.Join(changes, "; "), job.StartAgain(dir))
 }

@@ -53,7 +53,7 @@ func decode(dir string, text []byte, v any) error {
 		return nil
 	}
 	if err := json.Unmarshal(text, v); err != nil {
-		return fmt.Errorf("%s has damaged records of a write: remove it to start again: %w", dir, err)
+		return fmt.Errorf("the saved write progress in %s is corrupt: %w; remove that directory to start again", dir, err)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ type work struct {
 // keep records the finished table in dir. It may run at the same time as part.save, unless the part is done.
 func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
 	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table
-		return fmt.Errorf("%s: the shard before %s has failed", w.dir, dir)
+		return fmt.Errorf("%s: cannot commit shard %s because the previous shard failed to be written", w.dir, dir)
 	}
 	if w.inStore {
 		w.kept.count(t)

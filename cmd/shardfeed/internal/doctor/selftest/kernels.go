@@ -88,10 +88,10 @@ func (t *tester) checkKernels(ctx context.Context, r *Result) (err error) {
 	onCPU := trials()
 	for i, onGPU := range trials() {
 		if _, err := t.compareTraining(ctx, group, onGPU, onCPU[i]); err != nil {
-			return fmt.Errorf("%s, with products by %s: %w", onGPU.name, t.engine.BLAS, err)
+			return fmt.Errorf("test of %s failed (using %s for matrix multiplication): %w", onGPU.name, t.engine.BLAS, err)
 		}
 	}
-	r.Found = "all agree with the CPU; products by " + t.engine.BLAS
+	r.Found = "all results match the CPU; matrix multiplication uses " + t.engine.BLAS
 	return t.checkOtherKernels()
 }
 
@@ -134,7 +134,7 @@ func (t *tester) checkOtherKernels() error {
 	}
 	last, err := verdict()
 	if err == nil && last != len(values)-1 {
-		return fmt.Errorf("the search for a NaN gives index %d, but %d on the CPU", last, len(values)-1)
+		return fmt.Errorf("the NaN check returned index %d on the GPU, but %d on the CPU", last, len(values)-1)
 	}
 	return err
 }
@@ -147,7 +147,7 @@ func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 	if err != nil {
 		return err
 	}
-	r.Found = fmt.Sprintf("%d steps agree with the CPU; one takes %v", steps, step.Round(time.Microsecond))
+	r.Found = fmt.Sprintf("%d training steps match the CPU; %v per step", steps, step.Round(time.Microsecond))
 	r.Speeds = map[string]float64{"step_seconds": step.Seconds()}
 	return nil
 }
@@ -179,7 +179,7 @@ func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU
 		return 0, err
 	}
 	if !slices.EqualFunc(got, want, func(a, b float64) bool { return near(a, b, tolerance) }) {
-		return 0, fmt.Errorf("the losses are %.5g, but %.5g on the CPU", got, want)
+		return 0, fmt.Errorf("loss mismatch: got %.5g on the GPU, but %.5g on the CPU", got, want)
 	}
 	for i, param := range model.Params() {
 		if err := compare(param.Value, twin.Params()[i].Value.Host, tolerance); err != nil {

@@ -67,7 +67,7 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 	t.host = host.Bytes
 
 	run := func(name string, check func(context.Context, *Result) error) {
-		ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, errors.New("no result after 5 minutes: a GPU or a link hangs"))
+		ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, errors.New("the test timed out after 5 minutes; a GPU or interconnect may be unresponsive"))
 		defer cancel()
 		r := Result{Name: name, Shared: t.group != nil}
 		r.Err = check(ctx, &r)
@@ -139,7 +139,8 @@ func (t *tester) checkCopy(ctx context.Context, r *Result) error {
 			return err
 		}
 		if !bytes.Equal(t.host, want) {
-			return errors.New("a copy to the GPU and back is corrupted: look for memory and PCIe errors with nvidia-smi -q")
+			return errors.New("data was corrupted while being copied to the GPU and back; " +
+				"check for memory and PCIe errors with nvidia-smi -q")
 		}
 	}
 	r.Found = fmt.Sprintf("%.1f GB/s from pinned memory", speed/1e9)
@@ -166,7 +167,8 @@ func (t *tester) checkOverlap(ctx context.Context, r *Result) error {
 			return nil
 		}
 	}
-	return errors.New("copies wait for the compute stream: unset CUDA_LAUNCH_BLOCKING and CUDA_DEVICE_MAX_CONNECTIONS, and detach any profiler")
+	return errors.New("copies to the GPU do not overlap with computation; " +
+		"unset CUDA_LAUNCH_BLOCKING and CUDA_DEVICE_MAX_CONNECTIONS, and detach any profiler")
 }
 
 // checkAllReduce sums a short and a long vector, since NCCL chooses its protocol by size.
@@ -217,7 +219,7 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 		best = min(best, time.Since(start))
 		// The other ranks may have the right sum, and wait for this one in the next round.
 		if err := compare(vector, want, 0); err != nil {
-			wrong = fmt.Errorf("the sum is wrong: %w: run with NCCL_DEBUG=INFO, and try NCCL_P2P_DISABLE=1", err)
+			wrong = fmt.Errorf("all-reduce returned an incorrect sum: %w; run with NCCL_DEBUG=INFO, and try NCCL_P2P_DISABLE=1", err)
 		}
 	}
 	return best, wrong
@@ -231,7 +233,7 @@ func compare(values trainer.Floats, want []float32, tolerance float64) error {
 	}
 	for i := range got {
 		if !near(float64(got[i]), float64(want[i]), tolerance) {
-			return fmt.Errorf("value %d is %v, but %v on the CPU", i, got[i], want[i])
+			return fmt.Errorf("mismatch at index %d: got %v on the GPU, but %v on the CPU", i, got[i], want[i])
 		}
 	}
 	return nil

@@ -44,7 +44,9 @@ type EndedError struct {
 }
 
 // Error says that a worker has ended.
-func (e *EndedError) Error() string { return "feed: a worker of a stream's transform has ended" }
+func (e *EndedError) Error() string {
+	return "feed: a worker exited while running the stream's transform"
+}
 
 // Watch returns a context that also ends when a worker does. Pass errors through [Cause].
 func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {

@@ -170,7 +170,7 @@ func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
 		if in.Skip(bad.Row, &Exception{Where: where, Why: bad.Why}) == nil {
 			return nil
 		}
-		where += ", after more bad rows than Options.SkipBad allows"
+		where += " (the number of bad rows exceeds Options.SkipBad)"
 	}
 	return &Exception{Where: where, Why: bad.Why, Pickle: bad.Pickle}
 }
@@ -182,5 +182,5 @@ func (t *Transform) where(in pipeline.Rows, i int) string {
 	if i < 0 && in.Len() > 1 {
 		location += fmt.Sprintf(" and %d other rows", in.Len()-1)
 	}
-	return fmt.Sprintf("the transform %s, with %s", t.Name, location)
+	return fmt.Sprintf("the transform %s on %s", t.Name, location)
 }

@@ -22,7 +22,7 @@ func (e *encoder) mask(v []byte) error {
 		return err
 	}
 	if len(c.Shape) < 2 {
-		return fmt.Errorf("the mask has the shape %v: store it with a height and a width", c.Shape)
+		return fmt.Errorf("invalid mask shape %v: expected at least 2 dimensions (height and width)", c.Shape)
 	}
 	c.Name = e.decoder.Column
 	e.decoder.Frame = e.frames.Of(c.Name, nil)

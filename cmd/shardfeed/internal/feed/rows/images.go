@@ -34,7 +34,7 @@ func (r *Reader) setDecoders() (err error) {
 		if r.cfg.Warn != nil {
 			d.Warn = func(loss string) {
 				once.Do(func() {
-					r.cfg.Warn(loss + ": to keep the values, set Images.Type to uint16 or float32 in Config.Images")
+					r.cfg.Warn(loss + "; to preserve the values, set Images.Type to uint16 or float32 in Config.Images")
 				})
 			}
 		}
@@ -79,7 +79,7 @@ var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RG
 // become an array.
 func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
-		return errors.New("the image has no bytes: if it lies in a file of its own, call save_to_disk, which copies it")
+		return errors.New("the image data is empty; if the dataset refers to external image files, call save_to_disk to embed them")
 	}
 	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
 	d := e.decoder

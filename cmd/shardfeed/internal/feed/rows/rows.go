@@ -132,7 +132,7 @@ func (r *Reader) Prepare() error {
 func (r *Reader) check() error {
 	for _, c := range r.Columns() {
 		if _, ok := r.cfg.Fill[c.Name]; ok && (c.Kind == "string" || c.Kind == "binary") {
-			return fmt.Errorf("fill has a number for column %q, which has text: use text", c.Name)
+			return fmt.Errorf("the fill value for text column %q must be a string, but got a number", c.Name)
 		}
 	}
 	return nil
@@ -284,7 +284,7 @@ func (e *encoder) row() {
 
 func (e *encoder) dict() error {
 	if e.batch.Samples[e.k] != e.sample() { // Options.SkipBad has replaced it, and Options.Skipped says why
-		return errors.New("the row can't be read")
+		return errors.New("the row cannot be read")
 	}
 	e.frames = e.Frames(e.batch, e.k)
 	e.op(opMark)

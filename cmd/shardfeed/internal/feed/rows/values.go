@@ -40,7 +40,7 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 	case value.Text:
 		e.sized(opText, body)
 		if !utf8.Valid(body) {
-			err = errors.New("the text isn't UTF-8: convert it, or store it as bytes")
+			err = errors.New("the string is not valid UTF-8; convert it to UTF-8, or store it as bytes")
 		}
 	case value.Bytes:
 		e.sized(opBytes, body)

@@ -52,14 +52,15 @@ func ParseEntries(list string) (entries []Entry, err error) {
 		e := Entry{n, sync}
 		switch {
 		case err != nil || n < 1:
-			return nil, fmt.Errorf("--compare %s: %q is not valid: give numbers of ranks, at least 1, with or without +syncbn, as in 1,2,4,4+syncbn", list, item)
+			return nil, fmt.Errorf("invalid --compare %s: entry %q must be a positive number of ranks with an optional +syncbn "+
+				"suffix, such as 1,2,4,4+syncbn", list, item)
 		case slices.Contains(entries, e):
-			return nil, fmt.Errorf("--compare %s: %v appears twice", list, e)
+			return nil, fmt.Errorf("invalid --compare %s: entry %v appears twice", list, e)
 		}
 		entries = append(entries, e)
 	}
 	if len(entries) > chart.Styles {
-		return nil, fmt.Errorf("--compare has %d entries: give at most %d", len(entries), chart.Styles)
+		return nil, fmt.Errorf("--compare has %d entries, but at most %d are supported", len(entries), chart.Styles)
 	}
 	return entries, nil
 }
@@ -87,7 +88,7 @@ func (c *Comparison) Run(ctx context.Context, stdout io.Writer) error {
 	for _, e := range c.Entries {
 		t, err := c.trial(ctx, e)
 		if err != nil {
-			return fmt.Errorf("--compare, entry %v: %w", e, err)
+			return fmt.Errorf("--compare entry %v: %w", e, err)
 		}
 		trials = append(trials, t)
 		t.SpeedUp = trials[0].summary.Seconds / t.summary.Seconds

@@ -59,7 +59,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 		line, err := lines.ReadBytes('\n')
 		switch {
 		case err == io.EOF && t.Summary == nil:
-			return errors.New("train ended without a summary")
+			return errors.New("the training process exited without printing a summary")
 		case err == io.EOF:
 			return nil
 		case err != nil:
@@ -73,7 +73,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 			World    *int     `json:"world"`
 		}
 		if err := json.Unmarshal(line, &l); err != nil {
-			return fmt.Errorf("line %d from train is not from train --json: %w: %.100q", n, err, line)
+			return fmt.Errorf("failed to parse line %d of the train --json output: %w: %.100q", n, err, line)
 		}
 		switch {
 		case l.Step != nil:
@@ -88,7 +88,7 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 			t.Summary = line
 			t.summary.Loss = math.NaN() // if it is null
 			if err := json.Unmarshal(line, &t.summary); err != nil {
-				return fmt.Errorf("line %d from train: %w: %.100q", n, err, line)
+				return fmt.Errorf("invalid summary on line %d of the train --json output: %w: %.100q", n, err, line)
 			}
 			t.add(t.summary.Accuracy)
 		}

@@ -27,7 +27,7 @@ func (d *Flag) Type() string { return "name" }
 // Set implements pflag.Value.
 func (d *Flag) Set(name string) error {
 	if !slices.Contains(devices, name) {
-		return fmt.Errorf("use one of %s; CUDA_VISIBLE_DEVICES selects the GPUs", strings.Join(devices, ", "))
+		return fmt.Errorf("device must be one of %s; use CUDA_VISIBLE_DEVICES to select specific GPUs", strings.Join(devices, ", "))
 	}
 	*d = Flag(name)
 	return nil
@@ -43,7 +43,7 @@ func (d Flag) Hint() {
 		return
 	}
 	if _, err := nvidia.Driver(); err == nil {
-		cli.Say("training on CPUs: this machine has NVIDIA's driver, so add --device cuda to use its GPUs")
+		cli.Say("training on CPUs although an NVIDIA driver is installed; add --device cuda to use GPUs")
 	}
 }
 
@@ -68,11 +68,12 @@ func (d Flag) Choose(here, world int) (Choice, error) {
 		return Choice{Why: "--device cpu"}, nil
 	}
 	if !d.triesGPUs() {
-		return Choice{Why: "GPUs need --device cuda"}, nil
+		return Choice{Why: "GPUs are only used with --device cuda"}, nil
 	}
 	n, err := countGPUs()
 	if err == nil && here > n {
-		err = fmt.Errorf("%d ranks on a machine with %d: each rank needs a GPU of its own", here, n)
+		err = fmt.Errorf("the number of ranks on this machine (%d) exceeds the number of GPUs (%d); "+
+			"each rank requires its own GPU", here, n)
 	}
 	if err == nil {
 		err = checkGPUs(here)
@@ -98,12 +99,12 @@ func checkGPUs(n int) error {
 func (d Flag) decide(n, here int, err error) (Choice, error) {
 	switch {
 	case err == nil:
-		why := fmt.Sprintf("GPUs that this process sees: %d", n)
+		why := fmt.Sprintf("GPUs visible to this process: %d", n)
 		if whole, err := gpu.Count(); err == nil && whole < n {
-			why += fmt.Sprintf(", as MIG instances of %d", whole)
+			why += fmt.Sprintf(" (MIG instances; physical GPUs: %d)", whole)
 		}
 		if missing := checkNCCL(); n > here && missing != nil {
-			why += fmt.Sprintf("; ranks on more than one of them need NCCL: %v", missing)
+			why += fmt.Sprintf("; using more than one GPU requires NCCL: %v", missing)
 		}
 		return Choice{true, why}, nil
 	case d == "cuda":

@@ -74,7 +74,7 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, er
 	}()
 	problem, err := compareGPUs(joining, store)
 	if err != nil {
-		return b, fmt.Errorf("comparing the GPUs of the ranks: %w", err)
+		return b, fmt.Errorf("failed to exchange GPU information between ranks: %w", err)
 	}
 	n, err := countGPUs()
 	if problem != "" {
@@ -110,7 +110,7 @@ func (c Config) joinOn(ctx context.Context, world rendezvous.World, on Choice) (
 // prepareCPU checks the flags for CPUs, and chooses the library for matrix products.
 func (c Config) prepareCPU(world rendezvous.World) error {
 	if c.GradDtype != "float32" {
-		return cli.Usagef("--grad-dtype %s is for GPUs: on CPUs gradients are float32", c.GradDtype)
+		return cli.Usagef("--grad-dtype %s is only supported on GPUs; CPU training always uses float32 gradients", c.GradDtype)
 	}
 	threads, _ := strconv.Atoi(os.Getenv("OMP_NUM_THREADS")) // launchers set it to 1 for several ranks
 	if threads < 1 && world.LocalSize == 1 {
@@ -168,7 +168,7 @@ func firstProblem(all []rankGPU) string {
 			return fmt.Sprintf("%s (rank %d on %s)", g.Problem, rank, g.Host)
 		}
 		if other, taken := owners[g]; taken && os.Getenv("NCCL_MULTI_RANK_GPU_ENABLE") != "1" {
-			return fmt.Sprintf("ranks %d and %d (%s) have the same GPU, %s: each rank needs a GPU of its own", other, rank, g.Host, g.UUID)
+			return fmt.Sprintf("ranks %d and %d on host %s are both using GPU %s; each rank requires its own GPU", other, rank, g.Host, g.UUID)
 		}
 		owners[g] = rank
 	}
