@@ -138,10 +138,10 @@ func TestDoctorOnGPUs(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"a corrupted copy", 1, with("BAD_COPY=1"), "doctor --gpus", 1, "copy: a copy to the GPU and back is corrupted"},
-		{"a wrong sum on one rank", 2, with("BAD_SUM=1"), "doctor --gpus", 1, "on rank 1: the sum is wrong: value 5000 is 1834, but 1833"},
+		{"a corrupted copy", 1, with("BAD_COPY=1"), "doctor --gpus", 1, "copy: data was corrupted while being copied to the GPU and back"},
+		{"a wrong sum on one rank", 2, with("BAD_SUM=1"), "doctor --gpus", 1, "on rank 1: all-reduce returned an incorrect sum: mismatch at index 5000: got 1834 on the GPU, but 1833"},
 		{"a rank dies", 2, []string{"SIM_NCCL_FAIL=ncclAllReduce@1=-9"}, "doctor --gpus", 1, "killed"},
-		{"no GPU", 0, nil, "doctor --gpus", 1, "sees no GPU"},
+		{"no GPU", 0, nil, "doctor --gpus", 1, "no GPU is visible"},
 		{"no NCCL", 2, []string{"SHARDFEED_NCCL=/nowhere"}, "doctor --gpus", 1, "can't load the library"},
 		{"MIG instances of one GPU make one rank, which needs no library", 2, []string{"SIM_MIG=1", "SHARDFEED_NCCL=/nowhere", "SHARDFEED_CUBLAS=none"}, "doctor --gpus", 0, "ok training"},
 		{"under a launcher", 2, nil, "launch --nproc 2 -- shardfeed doctor --gpus", 0, "2 GPUs sum"},

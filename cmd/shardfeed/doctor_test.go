@@ -32,11 +32,11 @@ func TestDoctor(t *testing.T) {
 		}
 	}
 	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "gpu,nccl")
-	if (status == 0) != (names["gpu"] == "ok" && names["nccl"] == "ok") || status == 1 && !strings.Contains(stderr, "this machine lacks ") {
+	if (status == 0) != (names["gpu"] == "ok" && names["nccl"] == "ok") || status == 1 && !strings.Contains(stderr, "missing on this machine: ") {
 		t.Errorf("--need: status %d\n%s", status, stderr)
 	}
 	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "luck")
-	if status != 2 || !strings.Contains(stderr, "use gpu, nccl, cublas, openblas, turbojpeg, deflate or webp") {
+	if status != 2 || !strings.Contains(stderr, "must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp") {
 		t.Errorf("--need luck: status %d\n%s", status, stderr)
 	}
 	if runtime.GOOS == "linux" {

@@ -170,10 +170,10 @@ func TestNodesDoNotMeet(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--nnodes", "2"}, "--nnodes needs --rdzv HOST:PORT"},
-		{[]string{"--nnodes", "0"}, "--nnodes is 0"},
-		{[]string{"--nnodes", "2", "--node-rank", "2", "--rdzv", "x:1"}, "--node-rank is 2, but --nnodes is 2"},
-		{[]string{"--nnodes", "2", "--rdzv", "x:1", "--max-restarts", "1"}, "--max-restarts can't be used with --nnodes"},
+		{[]string{"--nnodes", "2"}, "--nnodes requires --rdzv HOST:PORT"},
+		{[]string{"--nnodes", "0"}, "invalid --nnodes 0"},
+		{[]string{"--nnodes", "2", "--node-rank", "2", "--rdzv", "x:1"}, "invalid --node-rank 2: must be less than --nnodes (2)"},
+		{[]string{"--nnodes", "2", "--rdzv", "x:1", "--max-restarts", "1"}, "--max-restarts cannot be combined with --nnodes"},
 	} {
 		n := &node{args: append(append([]string{"launch"}, c.args...), "--", "true")}
 		runNodes(t, n)

@@ -91,7 +91,7 @@ func TestSkipBadOnRanks(t *testing.T) {
 	for _, ranks := range []string{"1", "2", "3"} {
 		for limit, want := range map[string]int{"5": 1, "6": 0} {
 			_, stderr, status := shardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", ranks, "--skip-bad", limit)
-			if status != want || want == 1 && !strings.Contains(stderr, "more than 5 samples can't be read (--skip-bad)") {
+			if status != want || want == 1 && !strings.Contains(stderr, "the number of unreadable samples exceeds --skip-bad 5") {
 				t.Errorf("--skip-bad %s on %s ranks: status %d, want %d: %s", limit, ranks, status, want, stderr)
 			}
 		}
@@ -109,7 +109,7 @@ func TestImageSizes(t *testing.T) {
 	}
 	args := []string{"train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", "1"}
 	_, stderr, status := shardfeed(t, nil, args...)
-	if want := "row 45 (" + name + "): the image has 9×8 pixels, and the first one 6×5: scale all with --image-size"; status != 1 || !strings.Contains(stderr, want) {
+	if want := "row 45 (" + name + "): image size 9×8 does not match the size of the first image, 6×5; use --image-size"; status != 1 || !strings.Contains(stderr, want) {
 		t.Errorf("status %d: %s, want %s", status, stderr, want)
 	}
 	if _, stderr, status := shardfeed(t, nil, append(args, "--image-size", "8")...); status != 0 {

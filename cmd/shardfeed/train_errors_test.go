@@ -46,12 +46,12 @@ func TestTrainRefuses(t *testing.T) {
 		status int
 		says   []string
 	}{
-		{nil, small(data, "--nproc", "0"), 2, []string{`"0" for "--nproc"`, "at least 1"}},
-		{nil, small(data, "--nproc", "33"), 2, []string{"--global-batch is 32", "--nproc", "33"}},
+		{nil, small(data, "--nproc", "0"), 2, []string{`"0" for "--nproc"`, "a positive integer"}},
+		{nil, small(data, "--nproc", "33"), 2, []string{"--global-batch (32)", "--nproc", "33"}},
 		{nil, small(data, "--seed", "-1"), 2, []string{"seed"}},
-		{nil, small(data, "--lr", "NaN"), 2, []string{"--lr is NaN"}},
-		{nil, small(data, "--momentum", "1"), 2, []string{"--momentum is 1"}},
-		{nil, small(data, "--order", "random"), 2, []string{`--order is "random"`, "shuffled, interleaved, torch or sequential"}},
+		{nil, small(data, "--lr", "NaN"), 2, []string{"invalid --lr NaN"}},
+		{nil, small(data, "--momentum", "1"), 2, []string{"invalid --momentum 1"}},
+		{nil, small(data, "--order", "random"), 2, []string{`invalid --order "random"`, "shuffled, interleaved, torch or sequential"}},
 		{nil, small(data, "--resume"), 2, []string{"--checkpoint"}},
 		{nil, small(data, "--no-such"), 2, []string{"no-such"}},
 		{nil, small(data, "extra"), 2, []string{"extra"}},
@@ -108,12 +108,12 @@ func TestTrainRefusesMore(t *testing.T) {
 		{small(data, "--optimizer", "lion"), 2, []string{"--optimizer", "sgd, adamw"}},
 		{small(data, "--schedule", "linaer"), 2, []string{"--schedule", "cosine"}},
 		{small(data, "--non-finite", "ignore"), 2, []string{"--non-finite", "fail, skip"}},
-		{small(data, "--tail", "cut"), 2, []string{`--tail is "cut"`, "pad, drop or uneven"}},
-		{small(data, "--accumulate", "0"), 2, []string{"--accumulate is 0"}},
-		{small(data, "--dropout", "1"), 2, []string{"--dropout is 1"}},
-		{small(data, "--weight-decay", "-1"), 2, []string{"--weight-decay is -1"}},
-		{small(data, "--bucket-mb", "0"), 2, []string{"--bucket-mb is 0"}},
-		{small(data, "--timeout", "-1s"), 2, []string{"--timeout is -1s"}},
+		{small(data, "--tail", "cut"), 2, []string{`invalid --tail "cut"`, "pad, drop or uneven"}},
+		{small(data, "--accumulate", "0"), 2, []string{"invalid --accumulate 0"}},
+		{small(data, "--dropout", "1"), 2, []string{"invalid --dropout 1"}},
+		{small(data, "--weight-decay", "-1"), 2, []string{"invalid --weight-decay -1"}},
+		{small(data, "--bucket-mb", "0"), 2, []string{"invalid --bucket-mb 0"}},
+		{small(data, "--timeout", "-1s"), 2, []string{"invalid --timeout -1s"}},
 		{small(data, "--timeout", "5"), 2, []string{"--timeout"}},
 		{small(data, "--nesterov", "--momentum", "0"), 2, []string{"--nesterov", "--momentum"}},
 		{small(data, "--nesterov", "--optimizer", "adamw"), 2, []string{"--nesterov", "sgd"}},
@@ -163,7 +163,7 @@ func TestTrainWithChannelsLast(t *testing.T) {
 	for _, model := range []string{"cnn", "resnet"} {
 		mustTrain(t, gray, "--model", model, "--steps", "1")
 		_, stderr, status := shardfeed(t, nil, small(color, "--model", model)...)
-		if status != 1 || !strings.Contains(stderr, "[16 16 3] have the channels last") {
+		if status != 1 || !strings.Contains(stderr, "[16 16 3] is channels-last") {
 			t.Errorf("--model %s: status %d: %s", model, status, stderr)
 		}
 	}
@@ -226,7 +226,7 @@ func TestTrainChecksLabels(t *testing.T) {
 			if status != 1 || stdout != "" {
 				t.Errorf("%+v, %v: exit status %d after\n%s", c, env, status, stdout)
 			}
-			if want := fmt.Sprintf("%s: sample %d has the label %d, outside 0 … 9", filepath.Join(data, c.set), c.sample, c.label); !strings.Contains(stderr, want) {
+			if want := fmt.Sprintf("%s: sample %d has label %d, which is out of range [0, 9]", filepath.Join(data, c.set), c.sample, c.label); !strings.Contains(stderr, want) {
 				t.Errorf("%+v, %v: the message does not say %q:\n%s", c, env, want, stderr)
 			}
 		}

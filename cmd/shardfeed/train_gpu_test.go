@@ -162,30 +162,30 @@ func TestGPUIsChosen(t *testing.T) {
 		want   []string // on either output
 		world  int
 	}{
-		{"auto with GPUs: a rank for each", 3, nil, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs that this process sees: 3"}, 3},
+		{"auto with GPUs: a rank for each", 3, nil, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs visible to this process: 3"}, 3},
 		{"auto with a GPU that is hidden", 2, []string{"CUDA_VISIBLE_DEVICES=1"}, nil, 0, []string{`"device":"cudasim device 1"`}, 1},
 		{"auto without one", 0, nil, []string{"--nproc", "2"}, 0, []string{`"device":"cpu"`, "no GPU: cuda: the driver finds no GPU"}, 2},
-		{"auto with too few", 1, nil, []string{"--nproc", "2"}, 0, []string{`"device":"cpu"`, "2 ranks on a machine with 1"}, 2},
+		{"auto with too few", 1, nil, []string{"--nproc", "2"}, 0, []string{`"device":"cpu"`, "the number of ranks on this machine (2) exceeds the number of GPUs (1)"}, 2},
 		{"auto without NCCL", 2, []string{"SHARDFEED_NCCL=/nowhere"}, []string{"--nproc", "2"}, 0, []string{`"device":"cpu"`, "can't load the library"}, 2},
-		{"auto without NCCL, for a single rank", 2, []string{"SHARDFEED_NCCL=/nowhere"}, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs that this process sees: 2; ranks on more than one of them need NCCL", "can't load the library"}, 1},
+		{"auto without NCCL, for a single rank", 2, []string{"SHARDFEED_NCCL=/nowhere"}, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs visible to this process: 2; using more than one GPU requires NCCL", "can't load the library"}, 1},
 		{"auto without a driver", 2, []string{"LD_LIBRARY_PATH="}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "no driver: libcuda.so.1"}, 1},
 		{"auto with an old GPU", 1, []string{"SIM_CAPABILITY=61"}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "compute capability 6.1, but 7.0 is needed"}, 1},
 		{"cuda with a V100", 1, []string{"SIM_CAPABILITY=70", "SIM_DRIVER=12020"}, []string{"--device", "cuda"}, 0, []string{`"device":"cudasim device 0"`}, 1},
 		{"auto with an old driver", 1, []string{"SIM_DRIVER=11020"}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "the driver is too old"}, 1},
 		{"cuda with an old GPU", 1, []string{"SIM_CAPABILITY=61"}, []string{"--device", "cuda"}, 1, []string{"compute capability 6.1, but 7.0 is needed"}, 0},
-		{"auto with MIG instances of one GPU", 2, []string{"SIM_MIG=1"}, nil, 0, []string{`"device":"cudasim device 0"`, "sees: 2, as MIG instances of 1"}, 1},
+		{"auto with MIG instances of one GPU", 2, []string{"SIM_MIG=1"}, nil, 0, []string{`"device":"cudasim device 0"`, "process: 2 (MIG instances; physical GPUs: 1)"}, 1},
 		{"cuda with MIG instances of two GPUs", 6, []string{"SIM_MIG=2"}, []string{"--device", "cuda"}, 0, []string{`"device":"cudasim device 0"`}, 2},
 		{"cuda with a rank for each MIG instance", 2, []string{"SIM_MIG=1"}, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"one instance of each GPU in CUDA_VISIBLE_DEVICES"}, 0},
 		{"cuda with a start that outlasts the timeout", 2, []string{"SIM_NCCL_SLOW_MS=4500"}, []string{"--device", "cuda", "--timeout", "3s"}, 0, nil, 2},
 		{"nproc auto", 2, nil, []string{"--nproc", "auto", "--device", "cuda"}, 0, []string{`"device":"cudasim device 0"`}, 2},
 		{"cuda without one", 0, nil, []string{"--device", "cuda"}, 1, []string{"--device cuda: cuda: the driver finds no GPU", "shardfeed doctor"}, 0},
-		{"cuda with too few", 1, nil, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"--device cuda: 2 ranks on a machine with 1: each rank needs a GPU of its own"}, 0},
+		{"cuda with too few", 1, nil, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"--device cuda: the number of ranks on this machine (2) exceeds the number of GPUs (1); each rank requires its own GPU"}, 0},
 		{"cuda with an old driver", 1, []string{"SIM_DRIVER=11020"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"it supports CUDA 11.2, but 11.8 is needed"}, 0},
 		{"cuda with an old NCCL", 2, []string{"SIM_NCCL_VERSION=21805"}, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"the library is version 2.18.5, but 2.19.0 is needed"}, 0},
-		{"too little memory", 1, []string{"SIM_MEM=300000"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"no room for", "of its 300000 bytes are free", "--global-batch below 32"}, 0},
-		{"no such device", 1, nil, []string{"--device", "tpu"}, 2, []string{"use one of auto, cpu, cuda", "CUDA_VISIBLE_DEVICES"}, 0},
-		{"bfloat16 on processors", 0, nil, []string{"--grad-dtype", "bfloat16", "--nproc", "1"}, 2, []string{"--grad-dtype bfloat16 is for GPUs"}, 0},
-		{"several machines without GPUs", 0, nil, []string{"--nnodes", "2", "--rdzv", "127.0.0.1:1"}, 1, []string{"ranks on 2 machines need a GPU each"}, 0},
+		{"too little memory", 1, []string{"SIM_MEM=300000"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"no room for", "of its 300000 bytes are free", "reduce --global-batch (currently 32)"}, 0},
+		{"no such device", 1, nil, []string{"--device", "tpu"}, 2, []string{"must be one of auto, cpu, cuda", "CUDA_VISIBLE_DEVICES"}, 0},
+		{"bfloat16 on processors", 0, nil, []string{"--grad-dtype", "bfloat16", "--nproc", "1"}, 2, []string{"--grad-dtype bfloat16 is only supported on GPUs"}, 0},
+		{"several machines without GPUs", 0, nil, []string{"--nnodes", "2", "--rdzv", "127.0.0.1:1"}, 1, []string{"on 2 machines uses NCCL and requires one GPU per rank"}, 0},
 	} {
 		if strings.HasPrefix(c.name, "auto ") && !backend.DefaultGPU {
 			continue // see TestGPUHint
@@ -254,7 +254,7 @@ func TestGPUErrors(t *testing.T) {
 		t.Errorf("with a rate that is far too high: status %d\n%s", status, err)
 	}
 	_, err, status = onGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--classes", "3", "--json", "--steps", "20")
-	if status != 1 || !strings.Contains(err, "has the label") || !strings.Contains(err, "outside 0 … 2") {
+	if status != 1 || !strings.Contains(err, "has label") || !strings.Contains(err, "out of range [0, 2]") {
 		t.Errorf("with labels above the classes: status %d\n%s", status, err)
 	}
 }
@@ -305,8 +305,8 @@ func TestGPUOfEachTask(t *testing.T) {
 	}{
 		{"auto", []string{"1", "0"}, 0, []string{`"device":"cudasim device 1"`}},
 		{"cuda", []string{"0,1", "0,1", "2"}, 0, []string{`"device":"cudasim device 0"`}},
-		{"auto", []string{"1", "1"}, 0, []string{`"device":"cpu"`, "have the same GPU"}},
-		{"cuda", []string{"0", "1", "1"}, 1, []string{"ranks 1 and 2", "each rank needs a GPU of its own"}},
+		{"auto", []string{"1", "1"}, 0, []string{`"device":"cpu"`, "are both using GPU"}},
+		{"cuda", []string{"0", "1", "1"}, 1, []string{"ranks 1 and 2", "each rank requires its own GPU"}},
 		{"auto", []string{"0", ""}, 0, []string{`"device":"cpu"`, "finds no GPU", "rank 1 on"}},
 	} {
 		if c.device == "auto" && !backend.DefaultGPU {

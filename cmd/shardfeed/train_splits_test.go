@@ -26,7 +26,7 @@ func TestTrainSplits(t *testing.T) {
 		{[]string{"val/white"}, false, []string{"100.00 % of 10 images"}}, // class 0 here, and 1 in train
 		{[]string{"valid/white"}, false, []string{"100.00 % of 10 images"}},
 		{[]string{"dev/white", "test"}, false, []string{"100.00 % of 10 images", "test is not used for testing"}},
-		{[]string{"val/images"}, false, []string{"of 2 images", `doesn't have its class "images"`}},
+		{[]string{"val/images"}, false, []string{"of 2 images", `class "images" does not appear in the training data`}},
 		{nil, true, []string{"100.00 % of 2 images"}},
 	} {
 		data := t.TempDir()

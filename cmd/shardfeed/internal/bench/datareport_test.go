@@ -28,7 +28,7 @@ func TestReportNamesBestSetting(t *testing.T) {
 		`photos\x1b, in batches of 64 First batch after 2 s`,
 		"use this 4 32 1500 0 B 1.25 ms",
 		"Bottleneck of the first epoch: download.",
-		"Bottleneck after it: decode.",
+		"Bottleneck after the first epoch: decode.",
 		"Use --workers 4 --prefetch 32: 1.50 times as fast",
 		"pipeline.Config{Workers: 4, Prefetch: 32}",
 		"num_workers=4, prefetch_factor=8",

@@ -35,7 +35,7 @@ func WithFlags(cmd *cobra.Command, message string) string {
 	}
 	message = redactURLs(message, arguments)
 	// Config.Images has no flag of its own, and the flags of its fields say the same.
-	message = strings.ReplaceAll(message, "leave out Config.Images, Images.", "leave out Images.")
+	message = strings.ReplaceAll(message, "remove Config.Images, Images.", "remove Images.")
 	// Package convert has its own Options.Split, which is the flag --split.
 	ofShards := !strings.HasPrefix(message, "convert: ")
 	return fault.Respell(message, arguments, func(owner, field string) string {

@@ -12,14 +12,14 @@ func TestWithFlags(t *testing.T) {
 		cmd.Flags().String(name, "", "")
 	}
 	for message, want := range map[string]string{
-		"raise Options.SkipBad":                  "raise --skip-bad",
-		"set Options.Split":                      "set --data-split",
-		"convert: Options.Split is empty":        "convert: --split is empty",
-		"set Options.Cache or Config.Workers":    "set Options.Cache or Config.Workers",
-		`no column "Options.SkipBad"`:            `no column "Options.SkipBad"`,
-		"set it in Config.Images":                "set it in the image flags",
-		"leave out Config.Images, Images.Height": "leave out --image-size",
-		"open https://me:secret@host/a.csv":      "open https://host/a.csv",
+		"raise Options.SkipBad":               "raise --skip-bad",
+		"set Options.Split":                   "set --data-split",
+		"convert: Options.Split is empty":     "convert: --split is empty",
+		"set Options.Cache or Config.Workers": "set Options.Cache or Config.Workers",
+		`no column "Options.SkipBad"`:         `no column "Options.SkipBad"`,
+		"set it in Config.Images":             "set it in the image flags",
+		"remove Config.Images, Images.Height": "remove --image-size",
+		"open https://me:secret@host/a.csv":   "open https://host/a.csv",
 	} {
 		if got := WithFlags(cmd, message); got != want {
 			t.Errorf("got %q, want %q", got, want)

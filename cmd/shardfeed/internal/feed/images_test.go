@@ -128,7 +128,7 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	if kind != resultAnswer {
 		t.Fatalf("%s", answer)
 	}
-	const refusal = "it is no regular file of up to 1 GiB"
+	const refusal = "the image must be a regular file no larger than 1 GiB"
 	want := []int64{3, 2, 3, 1, 0, 3, 2, 2, 1, 12, 0, 0, 0, -1, int64(len(refusal)), 3, 2, 3, 1, 0}
 	if got := decode(answer[:160]); !slices.Equal(got, want) {
 		t.Fatalf("the numbers are %v, want %v", got, want)
@@ -145,12 +145,12 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	c := dialImages(t)
 	for want, change := range map[string]func(*FileImages){
-		"different lengths":  func(j *FileImages) { j.Rows = nil },
-		"no transform":       func(j *FileImages) { j.Transform[0] = 1 },
-		"no file":            func(j *FileImages) { j.Sizes[0] = 1 << 30 },
-		"outside the output": func(j *FileImages) { j.Rows[0] = 1 << 30 },
-		"outside memory 1":   func(j *FileImages) { j.Output.Size++ },
-		"wasn't shared":      func(j *FileImages) { j.Input.Memory = 2 },
+		"must have the same length":                func(j *FileImages) { j.Rows = nil },
+		"transform index":                          func(j *FileImages) { j.Transform[0] = 1 },
+		"input size is out of range":               func(j *FileImages) { j.Sizes[0] = 1 << 30 },
+		"output row is out of range":               func(j *FileImages) { j.Rows[0] = 1 << 30 },
+		"out of bounds for shared memory region 1": func(j *FileImages) { j.Output.Size++ },
+		"was not received":                         func(j *FileImages) { j.Input.Memory = 2 },
 	} {
 		all := c.jobs(grayFile(t, 3, 2, 1))
 		change(all)

@@ -37,5 +37,5 @@ func (r *Request) refusal(err error) string {
 // AboutState returns the message of an error about a cursor in the words of Python, which calls that a state.
 func AboutState(err error) string {
 	message := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "pipeline: "), "sampler: ")
-	return strings.NewReplacer("sampler: the cursor", "the state", "the cursor", "the state").Replace(message)
+	return strings.NewReplacer("sampler: the saved state", "the saved state", "the cursor", "the saved state").Replace(message)
 }

@@ -314,7 +314,7 @@ func TestServeFailures(t *testing.T) {
 		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "at most 4096 batches ahead"},
 		{fields{"Order": "any"}, "value", `order "any"`},
 		{fields{"Tail": "any"}, "value", "any"},
-		{fields{"Rank": 3}, "value", "Rank is 3"},
+		{fields{"Rank": 3}, "value", "invalid Rank 3"},
 		{fields{"Colour": 3}, "value", "Colour"},
 	} {
 		o := maps.Clone(good)

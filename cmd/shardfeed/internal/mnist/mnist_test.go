@@ -83,7 +83,7 @@ func TestDamagedCache(t *testing.T) {
 		if err := test.prepare(t.Context(), dir, func(what string) { said = append(said, what) }); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if len(said) != 2 || !strings.Contains(said[0], "damaged") {
+		if len(said) != 2 || !strings.Contains(said[0], "corrupt") {
 			t.Errorf("%s: progress messages %q", name, said)
 		}
 		if err := test.open(filepath.Join(dir, "test")); err != nil {
@@ -158,7 +158,7 @@ func TestWrongFiles(t *testing.T) {
 	}
 	t.Setenv("GOMODCACHE", modules)
 	_, err := Prepare(t.Context(), cache, quiet)
-	if err == nil || !strings.Contains(err.Error(), "train-images-idx3-ubyte.gz is damaged") {
+	if err == nil || !strings.Contains(err.Error(), "train-images-idx3-ubyte.gz is corrupt") {
 		t.Errorf("the error is %v", err)
 	}
 	if left, _ := os.ReadDir(cache); len(left) != 0 {

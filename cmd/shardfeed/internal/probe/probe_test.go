@@ -27,7 +27,7 @@ func TestCrashIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const want = "loading it ends the program: exit status 3: segmentation fault"
+	const want = "the subprocess that loads the library failed: exit status 3: segmentation fault"
 	if found, err := ask(self, "crash"); err == nil || err.Error() != want {
 		t.Errorf("%+v, %v, want %s", found, err, want)
 	}
@@ -39,7 +39,7 @@ func TestLibrary(t *testing.T) {
 		t.Errorf("products: %+v, %v", found, err)
 	}
 	found, err := Library("nothing")
-	if err == nil || err.Error() != `no library "nothing"` {
+	if err == nil || err.Error() != `unknown library "nothing"` {
 		t.Errorf("an unknown library: %+v, %v", found, err)
 	}
 }

@@ -57,10 +57,10 @@ func TestHeld(t *testing.T) {
 
 func TestBadBlocks(t *testing.T) {
 	for want, block := range map[string]string{
-		"a value that doesn't exist": copies("letter", 0, 3),
-		`refers to column "other"`:   copies("other", 0, 1),
-		"incomplete":                 copies("letter", 0),
-		"too few values":             `{"rows":4,"columns":[{"name":"x","pieces":[{"source":"letter"}]}]}` + "\n",
+		"a value index that is out of range": copies("letter", 0, 3),
+		`refers to column "other"`:           copies("other", 0, 1),
+		"incomplete":                         copies("letter", 0),
+		"too few values":                     `{"rows":4,"columns":[{"name":"x","pieces":[{"source":"letter"}]}]}` + "\n",
 	} {
 		_, err := new(Held).Put(strings.NewReader(block), letters(new(int)))
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -401,7 +401,7 @@ func TestAnotherJob(t *testing.T) {
 		for part := range 2 {
 			python{Job: Job{Part: part, Parts: 2, Fingerprint: planned(secret)}}.mustRun(t, p.out)
 			checkRefused(t, python{Job: Job{Part: 1, Parts: 2, Fingerprint: planned("2")}}.run(t, p.out), "seed was https://host/a.csv, and is 2 now")
-			checkRefused(t, python{Job: Job{Part: 1, Parts: 3, Fingerprint: planned(secret)}}.run(t, p.out), "parts was 2, and is 3 now")
+			checkRefused(t, python{Job: Job{Part: 1, Parts: 3, Fingerprint: planned(secret)}}.run(t, p.out), "parts changed from 2 to 3")
 			for name, content := range p.files() {
 				if strings.Contains(content, "password") || strings.Contains(content, "signature") {
 					t.Errorf("%s has a secret", name)
@@ -462,11 +462,11 @@ func TestDriver(t *testing.T) {
 		if err := begin(job); err != nil {
 			t.Fatal(err)
 		}
-		checkRefused(t, part(old, 1).run(t, p.out), "parts was 3")
+		checkRefused(t, part(old, 1).run(t, p.out), "parts changed from 3")
 
 		part(job, 0).mustRun(t, p.out)
 		part(job, 1).mustRun(t, p.out)
-		checkRefused(t, Join(ctx, p.out, io.Discard), "lacks the rows")
+		checkRefused(t, Join(ctx, p.out, io.Discard), "some parts have not been written")
 		part(job, 2).mustRun(t, p.out)
 		job.Resume = true
 		for _, finished := range []bool{false, true} {

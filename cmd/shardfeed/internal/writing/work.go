@@ -53,7 +53,7 @@ func decode(dir string, text []byte, v any) error {
 		return nil
 	}
 	if err := json.Unmarshal(text, v); err != nil {
-		return fmt.Errorf("the saved write progress in %s is corrupt: %w; remove that directory to start again", dir, err)
+		return fmt.Errorf("the saved write progress in %s is corrupt: %w; remove that path to start again", dir, err)
 	}
 	return nil
 }

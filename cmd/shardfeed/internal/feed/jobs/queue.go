@@ -45,7 +45,7 @@ type EndedError struct {
 
 // Error says that a worker has ended.
 func (e *EndedError) Error() string {
-	return "feed: a worker exited while running the stream's transform"
+	return "feed: a stream transform worker exited unexpectedly"
 }
 
 // Watch returns a context that also ends when a worker does. Pass errors through [Cause].

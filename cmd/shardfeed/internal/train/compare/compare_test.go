@@ -37,7 +37,7 @@ func TestParseEntries(t *testing.T) {
 	const form = "1,2,4,4+syncbn" // the form, by example
 	for list, says := range map[string][]string{
 		"":                   {`""`, form},
-		"0":                  {`"0"`, form, "at least 1"},
+		"0":                  {`"0"`, form, "a positive number"},
 		"-2":                 {`"-2"`, form},
 		"x":                  {`"x"`, form},
 		"4+foo":              {`"4+foo"`, form},
@@ -131,9 +131,9 @@ func TestTrialLossNull(t *testing.T) {
 func TestTrialReadFails(t *testing.T) {
 	const step, end = `{"epoch":0,"step":0,"loss":1}` + "\n", `{"test_accuracy":0.5,"world":1}` + "\n"
 	for printed, says := range map[string][]string{
-		"":                                 {"without a summary"},
-		step:                               {"without a summary"},
-		step + strings.TrimSpace(end):      {"without a summary"}, // cut short
+		"":                                 {"without printing a summary"},
+		step:                               {"without printing a summary"},
+		step + strings.TrimSpace(end):      {"without printing a summary"}, // cut short
 		step + "hello\n" + end:             {"line 2", "train --json", `"hello\n"`},
 		step + "[rank 0] " + end:           {"line 2", "[rank 0]"},
 		"\n" + end:                         {"line 1"},
