@@ -288,7 +288,7 @@ func TestManifestDisagrees(t *testing.T) {
 		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but expected 3 according to DIR/index.json"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
 		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
-		{"no JSON", replace(`{`, `<`), "index.json", "malformed: invalid character"},
+		{"no JSON", replace(`{`, `<`), "index.json", "malformed JSON: invalid character"},
 		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -96,11 +96,11 @@ func TestChecksum(t *testing.T) {
 
 func TestRead(t *testing.T) {
 	for _, tt := range []struct{ name, old, new, want string }{
-		{"no JSON", `{`, `[`, "malformed: "},
+		{"no JSON", `{`, `[`, "malformed JSON: "},
 		{"more after the end", "]\n}\n", "]\n}\n{}", "malformed JSON: "},
 		{"another version", `"version": 1`, `"version": 3`, "version 3: expected version 1 or 2"},
 		{"no version", `"version": 1,`, ``, "version 0: expected version 1 or 2"},
-		{"an unknown key", `"rows": 10`, `"rows": 10, "cols": 1`, `malformed: json: unknown field "cols"`},
+		{"an unknown key", `"rows": 10`, `"rows": 10, "cols": 1`, `malformed JSON: json: unknown field "cols"`},
 		{"an unknown type", `"int64"`, `"int65"`, `malformed JSON: batch: unknown data type "int65"`},
 		{"a column without a name", `"name": "label"`, `"name": ""`, "invalid schema: batch: column name must not be empty"},
 		{"a column twice", `"name": "label"`, `"name": "image"`, "invalid schema: batch: duplicate column name image"},
@@ -112,10 +112,10 @@ func TestRead(t *testing.T) {
 		{"the directory", `part-00001.arrow`, `.`, `".": must refer to a file`},
 		{"the parent directory", `part-00001.arrow`, `..`, `"..": must refer to a file`},
 		{"a shard twice", `part-00001.arrow`, `part-00000.arrow`, "part-00000.arrow is listed twice"},
-		{"negative rows", `"rows": 10`, `"rows": -10`, "part-00000.arrow: -10 rows"},
-		{"negative bytes", `"bytes": 8000`, `"bytes": -1`, "part-00000.arrow: 10 rows, -1 bytes"},
-		{"too many rows", `"rows": 10`, `"rows": 9223372036854775808`, "malformed: "},
-		{"half a row", `"rows": 10`, `"rows": 1.5`, "malformed: "},
+		{"negative rows", `"rows": 10`, `"rows": -10`, "part-00000.arrow has a negative size: -10 rows"},
+		{"negative bytes", `"bytes": 8000`, `"bytes": -1`, "part-00000.arrow has a negative size: 10 rows, -1 bytes"},
+		{"too many rows", `"rows": 10`, `"rows": 9223372036854775808`, "malformed JSON: "},
+		{"half a row", `"rows": 10`, `"rows": 1.5`, "malformed JSON: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
