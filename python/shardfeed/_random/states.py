@@ -19,6 +19,7 @@ from zlib import crc32
 
 import numpy.random
 
+from .._base.hints import RandomGenerator
 from .._base.importing import after_import
 from .threads import owns_generators, private_generator
 
@@ -147,6 +148,29 @@ def set_torch_state(generator: torch.Generator, state: bytes) -> None:
     """Set what torch_state has returned."""
     torch = sys.modules["torch"]
     generator.set_state(torch.frombuffer(bytearray(state), dtype=torch.uint8))
+
+
+def generator_state(generator: RandomGenerator) -> Any:
+    """Return the state of a random, numpy or torch generator, in a form that can be compared and stored."""
+    if isinstance(generator, random.Random):
+        return generator.getstate()
+    if isinstance(generator, numpy.random.Generator):
+        return without_arrays(generator.bit_generator.state)
+    if isinstance(generator, numpy.random.RandomState):
+        return without_arrays(generator.get_state(legacy=False))
+    return torch_state(generator)
+
+
+def set_generator_state(generator: RandomGenerator, state: Any) -> None:
+    """Restore a generator to a state that generator_state returned."""
+    if isinstance(generator, random.Random):
+        generator.setstate(state)
+    elif isinstance(generator, numpy.random.Generator):
+        generator.bit_generator.state = state
+    elif isinstance(generator, numpy.random.RandomState):
+        generator.set_state(state)
+    else:
+        set_torch_state(generator, state)
 
 
 def without_arrays(state: Any) -> Any:

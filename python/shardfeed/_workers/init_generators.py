@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._base.hints import RandomGenerator, WorkerInit
+from .._random.states import generator_state, set_generator_state
 from .generators import copy_of, has_advanced, is_own, unchanged
 from .reach import reachable
 
@@ -65,8 +66,8 @@ class InitGenerators:
         yield
         untouched = {id(each) for each, _ in unchanged(before) if _marked_part(each) == marks[id(each)]}
         for generator, original in before:
-            if id(generator) in untouched:
-                _unmark(generator, original)
+            if id(generator) in untouched and marks[id(generator)] is not None:
+                set_generator_state(generator, generator_state(original))  # removes the mark
         self._generators = {number: each for number, each in enumerate(self._all()) if id(each) not in untouched}
         if not self._reseeding.for_each_batch:
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
@@ -130,13 +131,6 @@ def _mark(generator: Any) -> object:
             generator.getrandbits(32)
             generator.setstate((version, (*generator.getstate()[1][:_WORDS], 0), next_normal))
     return _marked_part(generator)
-
-
-def _unmark(generator: Any, original: Any) -> None:
-    if isinstance(generator, numpy.random.RandomState):
-        generator.set_state(original.get_state(legacy=False))
-    elif isinstance(generator, random.Random):
-        generator.setstate(original.getstate())
 
 
 def _marked_part(generator: Any) -> object:
