@@ -24,7 +24,8 @@ func Totals(ctx context.Context, g AllGatherer, mine ...float64) ([]float64, err
 	sums := make([]float64, len(mine))
 	for rank, theirs := range all {
 		if len(theirs) != len(msg) {
-			return nil, fmt.Errorf("trainer: Totals of %d numbers on rank %d, but %d on rank %d", len(theirs)/8, rank, len(mine), g.Rank())
+			return nil, fmt.Errorf("trainer: Totals was called with %d values on rank %d, but with %d values on rank %d",
+				len(theirs)/8, rank, len(mine), g.Rank())
 		}
 		for i := range sums {
 			sums[i] += math.Float64frombits(binary.LittleEndian.Uint64(theirs[8*i:]))
@@ -67,7 +68,8 @@ func compare(ctx context.Context, g AllGatherer, lines []string) error {
 		theirs := strings.Split(string(text), "\n")
 		for i := range min(len(first), len(theirs)) {
 			if theirs[i] != first[i] {
-				return fmt.Errorf("trainer: the ranks differ: rank %d has %s, rank 0 has %s", rank, theirs[i], first[i])
+				return fmt.Errorf("trainer: configuration mismatch between ranks: rank %d has %s, but rank 0 has %s",
+					rank, theirs[i], first[i])
 			}
 		}
 	}

@@ -130,11 +130,13 @@ func (r *reduction) mark(param int) bool {
 	case r.misuse != nil:
 		return false
 	case param < 0 || param >= len(r.params):
-		r.misuse = fmt.Errorf("trainer: the model called ready(%d), but has %d parameters", param, len(r.params))
+		r.misuse = fmt.Errorf("trainer: parameter index out of range: the model called ready(%d), but has %d parameters",
+			param, len(r.params))
 	case r.bucketOf[param] < 0:
-		r.misuse = fmt.Errorf("trainer: the model called ready for %s, which is not trained: call it only for parameters with the Role Trained", r.params[param].Name)
+		r.misuse = fmt.Errorf("trainer: the model called ready() for parameter %s, which is not trainable; "+
+			"call it only for parameters whose Role is Trained", r.params[param].Name)
 	case r.done[param]:
-		r.misuse = fmt.Errorf("trainer: the model called ready twice in a step for %s", r.params[param].Name)
+		r.misuse = fmt.Errorf("trainer: the model marked parameter %s as ready twice in one step", r.params[param].Name)
 	default:
 		r.done[param] = true
 	}
@@ -235,7 +237,7 @@ func (r *reduction) bucketError(b *bucket, err error) error {
 	for k, i := range b.params {
 		names[k] = r.params[i].Name
 	}
-	return fmt.Errorf("trainer: averaging the gradients of %s: %w", joinNames(names), err)
+	return fmt.Errorf("trainer: failed to average the gradients of %s: %w", joinNames(names), err)
 }
 
 // deviceClock is a Group that times its all-reduces on a device, as the Group of package nccl does.

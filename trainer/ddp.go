@@ -152,7 +152,7 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 		return nil, err
 	}
 	if err := g.Broadcast(ctx, d.value, 0); err != nil {
-		return nil, fmt.Errorf("trainer: the first values: %w", err)
+		return nil, fmt.Errorf("trainer: failed to broadcast the initial parameters: %w", err)
 	}
 	return d, nil
 }
@@ -164,10 +164,10 @@ func (d *DDP[B]) allocate() error {
 		return err
 	}
 	if d.value, err = d.group.Alloc(size); err != nil {
-		return fmt.Errorf("trainer: memory for the values: %w", err)
+		return fmt.Errorf("trainer: failed to allocate memory for the parameters: %w", err)
 	}
 	if d.grad, err = d.group.Alloc(trained); err != nil {
-		return fmt.Errorf("trainer: memory for the gradients: %w", err)
+		return fmt.Errorf("trainer: failed to allocate memory for the gradients: %w", err)
 	}
 	d.buffers = d.value.Slice(unchanged, size)
 	d.before = make([]float32, size-unchanged)
@@ -198,7 +198,7 @@ func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 				continue
 			}
 			if names[p.Name] {
-				return 0, 0, 0, fmt.Errorf("trainer: two parameters of the model have the name %s", p.Name)
+				return 0, 0, 0, fmt.Errorf("trainer: duplicate parameter name %s in the model", p.Name)
 			}
 			names[p.Name] = true
 			if p.Role == Trained {
@@ -211,9 +211,10 @@ func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 	}
 	switch {
 	case len(names) < len(d.params):
-		return 0, 0, 0, errors.New("trainer: a parameter of the model has an unknown Role")
+		return 0, 0, 0, errors.New("trainer: a model parameter has an unknown Role; must be Trained, Frozen or Buffer")
 	case trained == 0:
-		return 0, 0, 0, errors.New("trainer: no parameter of the model is trained: set the Role of at least one to Trained")
+		return 0, 0, 0, errors.New("trainer: the model has no trainable parameters; " +
+			"set the Role of at least one parameter to Trained")
 	}
 	return trained, unchanged, size, nil
 }
@@ -303,7 +304,7 @@ func (d *DDP[B]) beginStep() error {
 		return nil
 	}
 	if err := d.buffers.Read(d.before); err != nil {
-		return fmt.Errorf("trainer: reading the buffers before step %d: %w", d.steps, err)
+		return fmt.Errorf("trainer: failed to read the model's buffers before step %d: %w", d.steps, err)
 	}
 	return nil
 }
@@ -350,7 +351,8 @@ func (d *DDP[B]) noteUsed() error {
 	if missing == nil {
 		return nil
 	}
-	return fmt.Errorf("trainer: step %d gave no gradient for %s: set Config.FindUnused if steps may leave out parameters, or give these the Role Frozen", d.steps, joinNames(missing))
+	return fmt.Errorf("trainer: step %d produced no gradient for %s; "+
+		"set Config.FindUnused to allow unused parameters, or set their Role to Frozen", d.steps, joinNames(missing))
 }
 
 // Stats counts what DDP has done on this rank since New.

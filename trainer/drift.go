@@ -46,7 +46,7 @@ func (d *DDP[B]) Compare(ctx context.Context) error {
 	}
 	digests, err := d.allGatherSameLength(ctx, mine)
 	if err != nil {
-		return fmt.Errorf("trainer: comparing the ranks' parameters: %w", err)
+		return fmt.Errorf("trainer: failed to compare parameters across ranks: %w", err)
 	}
 	for rank, digest := range digests {
 		if err := d.compareDigests(digests[0], digest, rank); err != nil {
@@ -73,7 +73,7 @@ func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
 			if part.device != nil {
 				values = scratch[:part.Len()]
 				if err := part.Read(values); err != nil {
-					return nil, fmt.Errorf("trainer: reading %s: %w", at.Name, err)
+					return nil, fmt.Errorf("trainer: failed to read parameter %s: %w", at.Name, err)
 				}
 			}
 			sum = crc32.Update(sum, castagnoli, batch.Values("", values).Data)
@@ -96,12 +96,15 @@ func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
 		}
 	}
 	names := differ[Trained]
-	advice := "each rank needs an optimizer of its own, with the same settings and schedule, and nothing else may change the values on some ranks"
+	advice := "use a separate optimizer with the same settings and schedule on each rank, " +
+		"and do not modify parameters on only some ranks"
 	if differ[Frozen] != nil {
 		names = differ[Frozen]
-		advice = "their Role is Frozen, but something changes them: if the model does, give them the Role Buffer"
+		advice = "these parameters were modified although their Role is Frozen; " +
+			"if the model updates them, set their Role to Buffer"
 	}
-	return fmt.Errorf("trainer: the ranks have drifted apart: after %d updates, rank %d and rank 0 have other values of %s: %s", d.steps, rank, joinNames(names), advice)
+	return fmt.Errorf("trainer: parameters have diverged across ranks: "+
+		"after %d updates, rank %d and rank 0 have different values for %s; %s", d.steps, rank, joinNames(names), advice)
 }
 
 // checkDrift fails if the ranks' values differ, or would after this update.
@@ -118,8 +121,10 @@ func (d *DDP[B]) checkDrift(all []report) error {
 			first = rank
 		}
 		if float32(r.rate) != float32(all[first].rate) {
-			return fmt.Errorf("trainer: the ranks differ: at step %d rank %d has the learning rate %v, rank %d has %v: all need the same schedule. "+
-				"With Tail Uneven their numbers of batches differ, so take its length from loop.Run.Updates or sampler.Distributed.Steps", d.steps, rank, float32(r.rate), first, float32(all[first].rate))
+			return fmt.Errorf("trainer: learning rate mismatch at step %d: rank %d has %v, but rank %d has %v; "+
+				"use the same schedule on all ranks (with sampler.Uneven, batch counts differ between ranks, "+
+				"so get the schedule length from loop.Run.Updates or sampler.Distributed.Steps)",
+				d.steps, rank, float32(r.rate), first, float32(all[first].rate))
 		}
 	}
 	return nil

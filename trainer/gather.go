@@ -24,7 +24,7 @@ func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
 	}
 	texts, err := g.AllGather(ctx, text)
 	if unsent != nil {
-		return nil, fmt.Errorf("trainer: Gather can't send the value of rank %d: %w", g.Rank(), unsent)
+		return nil, fmt.Errorf("trainer: Gather cannot encode the value from rank %d: %w", g.Rank(), unsent)
 	}
 	if err != nil {
 		return nil, err
@@ -32,10 +32,10 @@ func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
 	all := make([]T, len(texts))
 	for rank, text := range texts {
 		if why, ok := bytes.CutPrefix(text, []byte(unsentMark)); ok {
-			return nil, fmt.Errorf("trainer: Gather can't send the value of rank %d: %s", rank, why)
+			return nil, fmt.Errorf("trainer: Gather cannot encode the value from rank %d: %s", rank, why)
 		}
 		if err := json.Unmarshal(text, &all[rank]); err != nil {
-			return nil, fmt.Errorf("trainer: Gather can't read the value of rank %d: %w", rank, err)
+			return nil, fmt.Errorf("trainer: Gather cannot decode the value from rank %d: %w", rank, err)
 		}
 	}
 	return all, nil
@@ -66,7 +66,7 @@ func checkExported(v reflect.Value) error {
 			case field.IsExported() || embeds:
 				inside = append(inside, value)
 			case !value.IsZero():
-				return fmt.Errorf("JSON would lose the unexported field %s of %v: export it", field.Name, v.Type())
+				return fmt.Errorf("unexported field %s of %v cannot be encoded as JSON; export the field", field.Name, v.Type())
 			}
 		}
 	}

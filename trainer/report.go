@@ -85,7 +85,8 @@ func (d *DDP[B]) allGatherSameLength(ctx context.Context, mine []byte) ([][]byte
 	}
 	for rank, theirs := range all {
 		if len(theirs) != len(mine) {
-			return nil, fmt.Errorf("rank %d sent %d bytes, expected %d: do all ranks make the same calls?", rank, len(theirs), len(mine))
+			return nil, fmt.Errorf("rank %d sent %d bytes, expected %d; check that all ranks make the same collective calls",
+				rank, len(theirs), len(mine))
 		}
 	}
 	return all, nil

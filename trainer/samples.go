@@ -88,5 +88,7 @@ func (d *DDP[B]) compareSamples(all []report) {
 			return
 		}
 	}
-	d.warn("all ranks train on the same samples, unless each numbers data of its own: set Rank and World of the sampler or pipeline to the group's Rank and Size", "ranks", len(all))
+	d.warn("all ranks are training on the same sample indices; "+
+		"unless each rank has its own dataset, set Rank and World in the sampler or pipeline to the group's Rank and Size",
+		"ranks", len(all))
 }

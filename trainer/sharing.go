@@ -24,7 +24,8 @@ type users struct {
 	shared bool // there have been two at once
 }
 
-var errSharedOptimizer = errors.New("trainer: several ranks use one optimizer: make it inside the function that each rank runs")
+var errSharedOptimizer = errors.New("trainer: multiple ranks share the same optimizer; " +
+	"create the optimizer inside the function that each rank runs")
 
 // register reads the model's parameters, and registers them and the optimizer until
 // release is called. It returns the settings that ranks compare.
@@ -68,7 +69,8 @@ func (d *DDP[B]) checkSharing() error {
 	defer registry.Unlock()
 	for _, p := range d.params {
 		if registry.of[p].shared {
-			return fmt.Errorf("trainer: several ranks use one model, or the layer of %s: make the model and its layers inside the function that each rank runs", p.Name)
+			return fmt.Errorf("trainer: multiple ranks share the same model or layer (parameter %s); "+
+				"create the model and its layers inside the function that each rank runs", p.Name)
 		}
 	}
 	d.sharesOptimizer = isPointer(d.opt) && registry.of[d.opt].shared

@@ -15,7 +15,9 @@ import (
 // Save warns if there are any. It doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	if d.pending > 0 {
-		d.cfg.Log.Warn("the checkpoint lacks the gradients of pending steps, so a resume after them loses their samples: save when Pending is 0, or call Flush on all ranks first", "steps", d.pending)
+		d.cfg.Log.Warn("the checkpoint does not include the accumulated gradients of pending steps, "+
+			"so resuming after those steps loses their samples; "+
+			"save when Pending returns 0, or call Flush on all ranks first", "steps", d.pending)
 	}
 	tensors, err := d.tensors("", d.value)
 	if err != nil {
@@ -27,7 +29,8 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	state := d.opt.State()
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if n := state[name].Len(); n != d.grad.Len() {
-			return nil, fmt.Errorf("trainer: the optimizer's state %s has %d values, the model trains %d", name, n, d.grad.Len())
+			return nil, fmt.Errorf("trainer: optimizer state %s has %d values, but the model has %d trainable values",
+				name, n, d.grad.Len())
 		}
 		more, err := d.tensors(statePrefix+name+".", state[name])
 		if err != nil {
@@ -58,7 +61,7 @@ func (d *DDP[B]) tensors(prefix string, all Floats) (tensors []Tensor, err error
 		if d.roles[i] == Buffer && d.pending > 0 {
 			copy(t.Data, d.before[at.From-(all.Len()-len(d.before)):])
 		} else if err := all.Slice(at.From, at.To).Read(t.Data); err != nil {
-			return nil, fmt.Errorf("trainer: reading %s: %w", t.Name, err)
+			return nil, fmt.Errorf("trainer: failed to read tensor %s: %w", t.Name, err)
 		}
 		tensors = append(tensors, t)
 	}
@@ -77,13 +80,13 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 		return err
 	}
 	if err := d.value.Write(value); err != nil {
-		return fmt.Errorf("trainer: restoring the values: %w", err)
+		return fmt.Errorf("trainer: failed to restore the parameters: %w", err)
 	}
 	if err := d.restoreOptimizer(state); err != nil {
-		return fmt.Errorf("trainer: restoring the optimizer: %w", err)
+		return fmt.Errorf("trainer: failed to restore the optimizer state: %w", err)
 	}
 	if err := zero(d.grad); err != nil {
-		return fmt.Errorf("trainer: dropping the gradients of pending steps: %w", err)
+		return fmt.Errorf("trainer: failed to clear the accumulated gradients: %w", err)
 	}
 	d.reset()
 	d.steps = updates
@@ -122,11 +125,14 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 		i := slices.IndexFunc(d.params, func(p *Param) bool { return p.Name == name })
 		switch {
 		case i < 0:
-			errs = append(errs, fmt.Errorf("trainer: the checkpoint has %s, this model has no such parameter", t.Name))
+			errs = append(errs, fmt.Errorf("trainer: the checkpoint contains tensor %s, but the model has no such parameter",
+				t.Name))
 		case isState && !d.trains(i):
-			errs = append(errs, fmt.Errorf("trainer: the checkpoint has %s, this model does not train %s", t.Name, name))
+			errs = append(errs, fmt.Errorf("trainer: the checkpoint contains optimizer state %s, "+
+				"but parameter %s is not trainable in this model", t.Name, name))
 		case !t.fits(d.params[i]):
-			errs = append(errs, fmt.Errorf("trainer: the checkpoint's %s has the shape %v, this model's %v", t.Name, t.Shape, d.params[i].Shape))
+			errs = append(errs, fmt.Errorf("trainer: tensor %s has shape %v in the checkpoint, but shape %v in the model",
+				t.Name, t.Shape, d.params[i].Shape))
 		default:
 			copy(dst[d.ranges[i].From:], t.Data)
 			found[t.Name] = true
@@ -142,7 +148,7 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 	for _, prefix := range prefixes {
 		for i, p := range d.params {
 			if !found[prefix+p.Name] && (prefix == "" || d.trains(i)) {
-				errs = append(errs, fmt.Errorf("trainer: the checkpoint lacks %s", prefix+p.Name))
+				errs = append(errs, fmt.Errorf("trainer: the checkpoint is missing tensor %s", prefix+p.Name))
 			}
 		}
 	}

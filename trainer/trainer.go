@@ -48,7 +48,7 @@ func (f Floats) Slice(i, j int) Floats {
 		return Floats{Host: f.Host[i:j:j]}
 	}
 	if i < 0 || j < i || j > f.n {
-		panic(fmt.Sprintf("trainer: slice [%d:%d] of %d values", i, j, f.n))
+		panic(fmt.Sprintf("trainer: slice bounds [%d:%d] out of range with length %d", i, j, f.n))
 	}
 	return Floats{device: f.device, addr: f.addr + uintptr(4*i), n: j - i}
 }
@@ -65,7 +65,7 @@ func (f Floats) is(other Floats) bool {
 func (f Floats) Read(dst []float32) error {
 	switch {
 	case len(dst) != f.Len():
-		return fmt.Errorf("trainer: Read of %d values into a slice of %d", f.Len(), len(dst))
+		return fmt.Errorf("trainer: cannot read %d values into a slice of length %d", f.Len(), len(dst))
 	case f.device != nil:
 		return f.device.Read(dst, f.addr)
 	}
@@ -77,7 +77,7 @@ func (f Floats) Read(dst []float32) error {
 func (f Floats) Write(src []float32) error {
 	switch {
 	case len(src) != f.Len():
-		return fmt.Errorf("trainer: Write of %d values to memory for %d", len(src), f.Len())
+		return fmt.Errorf("trainer: cannot write %d values to a buffer of length %d", len(src), f.Len())
 	case f.device != nil:
 		return f.device.Write(f.addr, src)
 	}

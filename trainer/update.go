@@ -32,7 +32,7 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 		return 0, err
 	}
 	if err != nil {
-		return 0, fmt.Errorf("trainer: exchanging the losses of step %d: %w", d.steps, err)
+		return 0, fmt.Errorf("trainer: failed to exchange losses between ranks at step %d: %w", d.steps, err)
 	}
 	if err := d.checkDrift(reports); err != nil {
 		return 0, err
@@ -54,7 +54,8 @@ func explainLeaving(err error) error {
 	if err == nil || !rankLeft().MatchString(err.Error()) {
 		return err
 	}
-	return fmt.Errorf("%w: if a rank has fewer batches than others, as with sampler.Uneven, let it call DDP.StepEmpty, or set DropLast", err)
+	return fmt.Errorf("%w; if a rank has fewer batches than the others (for example, with sampler.Uneven), "+
+		"call DDP.StepEmpty on that rank or set DropLast", err)
 }
 
 var rankLeft = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)
@@ -75,7 +76,8 @@ func (d *DDP[B]) fixRate() float64 {
 	}
 	rate := d.builtin.FixRate(d.steps)
 	if rate == 0 && d.rateWasZero && !d.warnedOfRate {
-		d.warn("the learning rate is 0, so the model learns nothing: a schedule needs the number of updates of the whole run", "update", d.steps)
+		d.warn("the learning rate is 0, so the model is not learning; "+
+			"check that the schedule covers the total number of updates in the run", "update", d.steps)
 		d.warnedOfRate = true
 	}
 	d.rateWasZero = rate == 0
@@ -131,7 +133,7 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 	// lowest rank that had rows.
 	if d.buffers.Len() > 0 {
 		if err := d.group.Broadcast(ctx, d.buffers, firstWithRows); err != nil {
-			return 0, fmt.Errorf("trainer: sharing the buffers after step %d: %w", d.steps-1, err)
+			return 0, fmt.Errorf("trainer: failed to broadcast the model's buffers after step %d: %w", d.steps-1, err)
 		}
 	}
 	return loss, nil
@@ -162,7 +164,7 @@ func (e *NonFiniteError) Error() string {
 	if e.Param != "" {
 		what = "the gradient of " + e.Param
 	}
-	return fmt.Sprintf("trainer: %s of rank %d is not finite at step %d (its loss is %v)", what, e.Rank, e.Step, e.Loss)
+	return fmt.Sprintf("trainer: %s on rank %d is not finite at step %d (loss: %v)", what, e.Rank, e.Step, e.Loss)
 }
 
 // nonFinite returns the first report of a value that is not finite, or nil.

@@ -82,7 +82,7 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 	byName := map[string]*Param{}
 	for _, p := range params {
 		if byName[p.Name] != nil {
-			return nil, fmt.Errorf("trainer: two parameters of the model have the name %s", p.Name)
+			return nil, fmt.Errorf("trainer: duplicate parameter name %s in the model", p.Name)
 		}
 		byName[p.Name] = p
 	}
@@ -100,7 +100,8 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 		case seen[t.Name]:
 			repeated = append(repeated, t.Name)
 		case !t.fits(p):
-			misshapen = append(misshapen, fmt.Sprintf("%s (%d values as %v, the model has %v)", t.Name, len(t.Data), t.Shape, p.Shape))
+			misshapen = append(misshapen, fmt.Sprintf("%s (got %d values with shape %v, expected shape %v)",
+				t.Name, len(t.Data), t.Shape, p.Shape))
 		default:
 			given[p] = t.Data
 		}
@@ -119,16 +120,17 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 			faults = append(faults, fmt.Sprintf(format, joinNames(names)))
 		}
 	}
-	note("the model has no %s", unknown)
-	note("the tensors have %s twice", repeated)
-	note("the tensors have another shape for %s", misshapen)
-	note("the tensors lack %s", missing)
-	note("neither the model nor the tensors have a layer %s", unused)
+	note("unexpected tensors: %s", unknown)
+	note("duplicate tensors: %s", repeated)
+	note("shape mismatch for %s", misshapen)
+	note("missing tensors: %s", missing)
+	note("excluded layers not found in the model or the tensors: %s", unused)
 	if faults != nil {
-		return nil, fmt.Errorf("trainer: Load: %s. To leave out a layer, such as a new head, pass its name after the tensors", strings.Join(faults, "; "))
+		return nil, fmt.Errorf("trainer: cannot load weights: %s; "+
+			"to skip a layer, such as a new head, pass its name as an extra argument to Load", strings.Join(faults, "; "))
 	}
 	if len(given) == 0 {
-		return nil, errors.New("trainer: Load has no tensor left to load")
+		return nil, errors.New("trainer: cannot load weights: no model tensors were provided, or all of them were excluded")
 	}
 	return given, nil
 }
@@ -151,7 +153,7 @@ func readWeights(params []*Param) (weights, error) {
 		}
 		w[p] = make([]float32, p.Len())
 		if err := p.Value.Read(w[p]); err != nil {
-			return nil, fmt.Errorf("trainer: reading the model's %s: %w", p.Name, err)
+			return nil, fmt.Errorf("trainer: failed to read parameter %s: %w", p.Name, err)
 		}
 	}
 	return w, nil
@@ -161,7 +163,7 @@ func readWeights(params []*Param) (weights, error) {
 func (w weights) write() error {
 	for p, values := range w {
 		if err := p.Value.Write(values); err != nil {
-			return fmt.Errorf("trainer: writing the model's %s: %w", p.Name, err)
+			return fmt.Errorf("trainer: failed to write parameter %s: %w", p.Name, err)
 		}
 	}
 	return nil
@@ -186,7 +188,8 @@ func (d *DDP[B]) loaded() bool {
 // warnOfDroppedWeights waits for the first step, since Restore or Load may follow New.
 func (d *DDP[B]) warnOfDroppedWeights() {
 	if d.droppedWeights && !d.loaded() {
-		d.warn("the model had weights, but training starts from new ones: to go on with them, set KeepWeights in trainer.Config, which is Run.DDP; to start anew, make a new model")
+		d.warn("the model's existing weights were reinitialized; " +
+			"to keep them, set KeepWeights in trainer.Config (Run.DDP), or create a new model to train from scratch")
 	}
 	d.droppedWeights = false
 }
@@ -199,11 +202,15 @@ func (d *DDP[B]) checkParams() error {
 		unfrozen := p.Role == Trained && was != Trained
 		frozen := p.Role != Trained && was == Trained && !d.cfg.FindUnused
 		if unfrozen || frozen {
-			return fmt.Errorf("trainer: the Role of %s has changed since trainer.New: to freeze or unfreeze, call New or Run.Train again, with KeepWeights in trainer.Config", p.Name)
+			return fmt.Errorf("trainer: the Role of parameter %s changed after trainer.New; "+
+				"to freeze or unfreeze parameters, call New or Run.Train again with KeepWeights set in trainer.Config",
+				p.Name)
 		}
 		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
 		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
-			return fmt.Errorf("trainer: %s no longer has the memory that this DDP trains: after a second trainer.New use only the new DDP, and change values with Value.Write or trainer.Load", p.Name)
+			return fmt.Errorf("trainer: parameter %s no longer uses the memory allocated by this DDP; "+
+				"use only the DDP from the latest trainer.New call, and modify parameters with Value.Write or trainer.Load",
+				p.Name)
 		}
 	}
 	return nil

@@ -98,7 +98,8 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 			}
 		}
 		if empty {
-			yield(train.Batch{}, fmt.Errorf("gomlx: epoch %d has no batches: the data has no samples, or too few for a step", d.Next))
+			yield(train.Batch{}, fmt.Errorf("gomlx: epoch %d has no batches: "+
+				"the dataset is empty or has too few samples for one step", d.Next))
 			return
 		}
 		d.Next++
@@ -143,13 +144,13 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 func (d *Dataset) check(epoch, skip int) error {
 	switch {
 	case d.Epoch == nil:
-		return errors.New("gomlx: Dataset.Epoch is nil: pass the method Epoch of a pipeline or a loader")
+		return errors.New("gomlx: Dataset.Epoch is nil; set it to the Epoch method of a pipeline or a loader")
 	case skip < 0:
-		return fmt.Errorf("gomlx: Dataset.Skip is %d in epoch %d: it must not be negative", skip, epoch)
+		return fmt.Errorf("gomlx: invalid Dataset.Skip %d in epoch %d: must not be negative", skip, epoch)
 	case len(d.Labels) == 0 && (d.Mask || d.LabelAxis):
-		return errors.New("gomlx: Dataset.Mask and Dataset.LabelAxis need a column in Dataset.Labels")
+		return errors.New("gomlx: Dataset.Mask and Dataset.LabelAxis require at least one column in Dataset.Labels")
 	case d.MaskAxes != 0 && !d.Mask:
-		return errors.New("gomlx: Dataset.MaskAxes needs Dataset.Mask")
+		return errors.New("gomlx: Dataset.MaskAxes requires Dataset.Mask")
 	}
 	return nil
 }
@@ -171,7 +172,8 @@ func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
 	label := out.Labels[0].Shape().Dimensions
 	axes := cmp.Or(d.MaskAxes, max(1, len(label)-1))
 	if axes < 1 || axes > len(label) {
-		err := fmt.Errorf("gomlx: Dataset.MaskAxes is %d, and label %s has the shape %v: use 0 to %d", axes, d.Labels[0], label, len(label))
+		err := fmt.Errorf("gomlx: invalid Dataset.MaskAxes %d for label %s with shape %v: must be between 0 and %d",
+			axes, d.Labels[0], label, len(label))
 		return train.Batch{}, errors.Join(err, out.Finalize())
 	}
 	out.Labels = append(out.Labels, mask(label[:axes], b.Padded))
@@ -200,14 +202,16 @@ var types = map[batch.Type]dtypes.DType{
 func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, error) {
 	fields := b.Layout.Fields()
 	if !slices.ContainsFunc(fields, func(f batch.Field) bool { return f.Name == name }) {
-		return nil, fmt.Errorf("gomlx: no column %q: there are %v", name, fields)
+		return nil, fmt.Errorf("gomlx: column %q not found; the available columns are %v", name, fields)
 	}
 	if b.Slab == nil && b.Addr != 0 {
-		return nil, fmt.Errorf("gomlx: column %s is in device memory: pass the batches of a pipeline or a loader, not of a feeder", name)
+		return nil, fmt.Errorf("gomlx: column %s is in device memory; "+
+			"read batches directly from a pipeline or a loader, without a pinned.Feeder", name)
 	}
 	c := b.Column(name)
 	if c.Offsets != nil {
-		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them with Options.Pad and Options.PadMultiple of the pipeline's Config", name)
+		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths; "+
+			"set Options.Pad and Options.PadMultiple in the pipeline's Config to pad them", name)
 	}
 	dimensions := append([]int{c.Rows}, c.Shape...)
 	if addAxis {
@@ -215,7 +219,7 @@ func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, err
 	}
 	t, err := tensors.FromRaw(nil, 0, shapes.Make(types[c.Type], dimensions...), c.Data)
 	if err != nil {
-		return nil, fmt.Errorf("gomlx: column %s: %w", name, err)
+		return nil, fmt.Errorf("gomlx: failed to convert column %s to a tensor: %w", name, err)
 	}
 	return t, nil
 }

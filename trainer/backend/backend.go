@@ -76,7 +76,7 @@ func Join(ctx context.Context) (*Backend, error) {
 // The caller closes the Backend.
 func (c Config) Join(ctx context.Context, world rendezvous.World) (*Backend, error) {
 	if c.CPU && c.GPU {
-		return nil, errors.New("backend: Config.CPU and Config.GPU are both set: choose one")
+		return nil, errors.New("backend: Config.CPU and Config.GPU cannot both be set")
 	}
 	if c.GPU || DefaultGPU && !c.CPU {
 		return c.joinGPUs(ctx, world)
@@ -87,7 +87,8 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (*Backend, err
 // joinCPUs joins the ranks on CPUs, of this machine or of several.
 func (c Config) joinCPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
 	if c.BFloat16 {
-		return nil, errors.New("backend: Config.BFloat16 is for GPUs, and this rank uses CPUs: leave it out, or set Config.GPU and not Config.CPU")
+		return nil, errors.New("backend: Config.BFloat16 requires a GPU, but this rank runs on the CPU; " +
+			"unset BFloat16, or set Config.GPU instead of Config.CPU")
 	}
 	var group trainer.Group
 	var err error

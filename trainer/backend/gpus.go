@@ -15,7 +15,8 @@ import (
 func (c Config) joinGPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
 	mine, err := gpu.Choose(world.LocalRank)
 	if err != nil {
-		return nil, fmt.Errorf("backend: no GPU for rank %d: %w; to use CPUs, set Config.CPU and not Config.GPU", world.Rank, err)
+		return nil, fmt.Errorf("backend: no GPU is available for rank %d: %w; "+
+			"to train on the CPU, set Config.CPU instead of Config.GPU", world.Rank, err)
 	}
 	engine, err := gpu.Open(mine.Ordinal)
 	if err != nil {

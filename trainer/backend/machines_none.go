@@ -12,5 +12,7 @@ import (
 )
 
 func joinMachines(_ context.Context, _ time.Duration, world rendezvous.World) (trainer.Group, error) {
-	return nil, fmt.Errorf("only %d of %d ranks are on this machine, and this program can't train on CPUs of several machines: build it with the tag mpi, as in CC=mpicc go build -tags mpi ./cmd/shardfeed, and start it with mpirun; or give each rank a GPU", world.LocalSize, world.Size)
+	return nil, fmt.Errorf("only %d of %d ranks are on this machine, but multi-node CPU training requires MPI; "+
+		"build with the mpi tag (CC=mpicc go build -tags mpi ./cmd/shardfeed) and start the program with mpirun, "+
+		"or use one GPU per rank", world.LocalSize, world.Size)
 }

@@ -106,7 +106,8 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 // trainer.Load.
 func ReadFile(name string) ([]trainer.Tensor, error) {
 	if info, err := os.Stat(name); err == nil && info.IsDir() {
-		return nil, fmt.Errorf("checkpoint: %s is a directory: name a safetensors file, or read a run's checkpoints with checkpoint.Load", name)
+		return nil, fmt.Errorf("checkpoint: %s is a directory; "+
+			"specify a safetensors file, or use checkpoint.Load to read a checkpoint directory", name)
 	}
 	tensors, err := readModel(name, readTensors)
 	if err != nil {
@@ -215,13 +216,14 @@ func find(dir, name string) (step int, err error) {
 	case name == Best:
 		step, err = best(dir, steps)
 	default:
-		err = fmt.Errorf("invalid checkpoint name %q: use latest, best, or a name such as step-500", name)
+		err = fmt.Errorf("invalid checkpoint name %q: must be latest, best, or a name such as step-500", name)
 	}
 	if err == nil && len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
-		return none, fmt.Errorf("%s is one checkpoint: pass the directory above it, and the name %s", dir, filepath.Base(dir))
+		return none, fmt.Errorf("directory %s is a single checkpoint; "+
+			"pass its parent directory, with %s as the checkpoint name", dir, filepath.Base(dir))
 	}
 	if err == nil && step == none {
-		err = fmt.Errorf("%s has no checkpoint %q; it has the steps %d: %w", dir, name, steps, fs.ErrNotExist)
+		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %d): %w", dir, name, steps, fs.ErrNotExist)
 	}
 	return step, err
 }
@@ -236,7 +238,7 @@ func latest(dir string, steps []int) (step int, err error) {
 	case errors.Is(err, fs.ErrNotExist): // killed during the first Save
 		return steps[len(steps)-1], nil
 	case err == nil && !slices.Contains(steps, step):
-		err = fmt.Errorf("%s names %s, which is missing", filepath.Join(dir, Latest), stepName(step))
+		err = fmt.Errorf("file %s refers to checkpoint %s, which is missing", filepath.Join(dir, Latest), stepName(step))
 	}
 	if err != nil {
 		return none, damaged(dir, err)
@@ -252,7 +254,7 @@ func readName(path string) (step int, err error) {
 	}
 	step, ok := parseName(strings.TrimSpace(string(text)))
 	if !ok {
-		return none, fmt.Errorf("%s contains %q, not the name of a checkpoint such as step-500", path, text)
+		return none, fmt.Errorf("file %s contains %q, but expected a checkpoint name such as step-500", path, text)
 	}
 	return step, nil
 }
@@ -262,13 +264,14 @@ func readName(path string) (step int, err error) {
 func damaged(dir string, err error) error {
 	all, _ := intact(dir)
 	if len(all) == 0 {
-		return fmt.Errorf("%v; %s has no undamaged checkpoint: use another directory", err, dir)
+		return fmt.Errorf("%v; directory %s contains no valid checkpoint, so use a different directory", err, dir)
 	}
 	var names []string
 	for _, c := range all {
 		names = append(names, stepName(c.Step))
 	}
-	return fmt.Errorf("%v; to use an undamaged checkpoint, write its name into %s: %s", err, filepath.Join(dir, Latest), strings.Join(names, ", "))
+	return fmt.Errorf("%v; to fall back to a valid checkpoint, write one of these names to the file %s: %s",
+		err, filepath.Join(dir, Latest), strings.Join(names, ", "))
 }
 
 // best returns the step with the highest metric. If it can't read a metric, it
@@ -281,7 +284,8 @@ func best(dir string, steps []int) (step int, err error) {
 			continue // a directory, but no checkpoint
 		}
 		if err != nil {
-			return none, fmt.Errorf("can't compare %s with the best checkpoint: repair or remove it: %w", stepName(s), err)
+			return none, fmt.Errorf("cannot determine the best checkpoint because %s is unreadable: %w; "+
+				"repair or remove that checkpoint", stepName(s), err)
 		}
 		all = append(all, file)
 	}
@@ -324,7 +328,8 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 	}
 	if state != nil {
 		if err := strict(file.State, state); err != nil {
-			return Checkpoint{}, "", fmt.Errorf("%s has the state of another program: %w", filepath.Join(path, stateName), err)
+			return Checkpoint{}, "", fmt.Errorf("the saved state in %s does not match this program's state type: %w",
+				filepath.Join(path, stateName), err)
 		}
 	}
 	return Checkpoint{Step: step, Metric: file.Metric, State: state, MetricName: file.MetricName, Notes: file.Notes}, path, nil
@@ -344,7 +349,7 @@ func open(path string) (f *os.File, size int64, err error) {
 		return nil, 0, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, 0, fmt.Errorf("%s is not a regular file: remove it", path)
+		return nil, 0, fmt.Errorf("%s is not a regular file; remove it", path)
 	}
 	f, err = os.Open(path)
 	return f, info.Size(), err
@@ -358,7 +363,7 @@ func read(path string, limit int64) ([]byte, error) {
 	}
 	defer f.Close()
 	if size > limit {
-		return nil, fmt.Errorf("%s is longer than %d bytes", path, limit)
+		return nil, fmt.Errorf("file %s exceeds the size limit of %d bytes", path, limit)
 	}
 	return io.ReadAll(io.LimitReader(f, limit))
 }
@@ -374,13 +379,15 @@ func readState(path string, step int) (file stateFile, err error) {
 		return stateFile{}, fmt.Errorf("%s: %w", path, err)
 	}
 	if version.Format < 1 || version.Format > format {
-		return stateFile{}, fmt.Errorf("%s has format %d, but this version of shardfeed reads only 1 to %d: use a newer one", path, version.Format, format)
+		return stateFile{}, fmt.Errorf("file %s has format version %d, "+
+			"but this version of shardfeed supports only versions 1 to %d; upgrade shardfeed", path, version.Format, format)
 	}
 	if err := errors.Join(unique(text), strict(text, &file)); err != nil {
 		return stateFile{}, fmt.Errorf("%s: %w", path, err)
 	}
 	if file.Step != step {
-		return stateFile{}, fmt.Errorf("%s is for step %d, but its directory for step %d", path, file.Step, step)
+		return stateFile{}, fmt.Errorf("file %s was saved at step %d, but is in the directory for step %d",
+			path, file.Step, step)
 	}
 	return file, nil
 }
@@ -413,7 +420,7 @@ func uniqueIn(d *json.Decoder) error {
 				return err
 			}
 			if names[name] {
-				return fmt.Errorf("an object has the name %q twice", name)
+				return fmt.Errorf("duplicate key %q in JSON object", name)
 			}
 			names[name] = true
 		}

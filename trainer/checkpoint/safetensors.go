@@ -53,11 +53,12 @@ func writeTensors(w io.Writer, tensors []trainer.Tensor) error {
 		case err != nil:
 			return fmt.Errorf("tensor %q: %w", t.Name, err)
 		case n != len(t.Data):
-			return fmt.Errorf("tensor %q has the shape %v, which is %d values, but has %d values", t.Name, t.Shape, n, len(t.Data))
+			return fmt.Errorf("tensor %q has shape %v, which requires %d values, but its data has %d values",
+				t.Name, t.Shape, n, len(t.Data))
 		case header[t.Name] != nil:
-			return fmt.Errorf("two tensors are named %q", t.Name)
+			return fmt.Errorf("duplicate tensor name %q", t.Name)
 		case t.Name == "" || !utf8.ValidString(t.Name):
-			return fmt.Errorf("a tensor is named %q: names must be valid UTF-8 and not empty", t.Name)
+			return fmt.Errorf("invalid tensor name %q: must be non-empty and valid UTF-8", t.Name)
 		}
 		header[t.Name] = entry{Type: "F32", Shape: append([]int{}, t.Shape...), Offsets: []int{end, end + 4*n}} // the shape of a scalar must be [], not null
 		end += 4 * n
@@ -99,9 +100,10 @@ func writeValues(w io.Writer, values []float32) error {
 func otherFormat(start string) (what string, ok bool) {
 	switch {
 	case strings.HasPrefix(start, "PK\x03\x04"), strings.HasPrefix(start, "\x80\x02\x8a"):
-		return "it is a file of torch.save, not a safetensors file: in Python, pass its state_dict to safetensors.torch.save_file", true
+		return "the file was written by torch.save and is not a safetensors file; " +
+			"convert it in Python by passing its state_dict to safetensors.torch.save_file", true
 	case start == "version ":
-		return "it is a pointer of Git LFS, not a safetensors file: run git lfs pull", true
+		return "the file is a Git LFS pointer, not a safetensors file; run git lfs pull", true
 	}
 	return "", false
 }
@@ -111,7 +113,7 @@ func otherFormat(start string) (what string, ok bool) {
 func readHeader(r io.Reader, size int64) ([]entry, error) {
 	var length [8]byte
 	if size < 8 {
-		return nil, fmt.Errorf("the file has only %d bytes: it is truncated, or not a safetensors file", size)
+		return nil, fmt.Errorf("the file is truncated or not a safetensors file: it has only %d bytes", size)
 	}
 	if _, err := io.ReadFull(r, length[:]); err != nil {
 		return nil, err
@@ -121,7 +123,8 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 		if what, ok := otherFormat(string(length[:])); ok {
 			return nil, errors.New(what)
 		}
-		return nil, fmt.Errorf("the header has a length of %d bytes, but the limit is %d, and the file has only %d more: it is truncated, or not a safetensors file", n, maxHeader, size-8)
+		return nil, fmt.Errorf("the file is truncated or not a safetensors file: "+
+			"header length %d exceeds the limit (%d bytes) or the remaining file size (%d bytes)", n, maxHeader, size-8)
 	}
 	return parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
 }
@@ -157,7 +160,7 @@ func readValues(r io.Reader, e entry) ([]float32, error) {
 		for i := range piece {
 			v, lost := typ.value(buf[i*typ.size:])
 			if lost != nil {
-				return nil, fmt.Errorf("it has the type %s and the value %v, which float32 can't represent: save the tensor as float32", e.Type, lost)
+				return nil, fmt.Errorf("%s value %v cannot be represented as float32; save the tensor as float32", e.Type, lost)
 			}
 			piece[i] = v
 		}
@@ -186,7 +189,7 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 		err = in.End()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the header: %w", err)
+		return nil, fmt.Errorf("invalid safetensors header: %w", err)
 	}
 	if err := trimModule(entries); err != nil {
 		return nil, err
@@ -202,7 +205,7 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 		end = e.Offsets[1]
 	}
 	if int64(end) != size {
-		return nil, fmt.Errorf("the tensors end at byte %d, but the file has %d after the header", end, size)
+		return nil, fmt.Errorf("the tensor data ends at byte %d, but the file has %d bytes after the header", end, size)
 	}
 	return entries, nil
 }
@@ -218,7 +221,7 @@ func (e *entry) read(in *jsonstream.Reader) error {
 		case "data_offsets":
 			return in.Value(&e.Offsets)
 		}
-		return fmt.Errorf("malformed: unknown field %q", field)
+		return fmt.Errorf("malformed header entry: unknown field %q", field)
 	})
 }
 
@@ -230,13 +233,16 @@ func (e *entry) check(size int64) error {
 	case err != nil:
 		return fmt.Errorf("tensor %q: %w", e.name, err)
 	case e.Shape == nil || len(e.Offsets) != 2:
-		return fmt.Errorf("tensor %q has the shape %v and the offsets %v: expected a list and two numbers", e.name, e.Shape, e.Offsets)
+		return fmt.Errorf("tensor %q has shape %v and offsets %v, but expected a list of dimensions and exactly two offsets",
+			e.name, e.Shape, e.Offsets)
 	case !known:
-		return fmt.Errorf("tensor %q has the unsupported type %q: save it as one of %s", e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(types)), ", "))
+		return fmt.Errorf("tensor %q has unsupported type %q; save it as one of %s",
+			e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(types)), ", "))
 	case e.Offsets[1] != e.Offsets[0]+typ.size*n:
 		return fmt.Errorf("tensor %q of type %s and shape %v ends at byte %d, expected %d", e.name, e.Type, e.Shape, e.Offsets[1], e.Offsets[0]+typ.size*n)
 	case int64(e.Offsets[1]) > size:
-		return fmt.Errorf("tensor %q ends at byte %d, but the file has only %d after the header: it is truncated", e.name, e.Offsets[1], size)
+		return fmt.Errorf("the file is truncated: tensor %q ends at byte %d, but only %d bytes follow the header",
+			e.name, e.Offsets[1], size)
 	}
 	return nil
 }
@@ -253,7 +259,7 @@ func trimModule(entries []entry) error {
 		e := &entries[i]
 		e.name = strings.TrimPrefix(e.name, prefix)
 		if seen[e.name] {
-			return fmt.Errorf("two tensors are named %q, one of them %q", e.name, prefix+e.name)
+			return fmt.Errorf("duplicate tensor name %q after removing the prefix from %q", e.name, prefix+e.name)
 		}
 		seen[e.name] = true
 	}

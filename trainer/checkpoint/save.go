@@ -23,7 +23,7 @@ import (
 // ErrCleanup is wrapped by errors of Save, SetMetric and Amend if the checkpoint is
 // saved, but the file best was not updated or an old checkpoint not removed.
 // The run can continue.
-var ErrCleanup = errors.New("cleaning up failed")
+var ErrCleanup = errors.New("checkpoint cleanup failed")
 
 // filesPerCheckpoint counts the model and the state. gcsfuse limits the files
 // of a directory that it renames.
@@ -43,10 +43,10 @@ func Lock(dir string) error {
 		name := filepath.Join(dir, temporary+Latest)
 		os.Remove(name) // a killed process may have left it
 		if err := errors.Join(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
-			return fmt.Errorf("checkpoint: %s cannot be written: %w: use another directory", dir, err)
+			return fmt.Errorf("checkpoint: directory %s is not writable: %w; use a different directory", dir, err)
 		}
 		if err := atomicdir.CheckInside(dir, filesPerCheckpoint); err != nil {
-			return fmt.Errorf("checkpoint: no checkpoint can be saved: %w", err)
+			return fmt.Errorf("checkpoint: cannot save checkpoints: %w", err)
 		}
 	}
 	if err != nil {
@@ -112,7 +112,7 @@ func Unlock(dir string) error {
 // checkpoint or this one.
 func Save(dir string, c Checkpoint, keep int) error {
 	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("checkpoint: saving step %d: %w", c.Step, err)
+		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, err)
 	}
 	return saver{}.save(dir, c, keep)
 }
@@ -122,7 +122,7 @@ func Save(dir string, c Checkpoint, keep int) error {
 // the file best and removes old checkpoints, as Save does.
 func SetMetric(dir string, step int, metric float64, keep int) error {
 	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", step, err)
+		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)
 	}
 	return saver{}.setMetric(dir, step, metric, keep)
 }
@@ -131,7 +131,7 @@ func SetMetric(dir string, step int, metric float64, keep int) error {
 // saved checkpoint c.Step. Its tensors and state stay as they are.
 func Amend(dir string, c Checkpoint, keep int) error {
 	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", c.Step, err)
+		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", c.Step, err)
 	}
 	return saver{}.amend(dir, c.Step, keep, func(file *stateFile) {
 		file.Metric = c.Metric
@@ -154,17 +154,17 @@ func (s saver) do(op, path string, f func() error) error {
 
 func (s saver) save(dir string, c Checkpoint, keep int) error {
 	if c.Step < 0 || keep < 0 {
-		return fmt.Errorf("checkpoint: step %d, keep %d: both must be 0 or more", c.Step, keep)
+		return fmt.Errorf("checkpoint: step (%d) and keep (%d) must not be negative", c.Step, keep)
 	}
 	state, err := stateText(c)
 	if err != nil {
-		return fmt.Errorf("checkpoint: encoding the state of step %d: %w", c.Step, err)
+		return fmt.Errorf("checkpoint: failed to encode the state for step %d: %w", c.Step, err)
 	}
 	if err := s.publish(dir, c.Step, c.Tensors, state); err != nil {
-		return fmt.Errorf("checkpoint: saving step %d: %w", c.Step, err)
+		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, err)
 	}
 	if err := s.prune(dir, keep, c.Step); err != nil {
-		return fmt.Errorf("checkpoint: step %d is saved, but %w: %w", c.Step, ErrCleanup, err)
+		return fmt.Errorf("checkpoint: step %d was saved, but %w: %w", c.Step, ErrCleanup, err)
 	}
 	return nil
 }
@@ -182,10 +182,10 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 		err = s.replaceState(dir, path, file)
 	}
 	if err != nil {
-		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", step, err)
+		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)
 	}
 	if err := s.prune(dir, keep, step); err != nil {
-		return fmt.Errorf("checkpoint: the metric of step %d is saved, but %w: %w", step, ErrCleanup, err)
+		return fmt.Errorf("checkpoint: the metric for step %d was saved, but %w: %w", step, ErrCleanup, err)
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ func replaceable(dir, path string) error {
 	if _, err := readName(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	foreign := fmt.Errorf("%s exists and is not a checkpoint: move it, or use another directory", path)
+	foreign := fmt.Errorf("%s already exists and is not a checkpoint; move it or use a different directory", path)
 	if info, err := os.Lstat(path); err == nil && !info.IsDir() {
 		return foreign
 	}

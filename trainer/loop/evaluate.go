@@ -21,7 +21,7 @@ func (t *training) evaluate(ctx context.Context) error {
 	defer watching.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stopped := fmt.Errorf("%w, after update %d", ErrStopped, t.ddp.Steps())
+	stopped := fmt.Errorf("%w after update %d", ErrStopped, t.ddp.Steps())
 	watching.Go(func() {
 		select {
 		case <-t.Stop:
@@ -44,7 +44,8 @@ func (t *training) evaluate(ctx context.Context) error {
 		return err
 	}
 	if isEmpty(sum) {
-		return fmt.Errorf("evaluation: no rows to score: Run.Test has %d samples, but its Read or its pipeline left out all", t.Test.Len())
+		return fmt.Errorf("evaluation: no rows to evaluate: "+
+			"Run.Test has %d samples, but its Read method or pipeline dropped all of them", t.Test.Len())
 	}
 	t.result.Score = sum
 	t.tested = t.ddp.Steps()

@@ -67,14 +67,15 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 			return nil, err
 		}
 		if b == nil {
-			return nil, errors.New("loop: Read returned no batch and no error: return one of them")
+			return nil, errors.New("loop: Data.Read returned a nil batch and a nil error")
 		}
 		b, err = b.Move(nil) // this copies a batch that serves several steps
 		if err != nil {
-			return nil, fmt.Errorf("loop: the batch from Read: %w", err)
+			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
 		if !b.Place(asked) && !warned.Swap(true) {
-			t.Log.Warn("a batch has padding among its other rows, so it counts as data: name its Samples, and keep the last Padded rows last, or drop them")
+			t.Log.Warn("a batch has padding rows mixed in with its real rows, so the padding is treated as data; " +
+				"set Batch.Samples, and keep the padding rows at the end of the batch or drop them")
 		}
 		return b, nil
 	}

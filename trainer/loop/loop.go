@@ -157,7 +157,7 @@ type Result struct {
 }
 
 // ErrStopped is the error of Train after [Run.Stop].
-var ErrStopped = errors.New("the run was told to stop")
+var ErrStopped = errors.New("training was stopped on request")
 
 // Train trains to the end of the last epoch. Every rank of g calls it with an
 // equal Run. Call it in [trainer.Run] or local.Spawn: they end the other ranks
@@ -184,7 +184,7 @@ func (r Run) Train(ctx context.Context, g trainer.Group) (result Result, err err
 // after this call.
 func (r Run) Updates(g trainer.Group) (int, error) {
 	if r.Data == nil {
-		return 0, errors.New("loop: set Run.Data before you call Updates")
+		return 0, errors.New("loop: Run.Data must be set before calling Updates")
 	}
 	r.Log = slog.New(slog.DiscardHandler) // Train gives the warnings
 	if err := r.prepareData(g); err != nil {

@@ -50,9 +50,9 @@ func (r *Run) checkBest() error {
 	switch m := r.Best; {
 	case m.Name == "" && m.Value == nil && !m.Lower:
 	case m.Name == "" || m.Value == nil:
-		return errors.New("loop: Run.Best is incomplete: set its Name and Value, or use loop.Accuracy or loop.Loss")
+		return errors.New("loop: Run.Best is incomplete; set both Name and Value, or use loop.Accuracy or loop.Loss")
 	case r.Test == nil:
-		return errors.New("loop: Run.Best has nothing to measure: set Run.Test")
+		return errors.New("loop: Run.Best requires an evaluation dataset; set Run.Test")
 	}
 	return nil
 }
@@ -102,7 +102,8 @@ func (t *training) measure() (*float64, string) {
 	m := t.metric()
 	value := m.Value(t.result.Score)
 	if !finite(value) {
-		t.Log.Warn("the metric is not finite, so this checkpoint can't be the best", "metric", m.Name, "value", value)
+		t.Log.Warn("the metric is not finite, so this checkpoint cannot be selected as the best one",
+			"metric", m.Name, "value", value)
 		return nil, ""
 	}
 	name := m.Name
@@ -111,7 +112,9 @@ func (t *training) measure() (*float64, string) {
 		name = "-" + name
 	}
 	if before := t.ranking.metricBeforeResume; before != "" && before != name {
-		t.Log.Warn("the metric has changed, so the best checkpoint is chosen among the new ones: to compare all, set Run.Best as before", "before", before, "now", name)
+		t.Log.Warn("the metric has changed since the run was saved, "+
+			"so only new checkpoints are considered for the best checkpoint; "+
+			"restore the previous Run.Best to compare all checkpoints", "before", before, "now", name)
 	}
 	t.ranking.metricBeforeResume = ""
 	if name == accuracyName {

@@ -43,19 +43,21 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	if given.Order != nil && fmt.Sprint(given.Order) != fmt.Sprint(own.Order) || given.Global != 0 && given.Global != own.Global ||
 		given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail ||
 		given.Data != "" && given.Data != own.Data {
-		return errors.New("loop: Run.Order differs from the sampler of the pipeline in Run.Data: leave it out")
+		return errors.New("loop: Run.Order does not match the sampler of the pipeline in Run.Data; omit Run.Order")
 	}
 	r.Order = own
 	if batches := shapeOf(p).Batches; batches > 1 {
 		if r.DDP.Accumulate != 0 && r.DDP.Accumulate != batches {
-			return fmt.Errorf("loop: Run.DDP.Accumulate is %d, and the pipeline in Run.Data has a Config.Accumulation of %d: leave out DDP.Accumulate", r.DDP.Accumulate, batches)
+			return fmt.Errorf("loop: Run.DDP.Accumulate (%d) does not match Config.Accumulation (%d) of the "+
+				"pipeline in Run.Data; omit DDP.Accumulate", r.DDP.Accumulate, batches)
 		}
 		r.DDP.Accumulate = batches
 	}
 	if dropsLast(p) {
 		r.DropLast = true
 	} else if r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless() && epochSteps(own, true) < own.Steps() {
-		return errors.New("loop: with Run.DropLast, the stream in Run.Data would lose rows after each epoch: set the pipeline's Config.DropLast, which keeps them for the next")
+		return errors.New("loop: Run.DropLast would discard rows of the stream in Run.Data after each epoch; " +
+			"set the pipeline's Config.DropLast instead, which carries them over to the next epoch")
 	}
 	return nil
 }
@@ -64,14 +66,16 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 func checkTestPipeline(p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Tail == sampler.Drop {
-		return errors.New("loop: the pipeline in Run.Test drops samples, but each must count: leave out Config.Tail")
+		return errors.New("loop: the pipeline in Run.Test drops samples, but evaluation must include every sample; " +
+			"omit Config.Tail")
 	}
 	if err := checkRank("Test", p, g); err != nil {
 		return err
 	}
 	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's order ends with a whole step
 	if dropsLast(p) && (p.Steps()/shapeOf(p).Batches < d.Steps() || shortened) {
-		return errors.New("loop: the pipeline in Run.Test drops its last step, but each sample must count: leave out Config.DropLast")
+		return errors.New("loop: the pipeline in Run.Test drops its last batch, " +
+			"but evaluation must include every sample; omit Config.DropLast")
 	}
 	return nil
 }
@@ -89,7 +93,10 @@ func (r *Run) warnOfOtherClasses() {
 	for column, names := range test.Classes() {
 		for number, name := range names {
 			if other := slices.Index(known[column], name); other >= 0 && other != number {
-				r.Log.Warn("a class has different numbers in Run.Data and Run.Test, so a score by that column is wrong: give both the same classes, as the folders train and val of one directory have",
+				r.Log.Warn("a class has different indices in Run.Data and Run.Test, "+
+					"so metrics based on this column will be wrong; "+
+					"use the same classes for both, "+
+					"for example by reading the train and val subdirectories of one directory",
 					"column", column, "class", name, "Data", other, "Test", number)
 				return
 			}
@@ -101,7 +108,8 @@ func (r *Run) warnOfOtherClasses() {
 func checkRank(field string, p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Rank != g.Rank() || max(1, d.World) != g.Size() {
-		return fmt.Errorf("loop: the pipeline in Run.%s reads for rank %d of %d, but this is rank %d of %d: set Config.Rank and Config.World", field, d.Rank, max(1, d.World), g.Rank(), g.Size())
+		return fmt.Errorf("loop: the pipeline in Run.%s is configured for rank %d of %d, but this is rank %d of %d; "+
+			"set Config.Rank and Config.World to match", field, d.Rank, max(1, d.World), g.Rank(), g.Size())
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // prepare sets defaults and checks the Run.
 func (r *Run) prepare(g trainer.Group) error {
 	if r.Data == nil || r.Model == nil || r.Optimizer == nil {
-		return errors.New("loop: set Run.Data, Run.Model and Run.Optimizer")
+		return errors.New("loop: Run.Data, Run.Model and Run.Optimizer must all be set")
 	}
 	r.Log = cmp.Or(r.Log, slog.Default())
 	if err := r.checkBest(); err != nil {
@@ -28,7 +28,7 @@ func (r *Run) prepare(g trainer.Group) error {
 // prepareData completes Order, and checks the fields that decide on the steps.
 func (r *Run) prepareData(g trainer.Group) error {
 	if r.Epochs < 1 {
-		return fmt.Errorf("loop: Run.Epochs is %d: set it to at least 1", r.Epochs)
+		return fmt.Errorf("loop: invalid Run.Epochs %d: must be at least 1", r.Epochs)
 	}
 	if err := r.checkRanks(g); err != nil {
 		return err
@@ -37,7 +37,7 @@ func (r *Run) prepareData(g trainer.Group) error {
 		return err
 	}
 	if r.Order.Global == 0 {
-		return errors.New("loop: Run.Order.Global is 0: set it to the size of the global batch")
+		return errors.New("loop: Run.Order.Global is 0; set it to the global batch size")
 	}
 	if r.Order.Order == nil {
 		r.Order.Order = sampler.Shuffled(r.Data.Len())
@@ -57,10 +57,12 @@ func (r *Run) checkRanks(g trainer.Group) error {
 	case rank == g.Rank() && world == g.Size():
 	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
 		if g.Rank() == 0 {
-			r.Log.Warn("Run.Order.World is 1, but the samples are split among all ranks: leave it out", "ranks", g.Size())
+			r.Log.Warn("Run.Order.World is 1, but the samples will be split among all ranks; omit Run.Order.World",
+				"ranks", g.Size())
 		}
 	default:
-		return fmt.Errorf("loop: Run.Order has Rank %d and World %d, but this is rank %d of %d: leave both out", r.Order.Rank, r.Order.World, g.Rank(), g.Size())
+		return fmt.Errorf("loop: Run.Order has Rank %d and World %d, but this is rank %d of %d; omit both fields",
+			r.Order.Rank, r.Order.World, g.Rank(), g.Size())
 	}
 	return nil
 }
@@ -71,13 +73,16 @@ func (r *Run) checkSteps() error {
 	p, isPipeline := r.Data.(pipeline)
 	switch {
 	case samples == 0 && r.Data.Len() == 0:
-		return errors.New("loop: Run.Data has no samples: check where it reads them from")
+		return errors.New("loop: Run.Data has no samples; check the data source")
 	case samples == 0:
-		return fmt.Errorf("loop: the order has no samples, although Run.Data has %d: check its length and what it selects", r.Data.Len())
+		return fmt.Errorf("loop: the sampling order is empty, although Run.Data has %d samples; "+
+			"check the order's length and any filters", r.Data.Len())
 	case r.Order.Steps() == 0:
-		return fmt.Errorf("loop: an epoch has no step, since the Tail Drop leaves none of %d samples for %d ranks: use fewer ranks or another Tail", samples, r.Order.World)
+		return fmt.Errorf("loop: the epoch is empty because sampler.Drop discards all %d samples when they are "+
+			"split across %d ranks; use fewer ranks or a different Tail setting", samples, r.Order.World)
 	case epochSteps(r.Order, r.DropLast) == 0 || isPipeline && dropsLast(p) && p.Steps() == 0:
-		return fmt.Errorf("loop: an epoch has no step, since DropLast omits all %d samples: use a global batch below %d, or leave out DropLast", samples, r.Order.Global)
+		return fmt.Errorf("loop: the epoch is empty because DropLast discards all %d samples; "+
+			"use a global batch size below %d, or disable DropLast", samples, r.Order.Global)
 	}
 	return nil
 }
@@ -88,10 +93,11 @@ func (r *Run) checkTest(g trainer.Group) error {
 		return nil
 	}
 	if test, ok := r.Test.(streamPipeline); ok && test.Endless() {
-		return errors.New("loop: the stream in Run.Test never ends: read its files with pipeline.Files, or set Streaming.Length")
+		return errors.New("loop: cannot evaluate on the infinite stream in Run.Test; " +
+			"read its files with pipeline.Files, or set Streaming.Length")
 	}
 	if r.Test.Len() == 0 {
-		return errors.New("loop: Run.Test has no samples: check where it reads them from, or leave it out")
+		return errors.New("loop: Run.Test has no samples; check the data source, or omit Run.Test to skip evaluation")
 	}
 	if g.Rank() == 0 {
 		r.warnOfOtherClasses()

@@ -46,7 +46,7 @@ func (t *training) lock() error {
 	}
 	release, err := checkpoint.Claim(t.Checkpoint)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Log.Warn("can't lock the checkpoint directory: don't start another run in it", "error", err)
+		t.Log.Warn("cannot lock the checkpoint directory; make sure that no other run uses it", "error", err)
 	} else if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (t *training) saveResult() error {
 // continues.
 func (t *training) ignoreCleanup(err error) error {
 	if errors.Is(err, checkpoint.ErrCleanup) {
-		t.Log.Warn("old checkpoints were not removed", "error", err)
+		t.Log.Warn("failed to remove old checkpoints", "error", err)
 		return nil
 	}
 	return err

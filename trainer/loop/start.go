@@ -58,7 +58,8 @@ func (p plainOrder) Sampler() sampler.Distributed { return p.order }
 
 func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
 	if saved == (sampler.Cursor{}) {
-		return 0, 0, errors.New("it has no cursor, so Run didn't save it: to start from its weights, use trainer.Load")
+		return 0, 0, errors.New("the checkpoint has no data cursor, so it was not saved by Run.Train; " +
+			"use trainer.Load to start from its weights")
 	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err

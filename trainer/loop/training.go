@@ -68,7 +68,8 @@ func (t *training) begin(ctx context.Context) error {
 		return err
 	}
 	if start.Resumed && !t.Resume {
-		return fmt.Errorf("loop: %s has a checkpoint after %d updates: set Run.Resume to continue, or use another directory", t.Checkpoint, start.Updates)
+		return fmt.Errorf("loop: directory %s already contains a checkpoint from update %d; "+
+			"set Run.Resume to resume from it, or use a different directory", t.Checkpoint, start.Updates)
 	}
 	t.at = start.At
 	t.shape = shapeOf(t.Data)
@@ -127,7 +128,8 @@ func (t *training) resume(ctx context.Context, start Start) error {
 	}
 	t.note("resumed", "checkpoint", t.Checkpoint, "update", start.Updates, "epoch", t.at.Epoch, "step", t.at.Step)
 	if start.Updates >= t.stop {
-		t.note("the checkpoint is at the end of the run, so nothing is left to train: a new stage needs a directory of its own")
+		t.note("the checkpoint is from the end of the run, so nothing is left to train; " +
+			"use a separate checkpoint directory to start a new training stage")
 	}
 	t.result.Epoch.Epoch = max(0, t.at.Epoch-1)
 	switch t.pending(start) {
@@ -266,7 +268,7 @@ func (t *training) checkRows(ctx context.Context) error {
 	}
 	t.hasRows = rows[0] > 0
 	if !t.hasRows && t.ddp.Steps() == t.stop {
-		return errors.New("loop: the run has trained on no rows: the Read of Run.Data, or its pipeline, left out all samples of every step")
+		return errors.New("loop: no rows were used for training: the Read method or pipeline of Run.Data dropped every sample")
 	}
 	return nil
 }
@@ -282,7 +284,7 @@ func (t *training) stopEarly(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("loop: %w, after update %d", ErrStopped, t.ddp.Steps())
+	return fmt.Errorf("loop: %w after update %d", ErrStopped, t.ddp.Steps())
 }
 
 // endEpoch evaluates the model, calls OnEpoch, and records both in the checkpoint.

@@ -96,10 +96,12 @@ func (l *BatchNorm) name() string { return cmp.Or(l.Name, "BatchNorm") }
 
 func (l *BatchNorm) output(in shape) (shape, error) {
 	if l.Channels < 1 || in.known() && (in.values == 0 || in.values%l.Channels != 0) {
-		return shape{}, fmt.Errorf("layer %s takes rows of %d equal channels, got rows of %d values", l.name(), l.Channels, in.values)
+		return shape{}, fmt.Errorf("layer %s expects %d channels of equal size, but got %d values per row",
+			l.name(), l.Channels, in.values)
 	}
 	if !in.hasChannels(l.Channels) {
-		return shape{}, fmt.Errorf("layer %s takes %d channels, got the shape %v%s", l.name(), l.Channels, in, in.advice(l.Channels))
+		return shape{}, fmt.Errorf("layer %s expects %d channels, but got shape %v%s",
+			l.name(), l.Channels, in, in.advice(l.Channels))
 	}
 	if in.features && in.values != l.Channels {
 		in.grouped = cmp.Or(in.grouped, l)
@@ -129,7 +131,9 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 			return Matrix{}, err
 		}
 		if l.count == 1 {
-			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1: use larger batches. If only an epoch's last step is so small, set DropLast; with 2 rows a rank, use the Tail sampler.Drop", l.Name)
+			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
+				"increase the batch size, or set DropLast if only the last batch of an epoch is this small "+
+				"(with 2 rows per rank, set Tail to sampler.Drop)", l.Name)
 		}
 		if l.count > 0 {
 			l.track()
@@ -198,7 +202,8 @@ func Moments(all [][]byte, size int, mean, m2 []float64) (count float64, err err
 	clear(m2)
 	for rank, theirs := range all {
 		if len(theirs) != size {
-			return 0, fmt.Errorf("rank %d sent %d bytes of statistics, expected %d: do all ranks run the same net?", rank, len(theirs), size)
+			return 0, fmt.Errorf("rank %d sent %d bytes of batch statistics, expected %d; "+
+				"check that all ranks run the same model", rank, len(theirs), size)
 		}
 		float := func(i int) float64 { return math.Float64frombits(binary.LittleEndian.Uint64(theirs[8*i:])) }
 		n := float(0)

@@ -83,14 +83,15 @@ func checkLayers(net []Layer) error {
 	used := map[*trainer.Param]bool{}
 	for _, p := range paramsOf(net) {
 		if used[p] {
-			return fmt.Errorf("nn: the parameter %s is used twice: layers can't share parameters, so give each its own", p.Name)
+			return fmt.Errorf("nn: parameter %s is used twice; sharing parameters between layers is not supported", p.Name)
 		}
 		used[p] = true
 	}
 	return walk(net, func(l Layer) error {
 		for _, p := range innerParams(l) {
 			if !used[p] {
-				return fmt.Errorf("nn: Params of the layer %s leaves out %s: return the parameters of all its Layers", nameOf(l), p.Name)
+				return fmt.Errorf("nn: the Params method of layer %s omits parameter %s; "+
+					"it must return the parameters of all nested layers", nameOf(l), p.Name)
 			}
 		}
 		return nil
@@ -115,7 +116,8 @@ func warnOfZeros(l Layer) error {
 		}
 	}
 	if len(params) > 0 {
-		slog.Warn("nn: all parameters inside a layer are 0 after Init: unless you want that, call Init of its Layers", "layer", nameOf(l), "first", params[0].Name)
+		slog.Warn("nn: all parameters in a container layer are 0 after Init; "+
+			"if this is unintended, call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
 	}
 	return nil
 }
@@ -142,8 +144,9 @@ func nameOf(l Layer) string {
 }
 
 func usedTwice(layer string) error {
-	return fmt.Errorf("nn: the layer %s %w", layer, errUsedTwice)
+	return fmt.Errorf("nn: layer %s: %w", layer, errUsedTwice)
 }
 
 // errUsedTwice does no harm without gradients.
-var errUsedTwice = errors.New("is used twice, but remembers only its last input: make a new layer for each use")
+var errUsedTwice = errors.New("the same layer instance is used twice, but stores only its last input; " +
+	"create a new layer for each use")

@@ -21,7 +21,7 @@ type LabelError struct {
 
 // Error names the row, the label and the valid labels.
 func (e *LabelError) Error() string {
-	return fmt.Sprintf("nn: row %d has the label %d, but the model has %d classes: labels must be 0 to %d",
+	return fmt.Sprintf("nn: row %d has label %d, but the model has %d classes; labels must be between 0 and %d",
 		e.Row, e.Label, e.Classes, e.Classes-1)
 }
 
@@ -149,7 +149,7 @@ func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, sc
 		return 0, err
 	}
 	if len(column.Shape) > 0 || column.Type >= batch.Float16 {
-		return 0, fmt.Errorf("nn: the column %v can't be the label: it must have one integer per row", column.Field)
+		return 0, fmt.Errorf("nn: invalid label column %v: must have one integer per row", column.Field)
 	}
 	c.labels = batch.Append(c.labels[:0], column)
 	if err := columns.RefuseNulls(b, column.Name, c.labels, 1); err != nil {

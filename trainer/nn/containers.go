@@ -161,7 +161,8 @@ func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
 		if len(l.Main) > 0 {
 			name += " that starts with " + nameOf(l.Main[0])
 		}
-		return shape{}, fmt.Errorf("layer %s: Main gives the shape %v, Shortcut %v: they must be equal, so add a Shortcut that changes the shape, or correct it", name, main, shortcut)
+		return shape{}, fmt.Errorf("layer %s: the output shapes of Main (%v) and Shortcut (%v) do not match; "+
+			"set Shortcut to layers that produce the same shape as Main", name, main, shortcut)
 	}
 	if shortcut.n > main.n {
 		return shortcut, nil

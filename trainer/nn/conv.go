@@ -88,10 +88,11 @@ func (l *Conv2D) name() string { return cmp.Or(l.Name, "Conv2D") }
 
 func (l *Conv2D) output(in shape) (shape, error) {
 	if min(l.In, l.Out, l.Kernel) < 1 {
-		return shape{}, fmt.Errorf("layer %s: In is %d, Out %d, Kernel %d: each must be 1 or more", l.Name, l.In, l.Out, l.Kernel)
+		return shape{}, fmt.Errorf("layer %s: In (%d), Out (%d) and Kernel (%d) must all be at least 1",
+			l.Name, l.In, l.Out, l.Kernel)
 	}
 	if l.area() == 0 {
-		return shape{}, fmt.Errorf("layer %s: the kernel of %d×%d is larger than images of %d×%d with a padding of %d",
+		return shape{}, fmt.Errorf("layer %s: kernel size %d×%d is larger than input size %d×%d with padding %d",
 			l.Name, l.Kernel, l.Kernel, l.Height, l.Width, l.Padding)
 	}
 	height, width := l.Size()

@@ -82,7 +82,7 @@ type Container interface {
 func walk(net []Layer, f func(Layer) error) error {
 	for _, l := range net {
 		if isNil(l) {
-			return errors.New("nn: a layer of the net is nil: leave it out")
+			return errors.New("nn: the network contains a nil layer")
 		}
 		if err := f(l); err != nil {
 			return err

@@ -40,7 +40,7 @@ func (l *Linear) name() string { return cmp.Or(l.Name, "Linear") }
 
 func (l *Linear) output(in shape) (shape, error) {
 	if min(l.In, l.Out) < 1 {
-		return shape{}, fmt.Errorf("layer %s: In is %d, Out %d: each must be 1 or more", l.name(), l.In, l.Out)
+		return shape{}, fmt.Errorf("layer %s: In (%d) and Out (%d) must both be at least 1", l.name(), l.In, l.Out)
 	}
 	return features(l.Out), in.check(l.name(), flat(l.In))
 }

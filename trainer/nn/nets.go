@@ -24,7 +24,7 @@ import (
 // is below 1.
 func MLP(sizes ...int) []Layer {
 	if len(sizes) < 2 || slices.Min(sizes) < 1 {
-		panic(fmt.Sprintf("nn: MLP(%v): it needs at least two sizes, each 1 or more", sizes))
+		panic(fmt.Sprintf("nn: invalid MLP layer sizes %v: expected at least two sizes, all positive", sizes))
 	}
 	var net []Layer
 	for i, in := range sizes[:len(sizes)-1] {
@@ -46,7 +46,8 @@ func MLP(sizes ...int) []Layer {
 // channels or classes.
 func CNN(channels, height, width, classes int) []Layer {
 	if channels < 1 || height < 16 || width < 16 || classes < 1 {
-		panic(fmt.Sprintf("nn: CNN of %d channels, %d×%d pixels and %d classes: it needs at least 1 channel, 16×16 pixels and 1 class", channels, height, width, classes))
+		panic(fmt.Sprintf("nn: invalid CNN arguments (%d channels, %d×%d pixels, %d classes): "+
+			"at least 1 channel, 16×16 pixels and 1 class are required", channels, height, width, classes))
 	}
 	const narrow, broad = 12, 32
 	conv1 := &Conv2D{Name: "conv1", In: channels, Out: narrow, Height: height, Width: width, Kernel: 5}

@@ -100,10 +100,12 @@ func newParam(name string, shape ...int) *trainer.Param {
 func checkValues(params []*trainer.Param) error {
 	for _, p := range params {
 		if p.Value.Device() != nil {
-			return fmt.Errorf("nn: the parameter %s is on a GPU, but this model runs on the CPU: use gpu.Classifier, or a group on the CPU", p.Name)
+			return fmt.Errorf("nn: parameter %s is on a GPU, but this model runs on the CPU; "+
+				"use gpu.Classifier or a CPU process group", p.Name)
 		}
 		if p.Value.Len() != p.Len() {
-			return fmt.Errorf("nn: the parameter %s of shape %v has %d values: trainer.New or trainer.Load gives it values, so call one of them after the last change of Net", p.Name, p.Shape, p.Value.Len())
+			return fmt.Errorf("nn: parameter %s is not initialized (shape %v, but %d values); "+
+				"call trainer.New or trainer.Load after the last change to Net", p.Name, p.Shape, p.Value.Len())
 		}
 	}
 	return nil
@@ -114,7 +116,8 @@ func checkValues(params []*trainer.Param) error {
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && len(p.Grad.Host) != p.Len() {
-			return fmt.Errorf("nn: the parameter %s is trained, but has no memory for its gradient: call trainer.New before Step, and again after a Role has changed", p.Name)
+			return fmt.Errorf("nn: trainable parameter %s has no gradient buffer; "+
+				"call trainer.New before Step, and again after changing a parameter's Role", p.Name)
 		}
 	}
 	return nil

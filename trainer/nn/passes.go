@@ -90,7 +90,8 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 		return err
 	}
 	if train && m.initialized != nil && !slices.Equal(params, m.initialized) {
-		return errors.New("nn: the parameters of Net have changed since trainer.New or trainer.Load: call trainer.New after the change, and use the DDP that it returns")
+		return errors.New("nn: the parameters of Net changed after trainer.New or trainer.Load; " +
+			"call trainer.New again and use the DDP that it returns")
 	}
 	if err := checkValues(params); err != nil {
 		return err
@@ -104,10 +105,12 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 // columnOf returns a column of b. field is the field of the model that names it.
 func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 	if b.Slab == nil && b.Addr != 0 {
-		return batch.Column{}, errors.New("nn: the batch is in the memory of a GPU, but this model runs on the CPU: use gpu.Classifier, or keep the batches on the host")
+		return batch.Column{}, errors.New("nn: the batch is in GPU memory, but this model runs on the CPU; " +
+			"use gpu.Classifier, or keep the batches in host memory")
 	}
 	if b.Slab == nil && b.Bytes() > 0 {
-		return batch.Column{}, errors.New("nn: the batch was released: call Retain to keep it after the loop's body")
+		return batch.Column{}, errors.New("nn: the batch was already released; " +
+			"call Retain to use a batch after its loop iteration ends")
 	}
 	if err := columns.Require(b, name, field); err != nil {
 		return batch.Column{}, fmt.Errorf("nn: %w", err)
@@ -149,7 +152,8 @@ func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
 	width := column.Values()
 	switch {
 	case !columns.Numeric(column.Field):
-		return Matrix{}, fmt.Errorf("nn: the column %v can't be the image or input: it must have the same number of integers, float32 or float64 values in each row: convert it with pipeline.Config.Transform", column.Field)
+		return Matrix{}, fmt.Errorf("nn: invalid input column %v: must have a fixed shape and an integer, "+
+			"float32 or float64 type; convert it with pipeline.Config.Transform", column.Field)
 	case column.Type == batch.Float32:
 		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
 	case column.Type == batch.Uint8:

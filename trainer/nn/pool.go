@@ -36,10 +36,12 @@ func (l *MaxPool2D) name() string { return "MaxPool2D" }
 func (l *MaxPool2D) output(in shape) (shape, error) {
 	height, width := l.OutputSize()
 	if l.Size < 1 || height*width == 0 {
-		return shape{}, fmt.Errorf("layer: MaxPool2D can't take squares of %d×%d from images of %d×%d: Size must be at least 1, and fit", l.Size, l.Size, l.Height, l.Width)
+		return shape{}, fmt.Errorf("layer: invalid MaxPool2D window %d×%d for input size %d×%d: "+
+			"Size must be at least 1 and no larger than the padded input", l.Size, l.Size, l.Height, l.Width)
 	}
 	if l.Stride < 0 || l.Padding < 0 || l.Padding > l.Size/2 {
-		return shape{}, fmt.Errorf("layer: MaxPool2D has Stride %d and Padding %d: neither can be negative, and Padding is at most half of the Size %d", l.Stride, l.Padding, l.Size)
+		return shape{}, fmt.Errorf("layer: invalid MaxPool2D Stride %d or Padding %d: "+
+			"both must be non-negative, and Padding must be at most half of Size (%d)", l.Stride, l.Padding, l.Size)
 	}
 	channels, err := in.channels(l.name(), l.Height, l.Width)
 	return planar(channels, height, width), err

@@ -15,7 +15,8 @@ type prediction struct {
 	in    shape
 }
 
-var errOutputsGone = errors.New("nn: a prediction doesn't keep the outputs that Gradient and Backward need: call Forward with a new Pass first")
+var errOutputsGone = errors.New("nn: the activations required by Gradient and Backward are not kept during prediction; " +
+	"call Forward with a new Pass first")
 
 // repeat runs the prediction again, and lets each layer keep its output.
 func (p *prediction) repeat() error {

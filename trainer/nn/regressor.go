@@ -105,7 +105,8 @@ func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, sca
 		return 0, err
 	}
 	if column.Values() == 0 || !columns.Numeric(column.Field) {
-		return 0, fmt.Errorf("nn: the column %v can't be the target: it must have the same number of integers, float32 or float64 values in each row", column.Field)
+		return 0, fmt.Errorf("nn: invalid target column %v: must have a fixed, non-empty shape and an integer, "+
+			"float32 or float64 type", column.Field)
 	}
 	r.targets = batch.Append(r.targets[:0], column)
 	if err := columns.RefuseNulls(b, column.Name, r.targets, column.Values()); err != nil {
@@ -117,7 +118,7 @@ func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, sca
 	}
 	got, want := r.passes.output, shapeOf(column.Shape)
 	if got.known() && (got.values != want.values || !got.fits(want)) {
-		return 0, fmt.Errorf("nn: the net gives rows of shape %v, but the target is the column %v: they must have the same shape", got, column.Field)
+		return 0, fmt.Errorf("nn: the model's output shape %v does not match the shape of target column %v", got, column.Field)
 	}
 	if err := got.checkGroups(want); err != nil {
 		return 0, err

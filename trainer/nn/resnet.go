@@ -60,7 +60,8 @@ type builder struct {
 
 func newBuilder(channels, height, width, classes int) *builder {
 	if min(channels, height, width, classes) < 1 {
-		panic(fmt.Sprintf("nn: ResNet of %d channels, %d×%d pixels and %d classes: each must be 1 or more", channels, height, width, classes))
+		panic(fmt.Sprintf("nn: invalid ResNet arguments (%d channels, %d×%d pixels, %d classes): all must be at least 1",
+			channels, height, width, classes))
 	}
 	return &builder{channels: channels, height: height, width: width, classes: classes}
 }

@@ -55,7 +55,8 @@ func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
 	var sum Score
 	for rank, theirs := range all {
 		if len(theirs) < header || uint64(len(theirs)-header) != 16*binary.LittleEndian.Uint64(theirs[16:]) {
-			return Score{}, fmt.Errorf("nn: rank %d sent %d bytes that are not a Score: do all ranks call Sum?", rank, len(theirs))
+			return Score{}, fmt.Errorf("nn: rank %d sent an invalid Score (%d bytes); check that all ranks call Score.Sum",
+				rank, len(theirs))
 		}
 		sum.Loss += math.Float64frombits(binary.LittleEndian.Uint64(theirs))
 		sum.Rows += int(binary.LittleEndian.Uint64(theirs[8:]))

@@ -53,9 +53,10 @@ func (s shape) check(layer string, want shape) error {
 	switch {
 	case !s.known():
 	case s.values != want.values:
-		return fmt.Errorf("layer %s takes rows of %d values, got rows of %d", layer, want.values, s.values)
+		return fmt.Errorf("layer %s expects %d input values per row, but got %d", layer, want.values, s.values)
 	case !s.fits(want):
-		return fmt.Errorf("layer %s takes images of shape %v (channels, height, width), got %v%s", layer, want, s, s.advice(want.dims[0]))
+		return fmt.Errorf("layer %s expects images of shape %v (channels, height, width), but got %v%s",
+			layer, want, s, s.advice(want.dims[0]))
 	}
 	return s.checkGroups(want)
 }
@@ -71,7 +72,8 @@ func (s shape) checkGroups(want shape) error {
 	if want.n > 1 {
 		channels = want.dims[0]
 	}
-	return fmt.Errorf("layer %s takes %d channels, but its rows have %d: correct its Channels", l.name(), l.Channels, channels)
+	return fmt.Errorf("layer %s expects %d channels, but its input has %d; set Channels to match",
+		l.name(), l.Channels, channels)
 }
 
 // reshapable returns s for a layer from another package, which may take features
@@ -86,10 +88,10 @@ func (s shape) reshapable() shape {
 // them, each of height×width values.
 func (s shape) channels(layer string, height, width int) (int, error) {
 	if min(height, width) < 1 {
-		return 0, fmt.Errorf("layer %s: Height is %d, Width %d: each must be 1 or more", layer, height, width)
+		return 0, fmt.Errorf("layer %s: Height (%d) and Width (%d) must both be at least 1", layer, height, width)
 	}
 	if s.values%(height*width) != 0 {
-		return 0, fmt.Errorf("layer: %s takes images of %d×%d values, got rows of %d", layer, height, width, s.values)
+		return 0, fmt.Errorf("layer %s expects images of size %d×%d, but got %d values per row", layer, height, width, s.values)
 	}
 	channels := s.values / (height * width)
 	return channels, s.check(layer, planar(channels, height, width))
@@ -141,7 +143,7 @@ func (s shape) products() [6]int {
 func (s shape) advice(channels int) string {
 	squares := s.n == 3 && s.dims[1] == s.dims[2] && s.dims[0] != s.dims[1] // so the channels are first
 	if s.n > 1 && s.dims[s.n-1] == channels && !squares {
-		return ": the channels must come first: set Images.Planar in the pipeline, or transpose the arrays"
+		return "; the input must be channels-first, so set Images.Planar in the pipeline or transpose the arrays"
 	}
-	return ": correct the sizes of the layer"
+	return "; change the layer's dimensions to match its input"
 }

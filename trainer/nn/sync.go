@@ -74,7 +74,9 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 			return ok && bn.Params()[bnMean] == mean && (bn.Group != nil || bn.Frozen)
 		})
 		if !synced {
-			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm can't reach the statistics %s in the layer %T: give the layer that holds them a method Layers() []nn.Layer that returns its nn.BatchNorm (see nn.Container)", mean.Name, l.Layer)
+			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm cannot find the BatchNorm that owns buffer %s "+
+				"inside layer %T; add a Layers() []nn.Layer method that returns the nested nn.BatchNorm (see nn.Container)",
+				mean.Name, l.Layer)
 		}
 	}
 	return y, nil

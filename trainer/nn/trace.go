@@ -57,7 +57,8 @@ func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
 		p.trace.layers = append(p.trace.layers, l)
 	}
 	if len(x.Data) < x.Rows*x.Cols {
-		return shape{}, fmt.Errorf("layer %s got a Matrix of %d×%d with only %d values", l.name(), x.Rows, x.Cols, len(x.Data))
+		return shape{}, fmt.Errorf("layer %s: the input Matrix has shape %d×%d, but contains only %d values",
+			l.name(), x.Rows, x.Cols, len(x.Data))
 	}
 	return l.output(p.shapeOf(x))
 }
@@ -78,7 +79,8 @@ func (p *Pass) warnOfLayout(l *Conv2D, x Matrix) {
 	err := input.check(l.name(), planar(l.In, l.Height, l.Width))
 	if err != nil {
 		t.warned = true
-		slog.Warn("nn: unless your own layer before it changes the layout, " + err.Error())
+		slog.Warn("nn: possible input layout mismatch (ignore this warning if a preceding custom layer changes " +
+			"the layout): " + err.Error())
 	}
 }
 

@@ -46,7 +46,7 @@ func (o *AdamW) Update(u trainer.Update) error {
 	betas := cmp.Or(o.Betas, [2]float64{0.9, 0.999})
 	for i, beta := range betas {
 		if !(beta >= 0 && beta < 1) {
-			return fmt.Errorf("optim: Betas[%d] is %v: it must be 0 or more, and below 1", i, beta)
+			return fmt.Errorf("optim: invalid Betas[%d] %v: must be at least 0 and less than 1", i, beta)
 		}
 	}
 	eps := cmp.Or(o.Eps, 1e-8)
@@ -54,7 +54,7 @@ func (o *AdamW) Update(u trainer.Update) error {
 		return err
 	}
 	if u.Step < 0 {
-		return fmt.Errorf("optim: Step is %d: it must be 0 or more", u.Step)
+		return fmt.Errorf("optim: invalid Step %d: must be non-negative", u.Step)
 	}
 	step, rate, err := o.begin(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
 	if err != nil {

@@ -29,7 +29,8 @@ type view struct {
 func (v *view) Take() error {
 	if v.Taken() {
 		if v.hasOwned && v.memory.state != nil {
-			return errors.New("optim: two models use one optimizer, so their momenta would mix: make an optimizer for each trainer.New")
+			return errors.New("optim: two models cannot share a stateful optimizer; " +
+				"create a separate optimizer for each call to trainer.New")
 		}
 		v.memory.state = nil
 	}

@@ -94,12 +94,12 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 	} else {
 		var err error
 		if fresh, err = like.Device().(Device).Alloc(like.Len()); err != nil {
-			return fresh, fmt.Errorf("optim: memory for %q: %w", name, err)
+			return fresh, fmt.Errorf("optim: failed to allocate memory for optimizer state %q: %w", name, err)
 		}
 	}
 	if ok { // Restore has left it in host memory
 		if err := fresh.Write(now.Host); err != nil {
-			return fresh, fmt.Errorf("optim: restoring %q: %w", name, err)
+			return fresh, fmt.Errorf("optim: failed to restore optimizer state %q: %w", name, err)
 		}
 	}
 	if m.state == nil {
@@ -114,7 +114,7 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 func (m *memory) restore(optimizer string, state map[string][]float32, names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if !slices.Contains(names, name) {
-			return fmt.Errorf("optim: %s has no state %q: it was saved by another optimizer", optimizer, name)
+			return fmt.Errorf("optim: %s has no state named %q; the state was saved by a different optimizer", optimizer, name)
 		}
 	}
 	if len(state) == 0 {
@@ -126,13 +126,15 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 	for _, name := range names {
 		values, ok := state[name]
 		if !ok {
-			return fmt.Errorf("optim: the state lacks %q: %s needs %q", name, optimizer, names)
+			return fmt.Errorf("optim: the saved state is missing %q; %s requires %q", name, optimizer, names)
 		}
 		if first := state[names[0]]; len(values) != len(first) {
-			return fmt.Errorf("optim: the state has %d values of %q and %d of %q", len(values), name, len(first), names[0])
+			return fmt.Errorf("optim: the saved state is inconsistent: it has %d values for %q, but %d for %q",
+				len(values), name, len(first), names[0])
 		}
 		if now, ok := m.state[name]; ok && now.Len() != len(values) {
-			return fmt.Errorf("optim: the state has %d values of %q, the model %d", len(values), name, now.Len())
+			return fmt.Errorf("optim: the saved state has %d values for %q, but the model requires %d",
+				len(values), name, now.Len())
 		}
 		restored[name] = trainer.Floats{Host: slices.Clone(values)}
 	}
@@ -141,7 +143,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 			continue
 		}
 		if err := now.Write(state[name]); err != nil {
-			return fmt.Errorf("optim: restoring %q: %w", name, err)
+			return fmt.Errorf("optim: failed to restore optimizer state %q: %w", name, err)
 		}
 		restored[name] = now
 	}
@@ -170,10 +172,12 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 	}
 	rate = m.rate(u.Step, s.lr)
 	if math.IsNaN(rate) {
-		return Step{}, 0, fmt.Errorf("optim: the learning rate of step %d is NaN: a Linear or Cosine schedule needs a total of at least 1 update", u.Step)
+		return Step{}, 0, fmt.Errorf("optim: the learning rate at step %d is NaN; "+
+			"if you use a Linear or Cosine schedule, its total number of updates must be at least 1", u.Step)
 	}
 	if rate < 0 || math.IsInf(rate, 1) {
-		return Step{}, 0, fmt.Errorf("optim: the learning rate of step %d is %v: it must be finite, and 0 or more", u.Step, rate)
+		return Step{}, 0, fmt.Errorf("optim: the learning rate at step %d is %v, but must be finite and non-negative",
+			u.Step, rate)
 	}
 	norm, scale := 0.0, u.Scale
 	if s.clip != (Clip{}) {
@@ -208,25 +212,28 @@ func (m *memory) plan(parts []trainer.ParamRange, s settings) {
 func (m *memory) check(u trainer.Update) error {
 	n := u.Value.Len()
 	if u.Grad.Len() != n {
-		return fmt.Errorf("optim: %d values and %d gradients", n, u.Grad.Len())
+		return fmt.Errorf("optim: the number of parameter values (%d) does not match the number of gradients (%d)",
+			n, u.Grad.Len())
 	}
 	if d := u.Value.Device(); d != nil {
 		if _, ok := d.(Device); !ok {
-			return fmt.Errorf("optim: a %T can't update values: it has no optimizers", d)
+			return fmt.Errorf("optim: cannot update parameters on device type %T: it does not implement optim.Device", d)
 		}
 	}
 	for name, span := range m.state {
 		if span.Len() != n {
-			return fmt.Errorf("optim: the state has %d values of %q, the model %d: it belongs to another model", span.Len(), name, n)
+			return fmt.Errorf("optim: the optimizer state belongs to a different model: "+
+				"it has %d values for %q, but this model requires %d", span.Len(), name, n)
 		}
 	}
 	if !(math.Abs(u.Scale) <= math.MaxFloat32) {
-		return fmt.Errorf("optim: Scale is %v: it must be a finite float32", u.Scale)
+		return fmt.Errorf("optim: invalid Scale %v: must be a finite float32", u.Scale)
 	}
 	end := 0
 	for _, p := range u.Params {
 		if p.From < end || p.To < p.From || p.To > n {
-			return fmt.Errorf("optim: the range of %s is %d to %d: it must be between %d and %d", p.Name, p.From, p.To, end, n)
+			return fmt.Errorf("optim: parameter %s has invalid range [%d:%d]: must be within [%d:%d]",
+				p.Name, p.From, p.To, end, n)
 		}
 		end = p.To
 	}
@@ -238,7 +245,7 @@ func notNegative(field string, x float64) error {
 	if x >= 0 {
 		return nil
 	}
-	return fmt.Errorf("optim: %s is %v: it must be 0 or more", field, x)
+	return fmt.Errorf("optim: invalid %s %v: must be non-negative", field, x)
 }
 
 // measure returns the norm of the gradients, after Scale.
@@ -258,7 +265,8 @@ func measure(u trainer.Update) (float64, error) {
 			total += squares(u.Grad.Host[p.From:p.To])
 		}
 		if math.IsNaN(total) || math.IsInf(total, 0) {
-			return 0, fmt.Errorf("optim: step %d: the gradient of %s is not finite: check the batch and its loss, or lower the learning rate", u.Step, p.Name)
+			return 0, fmt.Errorf("optim: step %d: the gradient of %s is not finite; "+
+				"check the batch and its loss, or lower the learning rate", u.Step, p.Name)
 		}
 	}
 	return math.Abs(u.Scale) * math.Sqrt(total), nil

@@ -40,7 +40,7 @@ func Linear(rate float64, total int) Schedule {
 // if every is below 1.
 func StepDecay(rate float64, every int, gamma float64) Schedule {
 	if every < 1 {
-		panic(fmt.Sprintf("optim: StepDecay after every %d updates: it must be 1 or more", every))
+		panic(fmt.Sprintf("optim: invalid StepDecay interval %d: must be at least 1", every))
 	}
 	return func(step int) float64 { return rate * math.Pow(gamma, float64(step/every)) }
 }
@@ -74,10 +74,10 @@ func Cosine(rate float64, total int, least float64) Schedule {
 // Warmup panics if from is not between 0 and 1, or if then is nil.
 func Warmup(steps int, from float64, then Schedule) Schedule {
 	if !(from >= 0 && from <= 1) {
-		panic(fmt.Sprintf("optim: Warmup from %v: it must be a fraction of the rate, between 0 and 1", from))
+		panic(fmt.Sprintf("optim: invalid Warmup start factor %v: must be between 0 and 1", from))
 	}
 	if then == nil {
-		panic("optim: Warmup before a nil schedule: use Constant(rate)")
+		panic("optim: Warmup called with a nil schedule; pass Constant(rate) for a constant learning rate")
 	}
 	return func(step int) float64 {
 		if step >= steps {

@@ -38,7 +38,7 @@ func (o *SGD) Update(u trainer.Update) error {
 		return err
 	}
 	if o.Nesterov && o.Momentum == 0 {
-		return errors.New("optim: Nesterov is set, but Momentum is 0: set Momentum, too")
+		return errors.New("optim: Nesterov requires a Momentum greater than 0")
 	}
 	step, rate, err := o.begin(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
 	if err != nil {
@@ -90,7 +90,8 @@ func (s *SGDStep) onHost() {
 // optimizer. If Restore fails, nothing has changed.
 func (o *SGD) Restore(state map[string][]float32) error {
 	if _, ok := state[momentum]; ok && o.Momentum == 0 {
-		return errors.New("optim: the state has momenta, but Momentum is 0: set Momentum to the value of the saved run")
+		return errors.New("optim: the saved state contains momentum buffers, but Momentum is 0; " +
+			"set Momentum to the value used by the saved run")
 	}
 	return o.restore("SGD", state, momentum)
 }

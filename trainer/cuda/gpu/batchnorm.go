@@ -61,7 +61,9 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 	if l.normalized = n.Train && !l.Frozen; l.normalized {
 		l.moments(n)
 		if l.count == 1 {
-			n.fail(errors.New("expected more than 1 value per channel when training, got 1: take larger batches. If only an epoch's last step is so small, set DropLast; with 2 rows a rank, use the Tail sampler.Drop"))
+			n.fail(errors.New("expected more than 1 value per channel when training, got 1; " +
+				"increase the batch size, or set DropLast if only the last batch of an epoch is this small " +
+				"(with 2 rows per rank, set Tail to sampler.Drop)"))
 		}
 		if l.count > 0 {
 			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)

@@ -66,7 +66,7 @@ func (c *Classifier) Init(seed uint64) error {
 		return err
 	}
 	if trainsOnHost(params) {
-		return fmt.Errorf("gpu: parameter %s isn't on a GPU: train with a group of package nccl", params[0].Name)
+		return fmt.Errorf("gpu: parameter %s is not on a GPU; train with a process group created by nccl.Join", params[0].Name)
 	}
 	if err := c.draw(params, seed); err != nil {
 		return err
@@ -239,7 +239,8 @@ func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) erro
 func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
 	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
-		return errors.New("gpu: the parameters of Net have changed since trainer.New or trainer.Load: call trainer.New after the change, and use the DDP that it returns")
+		return errors.New("gpu: the parameters of Net changed after trainer.New or trainer.Load; " +
+			"call trainer.New again and use the DDP that it returns")
 	}
 	if err := checkAllocated(params); err != nil {
 		return err
@@ -267,7 +268,7 @@ func (c *Classifier) prepare(train bool) error {
 // result's end, even if run fails.
 func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
-		return result{}, errors.New("gpu: the batch lies in the host's memory: take batches from a pinned.Feeder")
+		return result{}, errors.New("gpu: the batch is in host memory; use a pinned.Feeder to copy batches to the GPU")
 	}
 	images, err := columnOf(b, cmp.Or(c.Image, "image"), "the Image field of a gpu.Classifier")
 	if err != nil {
@@ -280,7 +281,7 @@ func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, e
 			return result{}, err
 		}
 		if len(labels.Shape) > 0 || labels.Type >= batch.Float16 {
-			return result{}, fmt.Errorf("gpu: the column %v can't be labels: they are one whole number a row", labels.Field)
+			return result{}, fmt.Errorf("gpu: invalid label column %v: must have one integer per row", labels.Field)
 		}
 	}
 	x := c.net.image(images, b.Rows())

@@ -90,7 +90,8 @@ func instances() (first, others []int, err error) {
 func supported(ordinal int) (cuda.Info, error) {
 	i, err := cuda.Describe(ordinal)
 	if err == nil && 10*i.Major+i.Minor < kernels.Capability {
-		err = fmt.Errorf("gpu: GPU %d, %s, has compute capability %d.%d, but %d.%d is needed: select a newer GPU with CUDA_VISIBLE_DEVICES",
+		err = fmt.Errorf("gpu: GPU %d (%s) has compute capability %d.%d, but at least %d.%d is required; "+
+			"select a newer GPU with CUDA_VISIBLE_DEVICES",
 			ordinal, i.Name, i.Major, i.Minor, kernels.Capability/10, kernels.Capability%10)
 	}
 	return i, err
@@ -225,7 +226,7 @@ func (e *Engine) release(memory []*pinned.Mem) error {
 // is too little memory, the error wraps cuda.OutOfMemory.
 func (e *Engine) Alloc(n int) (trainer.Floats, error) {
 	if n < 0 || n > math.MaxInt/8 {
-		return trainer.Floats{}, fmt.Errorf("gpu: can't allocate %d values", n)
+		return trainer.Floats{}, fmt.Errorf("gpu: cannot allocate %d values: size is out of range", n)
 	}
 	m := new(pinned.Mem)
 	err := e.Grow(m, 4*n)
@@ -233,7 +234,7 @@ func (e *Engine) Alloc(n int) (trainer.Floats, error) {
 		err = e.Device.Do(func(t *cuda.Thread) error { return t.Fill(t.Compute(), m.Addr, 0, m.Len) })
 	}
 	if err != nil {
-		return trainer.Floats{}, fmt.Errorf("gpu: memory for %d values: %w", n, err)
+		return trainer.Floats{}, fmt.Errorf("gpu: failed to allocate memory for %d values: %w", n, err)
 	}
 	return trainer.OnDevice(e, m.Addr, n), nil
 }

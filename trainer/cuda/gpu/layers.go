@@ -16,7 +16,7 @@ import (
 // errors. Both have the same parameters.
 func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 	if v := reflect.ValueOf(l); l == nil || v.Kind() == reflect.Pointer && v.IsNil() {
-		return nil, "", errors.New("gpu: a layer of the net is nil: leave it out")
+		return nil, "", errors.New("gpu: the network contains a nil layer")
 	}
 	switch l := l.(type) {
 	case *nn.Linear:
@@ -46,14 +46,14 @@ func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 			return nil, "", err
 		}
 	}
-	return nil, "", fmt.Errorf("gpu: a layer %T doesn't run on a GPU: use those of package nn", l)
+	return nil, "", fmt.Errorf("gpu: layer type %T is not supported on a GPU; use only layers from package nn", l)
 }
 
 // fits fails if the rows of x don't have cols values. It keeps kernels within
 // their memory if nn.Check can't tell the shape.
 func (n *network) fits(x matrix, cols int) bool {
 	if x.rows > 0 && x.cols != cols {
-		n.fail(fmt.Errorf("it takes rows of %d values, got rows of %d", cols, x.cols))
+		n.fail(fmt.Errorf("expected %d input values per row, but got %d", cols, x.cols))
 	}
 	return n.err == nil
 }

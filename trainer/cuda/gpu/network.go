@@ -269,7 +269,8 @@ func (n *network) image(c column, rows int) matrix {
 	x := matrix{rows, c.Values(), c.addr}
 	switch {
 	case !columns.Numeric(c.Field):
-		n.fail(fmt.Errorf("gpu: the column %v can't be images: they are integers, float32 or float64, of one size", c.Field))
+		n.fail(fmt.Errorf("gpu: invalid image column %v: must have a fixed shape and an integer, float32 or float64 type",
+			c.Field))
 	case c.Type == batch.Uint8:
 		x = n.matrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)

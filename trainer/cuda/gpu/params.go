@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-var errNoParams = errors.New("gpu: the net has no parameters")
+var errNoParams = errors.New("gpu: the network has no parameters")
 
 func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
@@ -17,7 +17,8 @@ func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
 func checkAllocated(params []*trainer.Param) error {
 	for _, p := range params {
 		if p.Value.Len() != p.Len() {
-			return fmt.Errorf("gpu: the model has no values yet for %s: trainer.New or trainer.Load gives it values, so call one of them after the last change of Net", p.Name)
+			return fmt.Errorf("gpu: parameter %s is not initialized; "+
+				"call trainer.New or trainer.Load after the last change to Net", p.Name)
 		}
 	}
 	return nil
@@ -28,7 +29,8 @@ func checkAllocated(params []*trainer.Param) error {
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
-			return fmt.Errorf("gpu: the parameter %s is trained, but has no memory for its gradient on a GPU: call trainer.New with a group of package nccl before Step, and again after a Role has changed", p.Name)
+			return fmt.Errorf("gpu: trainable parameter %s has no gradient buffer on the GPU; "+
+				"call trainer.New with an NCCL group before Step, and again after changing a parameter's Role", p.Name)
 		}
 	}
 	return nil
@@ -54,11 +56,13 @@ func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
 		}
 		e = cmp.Or(e, on)
 		if on != e {
-			return nil, fmt.Errorf("gpu: the parameter %s is on another Engine than the model: make new layers for each GPU", p.Name)
+			return nil, fmt.Errorf("gpu: parameter %s is on a different Engine than the model; "+
+				"create separate layers for each GPU", p.Name)
 		}
 	}
 	if e == nil {
-		return nil, errors.New("gpu: the model's values are in host memory: set Classifier.Engine to move them to a GPU, or call trainer.New with a group of package nccl")
+		return nil, errors.New("gpu: the model's parameters are in host memory; " +
+			"set Classifier.Engine to move them to a GPU, or call trainer.New with an NCCL group")
 	}
 	for _, p := range params {
 		if p.Value.Device() != nil {
@@ -69,7 +73,7 @@ func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
 			err = values.Write(p.Value.Host)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("gpu: moving %s to the GPU: %w", p.Name, err)
+			return nil, fmt.Errorf("gpu: failed to move parameter %s to the GPU: %w", p.Name, err)
 		}
 		p.Value = values
 		p.Grad = trainer.Floats{}

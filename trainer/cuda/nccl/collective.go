@@ -183,7 +183,7 @@ func (g *Group) settle(ctx context.Context, f *pendingCall) error {
 	ctx, cancel := g.settling(ctx)
 	defer cancel()
 	if f.limit > 0 {
-		ctx, cancel = within(ctx, f.limit, "it has not started")
+		ctx, cancel = within(ctx, f.limit, "the collective operation did not start")
 		defer cancel()
 	}
 	return g.comm.Settle(ctx, f.name)
@@ -258,7 +258,9 @@ func (g *Group) await(f *pendingCall) error {
 			if _, err := g.comm.Busy(f.name); err != nil {
 				g.ranks.Tell(g.explain(err))
 			} else if f.limit > 0 && time.Since(begin) > f.limit {
-				g.ranks.Tell(fmt.Errorf("nccl: %s: all ranks have called it, but it has not ended within %v: a GPU or a link between them hangs (NCCL_P2P_DISABLE=1 avoids direct links): %w", f.name, f.limit, context.DeadlineExceeded))
+				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v although all ranks called it; "+
+					"a GPU or a link between GPUs may be hung (NCCL_P2P_DISABLE=1 disables peer-to-peer links): %w",
+					f.name, f.limit, context.DeadlineExceeded))
 			}
 		}
 	}

@@ -148,7 +148,7 @@ func (g *Group) Alloc(n int, alloc func(n int) (trainer.Floats, error)) (trainer
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.calls.Closed() {
-		return trainer.Floats{}, fmt.Errorf("%s: memory for %d values: %w", g.name, n, collective.ErrClosed)
+		return trainer.Floats{}, fmt.Errorf("%s: failed to allocate memory for %d values: %w", g.name, n, collective.ErrClosed)
 	}
 	f, err := alloc(n)
 	if err != nil {
@@ -175,7 +175,7 @@ func (g *Group) Offset(v trainer.Floats) (offset uint64, err error) {
 		}
 		offset += uint64(size)
 	}
-	return 0, fmt.Errorf("%s: %d values don't lie in memory from this group's Alloc", g.name, v.Len())
+	return 0, fmt.Errorf("%s: the buffer of %d values was not allocated by this group's Alloc method", g.name, v.Len())
 }
 
 func address(v trainer.Floats) uintptr {
@@ -188,7 +188,7 @@ func address(v trainer.Floats) uintptr {
 // CheckRoot returns an error unless root is a rank.
 func (g *Group) CheckRoot(root int) error {
 	if root < 0 || root >= g.size {
-		return fmt.Errorf("%s: broadcast from rank %d: the ranks are 0 to %d", g.name, root, g.size-1)
+		return fmt.Errorf("%s: invalid broadcast root rank %d: must be between 0 and %d", g.name, root, g.size-1)
 	}
 	return nil
 }
@@ -294,7 +294,9 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 		missing = []int{0} // which has the hub
 	}
 	if err == late {
-		err = fmt.Errorf("%s: %v (call %d): %s not arrived %w: stopped, stuck, or slower than the timeout allows", g.name, c.Op, number, collective.RanksHave(missing), err)
+		err = fmt.Errorf("%s: %v (call %d): %s not arrived %w; "+
+			"a rank may be suspended or hung, or the timeout may be too short",
+			g.name, c.Op, number, collective.RanksHave(missing), err)
 		if g.fail(err) {
 			g.store.FailRank(missing[0], err)
 		}
@@ -307,7 +309,7 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 
 // lostHub returns the error for a call that failed because the hub has ended.
 func (g *Group) lostHub(c *Call, number uint64) error {
-	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left", g.name, c.Op, number))
+	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left the group", g.name, c.Op, number))
 }
 
 // Reason returns why the group has failed. The store soon knows if a rank has
@@ -384,7 +386,8 @@ func (g *Group) leave() error {
 		return nil
 	}
 	if here := g.hub.Left(ctx); here != nil && g.Intact() {
-		err := fmt.Errorf("%s: close of rank 0: %s not left within %v", g.name, collective.RanksHave(here), wait)
+		err := fmt.Errorf("%s: rank 0 timed out while closing the group: %s not left within %v",
+			g.name, collective.RanksHave(here), wait)
 		g.store.FailRank(here[0], err)
 		return err
 	}

@@ -132,9 +132,10 @@ func (h *Hub) post(rank int, m message) error {
 	delete(h.calls, m.number)
 	if words := collective.Mismatch(len(h.ranks), func(r int) collective.Op { return c.posts[r].post }); words != "" {
 		if m.number > 1 {
-			words += fmt.Sprintf("; call %d was %v on all", m.number-1, h.last)
+			words += fmt.Sprintf("; call %d was %v on all ranks", m.number-1, h.last)
 		}
-		h.fail(fmt.Sprintf("%s: call %d: %s: every rank has to make the same calls in the same order, of Alloc too", h.name, m.number, words))
+		h.fail(fmt.Sprintf("%s: collective mismatch at call %d: %s; "+
+			"all ranks must make the same calls in the same order, including calls to Alloc", h.name, m.number, words))
 		return nil
 	}
 	h.last = m.post
@@ -176,7 +177,7 @@ func (h *Hub) checkLeft(number uint64) {
 	}
 	for _, p := range h.calls[number].posts {
 		if p != nil {
-			h.fail(fmt.Sprintf("%s: %v (call %d): %s left", h.name, p.post, number, collective.RanksHave(left)))
+			h.fail(fmt.Sprintf("%s: %v (call %d): %s left the group", h.name, p.post, number, collective.RanksHave(left)))
 			return
 		}
 	}

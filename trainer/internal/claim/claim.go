@@ -125,7 +125,8 @@ func (p pass) try(wanted []any) (decided bool, err error) {
 			return true, errShared(thing)
 		}
 		if owner.train && p.train {
-			return true, errors.New("two goroutines train the same model at once: make a model for each rank, inside the function that Spawn runs")
+			return true, errors.New("two goroutines are training the same model concurrently; " +
+				"create a separate model for each rank inside the function passed to Spawn")
 		}
 		free = free && !used
 	}
@@ -146,5 +147,6 @@ func (p pass) own(thing any) {
 }
 
 func errShared(layer any) error {
-	return fmt.Errorf("the layer %T is shared with another model that is running, but remembers only its last input: make new layers for each model and rank, inside the function that Spawn runs", layer)
+	return fmt.Errorf("layer %T is stateful and is already in use by another model; "+
+		"create separate layers for each model and rank inside the function passed to Spawn", layer)
 }

@@ -87,7 +87,7 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 	for _, g := range groups {
 		text := fmt.Sprintf("%s called %v", Ranks(g.ranks), g.Op)
 		if offsets {
-			text += fmt.Sprintf(" at byte %d of its memory", g.Offset)
+			text += fmt.Sprintf(" at byte offset %d", g.Offset)
 		}
 		calls = append(calls, text)
 	}

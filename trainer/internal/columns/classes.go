@@ -13,7 +13,8 @@ import (
 func AppendClasses(classes []int, b *batch.Batch, logits []float32) ([]int, error) {
 	width := len(logits) / max(1, b.Rows())
 	if i := slices.IndexFunc(logits, func(x float32) bool { return math.IsNaN(float64(x)) }); i >= 0 {
-		return classes, fmt.Errorf("the net's output for sample %d is NaN, so it has no class: check its input, and the model's weights", b.Samples[i/width])
+		return classes, fmt.Errorf("cannot predict a class: the model's output for sample %d is NaN; "+
+			"check the input and the model's weights", b.Samples[i/width])
 	}
 	for row := range b.Rows() {
 		classes = append(classes, Argmax(logits[row*width:][:width]))

@@ -16,7 +16,8 @@ func Require(b *batch.Batch, name, field string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the batch has no column %q, only %v; rename one of these columns to %q, or select one with %s", name, b.Layout.Fields(), name, field)
+	return fmt.Errorf("the batch has no column %q (available columns: %v); "+
+		"rename one of these columns to %q, or select one with %s", name, b.Layout.Fields(), name, field)
 }
 
 // Numeric reports whether batch.Append can convert a column to rows of equal
@@ -36,7 +37,11 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 		for i, v := range values[row*width:][:width] {
 			missing := null.Row || i < len(null.Values) && null.Values[i]
 			if missing && v == 0 {
-				return fmt.Errorf("the column %q is null in sample %d, and would count as 0: leave out such samples, as with sampler.Exclude, or give the column a value in Options.Fill and don't set Options.Nulls. If a transform has chosen this 0, let it delete the column from the batch's Nulls", name, b.Samples[row])
+				return fmt.Errorf("column %q is null in sample %d and would be treated as 0; "+
+					"exclude such samples (see sampler.Exclude), "+
+					"or set a fill value in Options.Fill and unset Options.Nulls; "+
+					"if a transform wrote the 0 on purpose, it must delete the column from Batch.Nulls",
+					name, b.Samples[row])
 			}
 		}
 	}

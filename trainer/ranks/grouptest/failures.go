@@ -15,7 +15,7 @@ import (
 // contains returns an error unless err contains all of the texts.
 func contains(err error, texts ...string) error {
 	if err == nil {
-		return fmt.Errorf("there is no error, want one that contains %q", texts)
+		return fmt.Errorf("got no error, want an error that contains %q", texts)
 	}
 	for _, text := range texts {
 		if !strings.Contains(err.Error(), text) {
@@ -59,7 +59,7 @@ func awaitFailure(ctx context.Context, g Group, texts ...string) error {
 	_, reduceErr := g.AllReduce(ctx, v)
 	for _, err := range []error{gatherErr, reduceErr, g.Broadcast(ctx, v, 0)} {
 		if err == nil || err.Error() != g.Err().Error() {
-			return fmt.Errorf("a call after the failure returns %v, want %w", err, g.Err())
+			return fmt.Errorf("a call made after the group failed returned %v, want %w", err, g.Err())
 		}
 	}
 	return nil
@@ -152,7 +152,7 @@ func checkMismatch(g Group, odd int, err error, next func() error, texts ...stri
 		return wrong
 	}
 	if again := next(); again == nil || again.Error() != err.Error() {
-		return fmt.Errorf("the next call returns %v, want %w", again, err)
+		return fmt.Errorf("the call after a collective mismatch returned %v, want %w", again, err)
 	}
 	return nil
 }
@@ -226,7 +226,7 @@ func failRank(ctx context.Context, g Group, who int) error {
 		return err
 	}
 	if _, err := g.AllGather(ctx, nil); err == nil {
-		return errors.New("AllGather succeeds although a rank has failed")
+		return errors.New("AllGather succeeded although a rank had failed")
 	}
 	return awaitFailure(ctx, g, fmt.Sprintf("rank %d", who), ErrExpected.Error())
 }
@@ -243,7 +243,7 @@ func deadline(ctx context.Context, g Group) error {
 	defer cancel()
 	_, err := g.AllGather(short, nil)
 	if !errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("AllGather returns %v, want %w", err, context.DeadlineExceeded)
+		return fmt.Errorf("AllGather returned %v, want %w", err, context.DeadlineExceeded)
 	}
 	if err := contains(err, allBut(g, 0), "call 2", "not arrived"); err != nil {
 		return err

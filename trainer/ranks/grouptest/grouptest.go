@@ -39,7 +39,7 @@ type Case struct {
 }
 
 // ErrExpected is the error of a rank that fails on purpose.
-var ErrExpected = errors.New("the disk is on fire")
+var ErrExpected = errors.New("simulated rank failure")
 
 // Run starts a group with size ranks, calls c.Rank on each and returns their
 // errors, by rank. If c.Rank returns an error, Run calls Fail with it. Then it

@@ -93,7 +93,7 @@ func alloc(ctx context.Context, g Group) error {
 			return err
 		}
 		if err := equal(v, make([]float32, n)); err != nil {
-			return fmt.Errorf("new memory: %w", err)
+			return fmt.Errorf("newly allocated memory is not zeroed: %w", err)
 		}
 		if err := v.Write(values(g, 0, 0, n)); err != nil { // shows if the next one overlaps
 			return err
@@ -106,7 +106,7 @@ func alloc(ctx context.Context, g Group) error {
 	}
 	for _, n := range []int{-1, math.MaxInt / 8, math.MaxInt, math.MinInt} {
 		if _, err := g.Alloc(n); err == nil {
-			return fmt.Errorf("Alloc(%d) returns no error", n)
+			return fmt.Errorf("Alloc(%d) succeeded, want an error", n)
 		}
 	}
 	return trainer.Barrier(ctx, g)
@@ -165,7 +165,7 @@ func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) e
 	}
 	hashes, err := g.AllGather(ctx, binary.LittleEndian.AppendUint64(nil, hash))
 	if err == nil && !slices.Equal(hashes[0], hashes[g.Rank()]) {
-		err = errors.New("the bits differ from those on rank 0")
+		err = errors.New("the all-reduce result is not bitwise identical to the result on rank 0")
 	}
 	return err
 }
@@ -193,7 +193,7 @@ func overlap(ctx context.Context, g Group) error {
 			}
 			for rank, theirs := range all {
 				if !slices.Equal(theirs, slices.Repeat([]byte{byte(rank), byte(k)}, k*k*k)) {
-					return fmt.Errorf("AllGather %d returns %v for rank %d", k, theirs, rank)
+					return fmt.Errorf("AllGather call %d returned incorrect data %v for rank %d", k, theirs, rank)
 				}
 			}
 		}
@@ -210,7 +210,7 @@ func overlap(ctx context.Context, g Group) error {
 			return err
 		}
 		if err := equal(vectors[k], sums(g, k, 1000*k)); err != nil {
-			return fmt.Errorf("AllReduce %d: %w", k, err)
+			return fmt.Errorf("incorrect result from AllReduce call %d: %w", k, err)
 		}
 	}
 	return equal(last, values(g, g.Size()-1, n, 100))
@@ -255,7 +255,7 @@ func broadcast(ctx context.Context, g Group) error {
 				return err
 			}
 			if err := equal(v, values(g, root, number, n)); err != nil {
-				return fmt.Errorf("broadcast from rank %d: %w", root, err)
+				return fmt.Errorf("incorrect result after a broadcast from rank %d: %w", root, err)
 			}
 		}
 	}
@@ -287,11 +287,11 @@ func allGatherOf(ctx context.Context, g Group, length func(rank, n int) int) err
 			return err
 		}
 		if len(all) != g.Size() {
-			return fmt.Errorf("AllGather on %d ranks returns %d results", g.Size(), len(all))
+			return fmt.Errorf("AllGather on %d ranks returned %d results, want one per rank", g.Size(), len(all))
 		}
 		for rank, theirs := range all {
 			if !slices.Equal(theirs, data(rank, k, n)) {
-				return fmt.Errorf("AllGather %d returns other bytes than rank %d passed", k, rank)
+				return fmt.Errorf("AllGather call %d returned data that does not match what rank %d sent", k, rank)
 			}
 			_ = append(theirs, 'x') // must not change the next rank's result
 			clear(theirs)
@@ -317,7 +317,8 @@ func barrier(ctx context.Context, g Group) error {
 		}
 		for rank, text := range all {
 			if t, err := strconv.ParseInt(string(text), 10, 64); err != nil || t > returned.UnixNano() {
-				return fmt.Errorf("rank %d called AllGather at %d, %v, after it had returned on rank %d at %d", rank, t, err, g.Rank(), returned.UnixNano())
+				return fmt.Errorf("AllGather did not act as a barrier: rank %d called it at time %d (parse error: "+
+					"%v), but it had already returned on rank %d at time %d", rank, t, err, g.Rank(), returned.UnixNano())
 			}
 		}
 	}
@@ -356,7 +357,7 @@ func twoModels(ctx context.Context, g Group) error {
 		for m, v := range models {
 			want := append(sums(g, 4*k+2*m, n), sums(g, 4*k+2*m+1, n)...)
 			if err := equal(v, want); err != nil {
-				return fmt.Errorf("model %d in round %d: %w", m, k, err)
+				return fmt.Errorf("incorrect all-reduce result for model %d in round %d: %w", m, k, err)
 			}
 		}
 	}
@@ -371,7 +372,7 @@ func invalidArguments(ctx context.Context, g Group) error {
 	}
 	for _, root := range []int{-1, g.Size()} {
 		if err := g.Broadcast(ctx, v, root); err == nil {
-			return fmt.Errorf("broadcast from rank %d of %d returns no error", root, g.Size())
+			return fmt.Errorf("broadcast from invalid rank %d (world size %d) succeeded, want an error", root, g.Size())
 		}
 	}
 	return reduce(ctx, g, v)
@@ -391,18 +392,18 @@ func closeGroup(ctx context.Context, g Group) error {
 		return err
 	}
 	if err := g.Close(); err != nil {
-		return fmt.Errorf("the second Close: %w", err)
+		return fmt.Errorf("the second call to Close failed: %w", err)
 	}
 	// Host memory stays valid. Device memory may return an error.
 	if err := equal(v, values(g, 0, 0, 10)); err != nil && v.Device() == nil {
-		return fmt.Errorf("memory after Close: %w", err)
+		return fmt.Errorf("host memory was not preserved after Close: %w", err)
 	}
 	_, allocErr := g.Alloc(1)
 	_, reduceErr := g.AllReduce(ctx, v.Slice(0, 0))
 	_, gatherErr := g.AllGather(ctx, nil)
 	for i, err := range []error{allocErr, reduceErr, gatherErr, g.Broadcast(ctx, v.Slice(0, 0), 0)} {
 		if err == nil || !strings.Contains(err.Error(), "closed") {
-			return fmt.Errorf("call %d after Close returns %v", i, err)
+			return fmt.Errorf("call %d after Close returned %v, want an error that says the group is closed", i, err)
 		}
 	}
 	return nil

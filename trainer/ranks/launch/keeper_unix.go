@@ -56,15 +56,16 @@ func Init() {
 // launch, which would kill it too early.
 func newKeeper() (*keeper, error) {
 	if !initialized {
-		return nil, errors.New("launch: call launch.Init first in main (in TestMain for tests): Run starts this program a second time to clean up if it dies")
+		return nil, errors.New("launch: launch.Init was not called; " +
+			"call it at the start of main (or TestMain in tests), because Run re-executes this program as a cleanup process")
 	}
 	self, err := process.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("launch: starting the keeper: %w", err)
+		return nil, fmt.Errorf("launch: failed to start the cleanup process: %w", err)
 	}
 	read, write, err := os.Pipe()
 	if err != nil {
-		return nil, fmt.Errorf("launch: starting the keeper: %w", err)
+		return nil, fmt.Errorf("launch: failed to start the cleanup process: %w", err)
 	}
 	defer read.Close()
 	cmd := &exec.Cmd{
@@ -74,7 +75,7 @@ func newKeeper() (*keeper, error) {
 	}
 	if err := cmd.Start(); err != nil {
 		write.Close()
-		return nil, fmt.Errorf("launch: starting the keeper: %w", err)
+		return nil, fmt.Errorf("launch: failed to start the cleanup process: %w", err)
 	}
 	return &keeper{cmd, write}, nil
 }

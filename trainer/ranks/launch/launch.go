@@ -132,13 +132,13 @@ func (f Failure) String() string {
 	case f.Signal != "":
 		how = "signal: " + f.Signal
 	case f.Exit == 0 && f.Late == 0:
-		how += ", but before the others were done"
+		how += " (exited before the other ranks had finished)"
 	}
 	if f.Told {
-		how += " (the launcher had told it to end)"
+		how += " (after it was asked to terminate)"
 	}
 	if f.Late > 0 {
-		how = fmt.Sprintf("still running %v after another rank had ended well; %s", f.Late, how)
+		how = fmt.Sprintf("still running %v after another rank had exited successfully; %s", f.Late, how)
 	}
 	return fmt.Sprintf("rank %d (pid %d): %s", f.Rank, f.PID, how)
 }
@@ -159,7 +159,7 @@ func (e *Error) Error() string {
 func (e *Error) attempt() string {
 	var text strings.Builder
 	if e.Cause != nil {
-		fmt.Fprintf(&text, "the ranks were told to end: %v", e.Cause)
+		fmt.Fprintf(&text, "the ranks were terminated: %v", e.Cause)
 		for _, f := range e.Failures {
 			if !f.Told {
 				fmt.Fprintf(&text, "; %v", f)

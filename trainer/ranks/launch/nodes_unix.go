@@ -61,9 +61,11 @@ func openPort(host string, port int) (*net.TCPListener, error) {
 		if by != "" {
 			by = " by " + by
 		}
-		return nil, fmt.Errorf("launch: port %d of %s is in use%s: choose another one, or none to get a free one", port, host, by)
+		return nil, fmt.Errorf("launch: port %d on %s is in use%s; choose a different port, or omit it to use a free one",
+			port, host, by)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("launch: %s is no address of this machine: the ranks start here, so choose one of its addresses, or none for 127.0.0.1", host)
+		return nil, fmt.Errorf("launch: %s is not an address of this machine; "+
+			"specify a local address, or omit it to use 127.0.0.1", host)
 	}
 	return nil, fmt.Errorf("launch: %w", err)
 }
@@ -71,16 +73,18 @@ func openPort(host string, port int) (*net.TCPListener, error) {
 func (cfg *Config) checkNodes() error {
 	switch _, port, err := net.SplitHostPort(cfg.Rendezvous); {
 	case cfg.Nodes < 0:
-		return fmt.Errorf("launch: %d nodes: at least 1 is needed", cfg.Nodes)
+		return fmt.Errorf("launch: invalid number of nodes %d: must be at least 1", cfg.Nodes)
 	case cfg.Node < 0 || cfg.Node >= max(cfg.Nodes, 1):
-		return fmt.Errorf("launch: node %d of %d: nodes count from 0", cfg.Node, max(cfg.Nodes, 1))
+		return fmt.Errorf("launch: node rank %d is out of range [0, %d)", cfg.Node, max(cfg.Nodes, 1))
 	case cfg.Nodes < 2:
 		cfg.Rendezvous = ""
 		return nil
 	case err != nil || port == "" || port == "0":
-		return fmt.Errorf("launch: %d nodes need an address to connect, but it is %q: give host:port of node 0", cfg.Nodes, cfg.Rendezvous)
+		return fmt.Errorf("launch: a run on %d nodes requires a rendezvous address, but got %q; "+
+			"specify the host:port of node 0", cfg.Nodes, cfg.Rendezvous)
 	case cfg.MaxRestarts > 0:
-		return errors.New("launch: ranks on several machines cannot be restarted: leave MaxRestarts at 0, and let Slurm or Kubernetes start the launchers again")
+		return errors.New("launch: restarts are not supported in multi-node runs; " +
+			"set MaxRestarts to 0, and let Slurm or Kubernetes restart the job")
 	}
 	return nil
 }
@@ -143,7 +147,8 @@ func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc i
 	defer cancel()
 	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: size, Addr: addr, Token: secret})
 	if err != nil {
-		return nil, fmt.Errorf("launch: the %d launchers could not connect at %s (\"rank\" means node here): %w", size, addr, err)
+		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s (ranks in the following error are "+
+			"node ranks): %w", size, addr, err)
 	}
 	n := &nodes{store: store, node: node, size: size}
 	if err := n.set(ctx, "node", node, nodeInfo{nproc}); err != nil {
@@ -155,7 +160,8 @@ func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc i
 			return nil, errors.Join(n.explain(err), store.Close())
 		}
 		if theirs.Nproc < 1 || theirs.Nproc > maxNodeRanks {
-			return nil, errors.Join(fmt.Errorf("launch: node %d has %d ranks: give each 1 to %d", k, theirs.Nproc, maxNodeRanks), store.Close())
+			return nil, errors.Join(fmt.Errorf("launch: node %d has %d ranks, but the number of ranks per node "+
+				"must be between 1 and %d", k, theirs.Nproc, maxNodeRanks), store.Close())
 		}
 		if k == node {
 			n.first = n.world
@@ -196,7 +202,8 @@ func (n *nodes) otherError() error {
 		return nil
 	}
 	if e.Words == "" {
-		return fmt.Errorf("the launcher of node %d (%s, pid %d) or its machine has died: the connection is lost", e.Rank, e.Host, e.PID)
+		return fmt.Errorf("lost the connection to node %d (%s, pid %d): its launch process or machine has died",
+			e.Rank, e.Host, e.PID)
 	}
 	return fmt.Errorf("node %d (%s) has failed: %s", e.Rank, e.Host, e.Words)
 }

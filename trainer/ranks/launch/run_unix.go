@@ -57,11 +57,11 @@ const (
 func Run(ctx context.Context, cfg Config) error {
 	switch {
 	case cfg.Nproc < 1:
-		return fmt.Errorf("launch: %d ranks: at least 1 is needed", cfg.Nproc)
+		return fmt.Errorf("launch: invalid number of ranks %d: must be at least 1", cfg.Nproc)
 	case len(cfg.Args) == 0:
-		return errors.New("launch: no program is given")
+		return errors.New("launch: no program specified")
 	case cfg.MasterPort < 0 || cfg.MasterPort > 65535:
-		return fmt.Errorf("launch: port %d: give 1 to 65535, or 0 for a free port", cfg.MasterPort)
+		return fmt.Errorf("launch: invalid port %d: must be between 1 and 65535, or 0 to use a free port", cfg.MasterPort)
 	}
 	if err := cfg.checkNodes(); err != nil {
 		return err
@@ -265,7 +265,7 @@ func (r *run) start(p *nodeLayout, mark string) error {
 			defer ends[0].Close()
 			defer ends[1].Close()
 			if err != nil {
-				return fmt.Errorf("launch: rank %d: %w", rank, err)
+				return fmt.Errorf("launch: failed to redirect the output of rank %d: %w", rank, err)
 			}
 			cmd.Stdout, cmd.Stderr = ends[0], ends[1]
 		}
@@ -282,7 +282,7 @@ func (r *run) start(p *nodeLayout, mark string) error {
 		cmd.ExtraFiles = append(cmd.ExtraFiles, r.report)
 		cmd.Env = append(environment(r.cfg.Env, own, defaults), mark)
 		if err := cmd.Start(); err != nil {
-			return fmt.Errorf("launch: rank %d: %w", rank, err)
+			return fmt.Errorf("launch: failed to start rank %d: %w", rank, err)
 		}
 		r.mu.Lock()
 		r.running[rank] = cmd.Process.Pid

@@ -29,7 +29,8 @@ func (g *Group) startOn(ctx context.Context, v trainer.Floats, op collective.Op)
 		op.Offset, ok = g.arenas[g.rank].Offset(v.Host)
 		g.mu.Unlock()
 		if !ok {
-			return 0, fmt.Errorf("local: %v: the other ranks cannot reach this memory: get it from Alloc of this group", op)
+			return 0, fmt.Errorf("local: %v: the buffer is not accessible to the other ranks; "+
+				"allocate it with this group's Alloc method", op)
 		}
 	}
 	return g.start(call{ctx: ctx, Op: op, vector: v.Host})
@@ -144,7 +145,8 @@ func (g *Group) checkOps(number uint64) error {
 		return nil
 	}
 	if number > 1 {
-		mismatch += fmt.Sprintf("; call %d was %v on all", number-1, g.last)
+		mismatch += fmt.Sprintf("; call %d was %v on all ranks", number-1, g.last)
 	}
-	return fmt.Errorf("local: call %d: %s: all ranks must make the same calls in the same order, including those of Alloc", number, mismatch)
+	return fmt.Errorf("local: collective mismatch at call %d: %s; "+
+		"all ranks must make the same calls in the same order, including calls to Alloc", number, mismatch)
 }

@@ -35,9 +35,12 @@ func Join(ctx context.Context, w rendezvous.World) (*Group, error) { return Conf
 func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 	switch {
 	case w.Size < 1 || w.Size > barrier.MaxRanks || w.Rank < 0 || w.Rank >= w.Size:
-		return nil, fmt.Errorf("local: rank %d of %d ranks: give 1 to %d ranks, counted from 0", w.Rank, w.Size, barrier.MaxRanks)
+		return nil, fmt.Errorf("local: invalid rank %d or world size %d: "+
+			"the world size must be between 1 and %d, and the rank must be in [0, world size)",
+			w.Rank, w.Size, barrier.MaxRanks)
 	case w.LocalSize != 0 && w.LocalSize != w.Size:
-		return nil, fmt.Errorf("local: only %d of %d ranks are on this machine, but they must share memory: start all ranks on one machine, or use package mpi, or package nccl on GPUs", w.LocalSize, w.Size)
+		return nil, fmt.Errorf("local: only %d of %d ranks are on this machine, but this backend requires shared memory; "+
+			"start all ranks on one machine, or use package mpi (CPUs) or nccl (GPUs)", w.LocalSize, w.Size)
 	case w.Size == 1:
 		return newSharedState(1, c.Timeout).groups[0], nil
 	}

@@ -11,5 +11,6 @@ import (
 )
 
 func (Config) joinProcesses(_ context.Context, w rendezvous.World) (*Group, error) {
-	return nil, fmt.Errorf("local: %d ranks as processes need the shared memory of linux, and this is %s: train in one process with Spawn", w.Size, runtime.GOOS)
+	return nil, fmt.Errorf("local: running %d ranks as separate processes requires Linux and is not supported on %s; "+
+		"use Spawn to run them in one process", w.Size, runtime.GOOS)
 }

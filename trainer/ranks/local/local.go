@@ -93,14 +93,14 @@ func (g *Group) Alloc(n int) (trainer.Floats, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.queue.Closed() {
-		return trainer.Floats{}, fmt.Errorf("local: memory for %d values: %w", n, collective.ErrClosed)
+		return trainer.Floats{}, fmt.Errorf("local: failed to allocate memory for %d values: %w", n, collective.ErrClosed)
 	}
 	if n < 0 || n > math.MaxInt/4 {
-		return trainer.Floats{}, fmt.Errorf("local: cannot allocate %d values", n)
+		return trainer.Floats{}, fmt.Errorf("local: cannot allocate %d values: size is out of range", n)
 	}
 	v, err := g.arenas[g.rank].Alloc(n)
 	if err != nil {
-		return trainer.Floats{}, fmt.Errorf("local: memory for %d values: %w", n, err)
+		return trainer.Floats{}, fmt.Errorf("local: failed to allocate memory for %d values: %w", n, err)
 	}
 	return trainer.Floats{Host: v}, nil
 }
@@ -129,7 +129,7 @@ func (g *Group) ReduceAcross(parts int, sum func(ctx context.Context, part []flo
 // Broadcast copies the root's v to all ranks. v is memory from Alloc.
 func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error {
 	if root < 0 || root >= g.size {
-		return fmt.Errorf("local: broadcast from rank %d: the ranks are 0 to %d", root, g.size-1)
+		return fmt.Errorf("local: invalid broadcast root rank %d: must be between 0 and %d", root, g.size-1)
 	}
 	n, err := g.startOn(ctx, v, collective.Op{Kind: collective.Broadcast, Root: uint32(root)})
 	if err != nil {

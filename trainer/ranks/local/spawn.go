@@ -34,7 +34,7 @@ func Spawn(ctx context.Context, size int, f func(context.Context, *Group) error)
 func (c Config) Spawn(ctx context.Context, size int, f func(context.Context, *Group) error) *Ranks {
 	r := &Ranks{done: make(chan struct{})}
 	if size < 1 || size > barrier.MaxRanks {
-		r.err = fmt.Errorf("local: a group of %d ranks: give 1 to %d", size, barrier.MaxRanks)
+		r.err = fmt.Errorf("local: invalid number of ranks %d: must be between 1 and %d", size, barrier.MaxRanks)
 		close(r.done)
 		return r
 	}
@@ -112,7 +112,7 @@ func newSharedState(size int, timeout time.Duration) *sharedState {
 
 // run runs f on a rank and closes its group.
 func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
-	err := errors.New("ended by runtime.Goexit, as t.FailNow does")
+	err := errors.New("the rank's goroutine called runtime.Goexit (for example, through t.FailNow)")
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v\n\n%s", p, debug.Stack())

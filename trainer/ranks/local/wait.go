@@ -23,9 +23,11 @@ type TimeoutError struct {
 }
 
 // Error returns a text such as "local: all-gather of 8 bytes (call 3): rank 1
-// has not arrived within 30s (pid 4711): …".
+// has not arrived within 30s (pid 4711); …".
 func (e *TimeoutError) Error() string {
-	return fmt.Sprintf("local: %s: %s not arrived within %v%s: stopped, stuck, or slower than the timeout allows", e.Call, collective.RanksHave(e.Ranks), e.After, e.pids)
+	return fmt.Sprintf("local: %s: %s not arrived within %v%s; "+
+		"a rank may be suspended or hung, or the timeout may be too short",
+		e.Call, collective.RanksHave(e.Ranks), e.After, e.pids)
 }
 
 // Unwrap returns context.DeadlineExceeded.
@@ -138,7 +140,7 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return err
 	}
 	if left := g.barrier.Left(); left != nil {
-		return fmt.Errorf("local: %v (call %d): %s left%s", op, number, collective.RanksHave(left), g.pidsOf(left))
+		return fmt.Errorf("local: %v (call %d): %s left the group%s", op, number, collective.RanksHave(left), g.pidsOf(left))
 	}
 	// The reason arrives by another way than the barrier's state.
 	timeout := replyTimeout
@@ -149,7 +151,8 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 	case <-g.queue.Failed():
 		return g.Err()
 	case <-time.After(timeout):
-		return fmt.Errorf("local: %v (call %d): rank %d has ended the group, but the reason has not arrived: rank 0, which sends it, is stuck or stopped", op, number, g.barrier.Breaker())
+		return fmt.Errorf("local: %v (call %d): rank %d aborted the group, but its error was not received; "+
+			"rank 0, which forwards errors, may be suspended or hung", op, number, g.barrier.Breaker())
 	}
 }
 
@@ -162,7 +165,7 @@ func (g *Group) timeoutError() error {
 	}
 	err := &TimeoutError{Ranks: missing, Call: fmt.Sprintf("%v (call %d)", op, r.Call), After: r.Timeout, pids: g.pidsOf(missing)}
 	if slices.Contains(missing, g.rank) {
-		return fmt.Errorf("local: the others have given up waiting for this rank: %w", err)
+		return fmt.Errorf("local: the other ranks timed out waiting for this rank: %w", err)
 	}
 	return err
 }

@@ -60,7 +60,8 @@ type location struct{ machine, number int }
 // an error.
 func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 	wait := cmp.Or(c.Timeout, time.Minute)
-	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("mpi: the ranks have not joined within %v: %w", wait, context.DeadlineExceeded))
+	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("mpi: not all ranks joined within %v: %w",
+		wait, context.DeadlineExceeded))
 	defer cancel()
 	ranks, err := agreement.Join(ctx, "mpi", c.Timeout, w)
 	if err != nil {
@@ -149,7 +150,8 @@ func (g *Group) connect(ctx context.Context) error {
 				return err
 			}
 			if _, size := comm.World(); size != g.Size() {
-				return fmt.Errorf("MPI has started %d processes, but the run has %d ranks: start them with the mpirun of the MPI that this program was built with", size, g.Size())
+				return fmt.Errorf("MPI started %d processes, but the world size is %d; "+
+					"use the mpirun from the MPI installation that this program was built with", size, g.Size())
 			}
 			if g.world, err = comm.Split(0, g.Rank()); err != nil {
 				return err
@@ -169,7 +171,7 @@ func (g *Group) connect(ctx context.Context) error {
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("mpi: MPI doesn't start: %w", context.Cause(ctx))
+		return fmt.Errorf("mpi: failed to initialize MPI: %w", context.Cause(ctx))
 	}
 }
 
@@ -200,7 +202,7 @@ func (g *Group) share(ctx context.Context) (err error) {
 			return err
 		}
 		if err := json.Unmarshal(text, &[]any{&w.Addr, &w.Token}); err != nil {
-			return fmt.Errorf("mpi: the address of rank %d: %w", g.machines[g.at.machine][0], err)
+			return fmt.Errorf("mpi: failed to decode the address of rank %d: %w", g.machines[g.at.machine][0], err)
 		}
 	}
 	g.local, err = local.Join(ctx, w)
@@ -325,7 +327,9 @@ func (g *Group) supervise(op collective.Op, number uint64, perform func(context.
 	ctx, done := g.outlast(context.Background())
 	defer done()
 	if g.cfg.Timeout > 0 {
-		ctx, done = context.WithTimeoutCause(ctx, g.cfg.Timeout, fmt.Errorf("all ranks have called it, but it has not ended within %v: a rank is stopped, or the network between the machines hangs: %w", g.cfg.Timeout, context.DeadlineExceeded))
+		ctx, done = context.WithTimeoutCause(ctx, g.cfg.Timeout, fmt.Errorf("the collective operation did not "+
+			"finish within %v although all ranks called it; a rank may be suspended, or the network may be down: %w",
+			g.cfg.Timeout, context.DeadlineExceeded))
 		defer done()
 	}
 	err := perform(ctx)
@@ -400,7 +404,8 @@ func (g *Group) close() error {
 	}
 	if intact && g.started {
 		wait := cmp.Or(g.cfg.Timeout, 5*time.Second)
-		ctx, cancel := context.WithTimeoutCause(context.Background(), wait, fmt.Errorf("mpi: some ranks have not ended MPI within %v", wait))
+		ctx, cancel := context.WithTimeoutCause(context.Background(), wait, fmt.Errorf("mpi: not all ranks "+
+			"finalized MPI within %v", wait))
 		errs = append(errs, comm.Finalize(ctx))
 		cancel()
 	}

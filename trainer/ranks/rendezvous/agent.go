@@ -21,7 +21,8 @@ func (s *Store) tellAgent(ctx context.Context, own addrfile.File) error {
 		err = tcpstore.Set(ctx, s.world.Agent, s.world.agentKey(), text)
 	}
 	if err != nil {
-		return fmt.Errorf("rendezvous: rank 0 can't tell torchrun's agent its address: %w: PyTorch 2.1 or later is needed, or set SHARDFEED_ADDR to a free host:port of rank 0 on all ranks", err)
+		return fmt.Errorf("rendezvous: rank 0 failed to publish its address to the torchrun agent: %w; "+
+			"use PyTorch 2.1 or later, or set SHARDFEED_ADDR on all ranks to a free host:port on rank 0's machine", err)
 	}
 	return nil
 }
@@ -35,7 +36,8 @@ func (s *Store) dialAgent(ctx context.Context) (first wire.Message, retry, err e
 	}
 	n, err := addrfile.Parse(text)
 	if err != nil {
-		return first, nil, fmt.Errorf("rendezvous: torchrun's agent at %s has no address of rank 0: %w", s.world.Agent, err)
+		return first, nil, fmt.Errorf("rendezvous: the torchrun agent at %s returned an invalid address for rank 0: %w",
+			s.world.Agent, err)
 	}
 	s.world.Addr = n.Addr
 	s.secrets = wire.Secrets{Run: n.Secret, Token: s.world.Token}

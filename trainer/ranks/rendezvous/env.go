@@ -79,7 +79,9 @@ func parseEnv(getenv func(string) string, args []string) (World, error) {
 		v.checkLocalRank(v.localRankArgument(args), 0)
 	}
 	if len(v.wrong) > 0 {
-		return World{}, fmt.Errorf("rendezvous: %s: set what is missing, or start the ranks with shardfeed launch, torchrun, mpirun or srun; to run alone, set RANK=0 and WORLD_SIZE=1", strings.Join(v.wrong, "; "))
+		return World{}, fmt.Errorf("rendezvous: %s; fix the environment variables, "+
+			"or start the ranks with shardfeed launch, torchrun, mpirun or srun; "+
+			"to run a single process, set RANK=0 and WORLD_SIZE=1", strings.Join(v.wrong, "; "))
 	}
 	return w, nil
 }
@@ -127,13 +129,14 @@ func (v *variables) world(args []string, address func(*World)) World {
 		w.LocalRank, w.LocalSize = w.Rank, w.Size
 	}
 	if w.Size > 0 && w.Rank >= w.Size {
-		v.complain("%s is %d, but %s is %d: ranks count from 0", v.name("RANK"), w.Rank, v.name("WORLD_SIZE"), w.Size)
+		v.complain("%s (%d) must be less than %s (%d)", v.name("RANK"), w.Rank, v.name("WORLD_SIZE"), w.Size)
 	}
 	if w.LocalSize > 0 && w.LocalRank >= w.LocalSize && (w.LocalRank != w.Rank || w.LocalSize != w.Size) {
-		v.complain("%s is %d, but %s is %d: ranks count from 0", v.name("LOCAL_RANK"), w.LocalRank, v.name("LOCAL_WORLD_SIZE"), w.LocalSize)
+		v.complain("%s (%d) must be less than %s (%d)",
+			v.name("LOCAL_RANK"), w.LocalRank, v.name("LOCAL_WORLD_SIZE"), w.LocalSize)
 	}
 	if w.Size > 0 && w.LocalSize > w.Size {
-		v.complain("%s is %d, above %s, which is %d", v.name("LOCAL_WORLD_SIZE"), w.LocalSize, v.name("WORLD_SIZE"), w.Size)
+		v.complain("%s (%d) must not exceed %s (%d)", v.name("LOCAL_WORLD_SIZE"), w.LocalSize, v.name("WORLD_SIZE"), w.Size)
 	}
 	if w.Rank == 0 && w.Size > 1 {
 		w.ListenFD = v.number("SHARDFEED_LISTEN_FD", 0, 3, 1<<20)
@@ -164,9 +167,9 @@ func (v *variables) number(name string, def, low, high int) int {
 	name = v.name(name)
 	switch {
 	case err != nil:
-		v.complain("%s is %q, not a whole number", name, text)
+		v.complain("invalid %s %q: must be an integer", name, text)
 	case n < low || n > high:
-		v.complain("%s is %d, not from %d to %d", name, n, low, high)
+		v.complain("invalid %s %d: must be between %d and %d", name, n, low, high)
 	default:
 		return n
 	}
@@ -189,7 +192,7 @@ func (v *variables) localRankArgument(args []string) int {
 		if n, err := strconv.Atoi(text); err == nil && n >= 0 {
 			return n
 		}
-		v.complain("the argument %s is %q, not a whole number from 0", name, text)
+		v.complain("argument %s must be a non-negative integer, but got %q", name, text)
 		break
 	}
 	return unknown
@@ -198,7 +201,7 @@ func (v *variables) localRankArgument(args []string) int {
 // checkLocalRank compares the argument --local-rank with the local rank.
 func (v *variables) checkLocalRank(argument, localRank int) {
 	if argument >= 0 && localRank >= 0 && argument != localRank {
-		v.complain("the argument --local-rank=%d contradicts LOCAL_RANK=%q", argument, v.get("LOCAL_RANK"))
+		v.complain("argument --local-rank=%d does not match LOCAL_RANK=%q", argument, v.get("LOCAL_RANK"))
 	}
 }
 

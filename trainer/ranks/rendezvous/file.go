@@ -39,7 +39,7 @@ func (w World) checkFile(ctx context.Context) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, addrfile.ErrForeign):
-		return fmt.Errorf("rendezvous: %w: remove it, or choose another path", err)
+		return fmt.Errorf("rendezvous: %w; remove the file or choose a different path", err)
 	case err != nil:
 		return fmt.Errorf("rendezvous: rank 0: %w", err)
 	}
@@ -54,21 +54,24 @@ func (w World) checkFile(ctx context.Context) error {
 	if answer.Kind == "stranger" {
 		return nil
 	}
-	return fmt.Errorf("rendezvous: %s belongs to another rank 0 (%v), which is alive at %s: use another file for each run, and another rank for each process", w.File, old, old.Addr)
+	return fmt.Errorf("rendezvous: file %s is in use by another rank 0 process (%v) listening at %s; "+
+		"use a separate file for each run and a unique rank for each process", w.File, old, old.Addr)
 }
 
 // writeFile writes the file of rank 0 and watches it until Close: if two runs
 // start at the same time, both may write it.
 func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
 	if err := own.Write(s.world.File); err != nil {
-		return fmt.Errorf("rendezvous: rank 0 cannot write its file: %w: choose a path in a folder that all ranks can see", err)
+		return fmt.Errorf("rendezvous: rank 0 cannot write the rendezvous file: %w; "+
+			"choose a path in a directory that all ranks can access", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		if other, replaced := own.Watch(ctx, s.world.File, true); replaced {
-			s.server.Fail(fmt.Sprintf("another rank 0 (%v) has replaced its file %s: use another file for each run, and another rank for each process", other, s.world.File))
+			s.server.Fail(fmt.Sprintf("another rank 0 process (%v) replaced the rendezvous file %s; "+
+				"use a separate file for each run and a unique rank for each process", other, s.world.File))
 		}
 	}()
 	s.removeFile = func() {
@@ -85,7 +88,7 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 	n, err := addrfile.Read(s.world.File)
 	switch {
 	case errors.Is(err, addrfile.ErrForeign):
-		return first, nil, fmt.Errorf("rendezvous: %w: remove it, or give all ranks another path", err)
+		return first, nil, fmt.Errorf("rendezvous: %w; remove the file, or use a different path on all ranks", err)
 	case err != nil:
 		return first, err, nil
 	}
@@ -105,12 +108,14 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 		return first, nil, s.rejected(first)
 	case retry == nil:
 		s.link.Close()
-		retry = errors.New("another run answers")
+		retry = errors.New("the address is in use by a different run")
 	case errors.Is(retry, wire.ErrSilent):
 		return first, fmt.Errorf("rank 0 (%v) at %s: %w", n, n.Addr, retry), nil
 	}
 	if loopback(n.Addr) && n.Host != hostname() {
-		retry = fmt.Errorf("%w (only the machine of rank 0 can reach this address: for several machines, set LOCAL_RANK and LOCAL_WORLD_SIZE)", retry)
+		retry = fmt.Errorf("%w (this address is reachable only from rank 0's machine; "+
+			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE)", retry)
 	}
-	return first, fmt.Errorf("the file is stale: rank 0 of an earlier run has written it (%v), and now at %s: %w", n, n.Addr, retry), nil
+	return first, fmt.Errorf("the rendezvous file is stale: it was written by an earlier run (%v), "+
+		"and connecting to %s failed: %w", n, n.Addr, retry), nil
 }

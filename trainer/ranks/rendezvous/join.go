@@ -89,9 +89,12 @@ func Join(ctx context.Context, w World) (*Store, error) {
 	}
 	switch {
 	case w.Rank < 0 || w.Rank >= w.Size || w.Size > maxRanks:
-		return nil, fmt.Errorf("rendezvous: rank %d in a world of %d: ranks count from 0, and there are at most %d", w.Rank, w.Size, maxRanks)
+		return nil, fmt.Errorf("rendezvous: invalid rank %d or world size %d: "+
+			"the world size must be between 1 and %d, and the rank must be in [0, world size)", w.Rank, w.Size, maxRanks)
 	case w.Size > 1 && w.Addr+w.File+w.Agent == "":
-		return nil, fmt.Errorf("rendezvous: rank %d of %d doesn't know where rank 0 is: set MASTER_ADDR to its machine and MASTER_PORT to a free port there, on all ranks (mpirun -x MASTER_ADDR=node0 -x MASTER_PORT=29500), or set World.Addr or World.File", w.Rank, w.Size)
+		return nil, fmt.Errorf("rendezvous: rank %d of %d has no address for rank 0; "+
+			"on all ranks, set MASTER_ADDR to rank 0's host and MASTER_PORT to a free port on that host "+
+			"(mpirun -x MASTER_ADDR=node0 -x MASTER_PORT=29500), or set World.Addr or World.File", w.Rank, w.Size)
 	}
 	timeout := joinTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -160,7 +163,7 @@ func (s *Store) wait(ctx context.Context, waited string) error {
 		s.world.report("failed", 0)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return fmt.Errorf("rendezvous: rank 0 (%s, pid %d) at %s has stopped answering", s.zero.Host, s.zero.PID, s.world.Addr)
+		return fmt.Errorf("rendezvous: rank 0 (%s, pid %d) at %s has stopped responding", s.zero.Host, s.zero.PID, s.world.Addr)
 	}
 }
 
@@ -199,7 +202,9 @@ func (s *Store) listen(ctx context.Context, own addrfile.File) error {
 		return err
 	}
 	if own.Secret+s.world.Token == "" && !loopback(l.Addr().String()) {
-		slog.Warn("Anyone who can reach this port can join the run. Give all ranks the same long, random SHARDFEED_TOKEN, or all launchers the same SHARDFEED_RDZV_SECRET.", "port", l.Addr().(*net.TCPAddr).Port)
+		slog.Warn("Anyone who can reach this port can join the run. "+
+			"Set SHARDFEED_TOKEN to the same long, random value on all ranks, "+
+			"or set SHARDFEED_RDZV_SECRET for shardfeed launch on all nodes.", "port", l.Addr().(*net.TCPAddr).Port)
 	}
 	if err := s.server.Listen(l); err != nil || own.Secret == "" {
 		return err
@@ -221,7 +226,8 @@ func (w World) listen() (net.Listener, error) {
 		defer f.Close() // the listener has a copy
 		l, err := net.FileListener(f)
 		if err != nil {
-			return nil, fmt.Errorf("rendezvous: file descriptor %d is no open listener: %w: unset SHARDFEED_LISTEN_FD if this process was not started by the launcher", w.ListenFD, err)
+			return nil, fmt.Errorf("rendezvous: file descriptor %d is not a listening socket: %w; "+
+				"unset SHARDFEED_LISTEN_FD if this process was not started by shardfeed launch", w.ListenFD, err)
 		}
 		return l, nil
 	}
@@ -231,7 +237,8 @@ func (w World) listen() (net.Listener, error) {
 	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("rendezvous: rank 0 of %s: %w: give all ranks a free MASTER_PORT, or a free port in the URL, or let shardfeed launch choose one", w.Addr, err)
+		return nil, fmt.Errorf("rendezvous: rank 0 cannot listen on %s: %w; "+
+			"specify a free port in MASTER_PORT or the URL on all ranks, or let shardfeed launch choose one", w.Addr, err)
 	}
 	return l, nil
 }
@@ -241,12 +248,12 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 	dialOnce, zero := s.dialAddr, "rank 0 at "+s.world.Addr
 	cure := "check that rank 0 is running, and that MASTER_ADDR and MASTER_PORT, or the URL, are the same on all ranks"
 	if s.world.File != "" {
-		dialOnce, zero = s.dialFile, "rank 0 by the file "+s.world.File
-		cure = "start rank 0, which writes the file, and give all ranks the same path"
+		dialOnce, zero = s.dialFile, "rank 0 through the rendezvous file "+s.world.File
+		cure = "check that rank 0 is running, and that all ranks use the same rendezvous file"
 	}
 	if s.world.Agent != "" {
-		dialOnce, zero = s.dialAgent, "rank 0 by torchrun's agent at "+s.world.Agent
-		cure = "check that rank 0 is running, and that MASTER_ADDR is its machine"
+		dialOnce, zero = s.dialAgent, "rank 0 through the torchrun agent at "+s.world.Agent
+		cure = "check that rank 0 is running, and that MASTER_ADDR is set to its host"
 	}
 	var cause error
 	var droppedBy string // the address that accepted the previous attempt's connection, but didn't reply
@@ -283,10 +290,10 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		return first, fmt.Errorf("rendezvous: rank %d gave up connecting to %s: %w", s.world.Rank, zero, context.Cause(ctx))
 	}
 	if cause == nil {
-		cause = errors.New("not tried")
+		cause = errors.New("the deadline expired before the first connection attempt")
 	}
 	s.world.report("failed", 0)
-	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w: %s", s.world.Rank, zero, waited, cause, cure)
+	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, cure)
 }
 
 // dialAddr tries once to connect to Addr. If it makes sense to try again, the
@@ -295,7 +302,8 @@ func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err er
 	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.world.Token}
 	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
 	if errors.Is(retry, wire.ErrForeign) {
-		return first, nil, fmt.Errorf("rendezvous: another program than rank 0 answers at %s (%w): give all ranks another MASTER_PORT, or port in the URL", s.world.Addr, retry)
+		return first, nil, fmt.Errorf("rendezvous: a program other than rank 0 is listening at %s (%w); "+
+			"specify a different port in MASTER_PORT or the URL on all ranks", s.world.Addr, retry)
 	}
 	return first, retry, s.rejected(first)
 }

@@ -107,14 +107,15 @@ func newVariables(getenv func(string) string) variables {
 		return getenv(v.name(name))
 	}
 	if rank := v.get("RANK"); rank != "" && v.get("WORLD_SIZE") == "" {
-		v.complain("this process is one of several (%s=%s)", v.name("RANK"), rank)
+		v.complain("this process is part of a distributed job (%s=%s)", v.name("RANK"), rank)
 	}
 	size, ours := v.get("WORLD_SIZE"), getenv("WORLD_SIZE")
 	switch each := getenv("PET_NPROC_PER_NODE"); {
 	case l == kubeflow && size != "1" && each != "" && each != "1":
-		v.complain("PET_NPROC_PER_NODE is %s, so this pod must run several ranks: start the program with shardfeed launch -- PROGRAM, which reads it", each)
+		v.complain("PET_NPROC_PER_NODE is %s, so this pod must run several ranks; "+
+			"start the program with shardfeed launch -- PROGRAM, which reads this variable", each)
 	case ours != "" && ours != size:
-		v.complain("WORLD_SIZE is %s, but %s is %s: unset WORLD_SIZE", ours, v.name("WORLD_SIZE"), size)
+		v.complain("WORLD_SIZE is %s, but %s is %s; unset WORLD_SIZE", ours, v.name("WORLD_SIZE"), size)
 	}
 	return v
 }
@@ -138,7 +139,7 @@ func (v *variables) compareRanks() {
 		return
 	}
 	if name := outer.names["RANK"]; env(name) != "" && env(name) != rank {
-		v.complain("RANK is %s, but %s is %s: unset RANK and WORLD_SIZE", rank, name, env(name))
+		v.complain("RANK is %s, but %s is %s; unset RANK and WORLD_SIZE", rank, name, env(name))
 	}
 }
 
@@ -164,7 +165,7 @@ func (v *variables) address(w *World) {
 	if addr := v.get("SHARDFEED_ADDR"); addr != "" {
 		host, port, err := net.SplitHostPort(addr)
 		if n, e := strconv.Atoi(port); err != nil || e != nil || host == "" || n < 1 || n > 65535 {
-			v.complain("SHARDFEED_ADDR is %q, not host:port", addr)
+			v.complain("invalid SHARDFEED_ADDR %q: must be host:port", addr)
 			return
 		}
 		w.Addr = addr

@@ -67,7 +67,7 @@ type RankError struct {
 // Error returns a text such as "rank 1 (node7, pid 4711) failed: disk full".
 func (e *RankError) Error() string {
 	if e.Words == "" {
-		return fmt.Sprintf("rank %d (%s, pid %d) died, or ended without Close: the connection is lost", e.Rank, e.Host, e.PID)
+		return fmt.Sprintf("rank %d (%s, pid %d) died or exited without calling Close: connection lost", e.Rank, e.Host, e.PID)
 	}
 	return fmt.Sprintf("rank %d (%s, pid %d) failed: %s", e.Rank, e.Host, e.PID, e.Words)
 }
@@ -162,7 +162,8 @@ func (s *Store) Err() error {
 // the value at most 1 MiB. Set returns once the value is sent.
 func (s *Store) Set(ctx context.Context, key string, value []byte) error {
 	if len(value) > wire.MaxValue {
-		return fmt.Errorf("rendezvous: the value of key %q has %d bytes, the limit is %d: the store is for small values such as addresses", key, len(value), wire.MaxValue)
+		return fmt.Errorf("rendezvous: the value for key %q is too large (%d bytes, limit %d); "+
+			"the store is meant for small values such as addresses", key, len(value), wire.MaxValue)
 	}
 	if err := s.usable(ctx, key); err != nil {
 		return err
@@ -233,14 +234,14 @@ func (s *Store) Connect(ctx context.Context) (net.Conn, error) {
 		return nil, s.Err()
 	case <-time.After(replyTime):
 	}
-	return nil, fmt.Errorf("rendezvous: a further connection to rank 0 at %s: %w", s.world.Addr, err)
+	return nil, fmt.Errorf("rendezvous: failed to open an additional connection to rank 0 at %s: %w", s.world.Addr, err)
 }
 
 // Accept returns, on rank 0, the next connection that a rank, including rank 0,
 // has opened with [Store.Connect]. The caller closes it.
 func (s *Store) Accept(ctx context.Context) (rank int, c net.Conn, err error) {
 	if s.server == nil {
-		return 0, nil, fmt.Errorf("rendezvous: rank %d called Accept: only rank 0 can", s.world.Rank)
+		return 0, nil, fmt.Errorf("rendezvous: Accept was called on rank %d, but can only be called on rank 0", s.world.Rank)
 	}
 	l, err := s.server.NextConn(ctx)
 	return l.Rank, l.Conn, err
@@ -256,7 +257,8 @@ func (s *Store) usable(ctx context.Context, key string) error {
 	case s.closing:
 		return errors.New("rendezvous: the store is closed")
 	case len(key) > wire.MaxKey || !utf8.ValidString(key):
-		return fmt.Errorf("rendezvous: a key of %d bytes, %.40q: give at most %d bytes of UTF-8", len(key), key, wire.MaxKey)
+		return fmt.Errorf("rendezvous: invalid %d-byte key %.40q: must be valid UTF-8 and at most %d bytes long",
+			len(key), key, wire.MaxKey)
 	case ctx.Err() != nil:
 		return fmt.Errorf("rendezvous: key %q: %w", key, context.Cause(ctx))
 	}

@@ -42,12 +42,12 @@ func parseURL(url string, getenv func(string) string, args []string) (World, err
 	var w World
 	switch scheme = strings.ToLower(scheme); {
 	case !found:
-		v.complain("it has no scheme")
+		v.complain("the URL has no scheme")
 	case strings.Contains(rest, "#"):
-		v.complain("it has a #, which is %%23 in a name")
+		v.complain("the URL must not contain '#' (escape it as %%23)")
 	case scheme == "env":
 		if place != "" {
-			v.complain("env:// has no place, not %q", place)
+			v.complain("an env:// URL must not have a host or path, but got %q", place)
 		}
 		v.query(query)
 		w = v.world(args, v.address)
@@ -67,10 +67,12 @@ func parseURL(url string, getenv func(string) string, args []string) (World, err
 			w.File = file
 		}
 	default:
-		v.complain("the scheme is %q", scheme)
+		v.complain("unsupported URL scheme %q", scheme)
 	}
 	if len(v.wrong) > 0 {
-		return World{}, fmt.Errorf("rendezvous: URL %q: %s: give env://, tcp://host:port or file:///path, with ?rank=R&world_size=W unless RANK and WORLD_SIZE are set", url, strings.Join(v.wrong, "; "))
+		return World{}, fmt.Errorf("rendezvous: invalid URL %q: %s; "+
+			"use env://, tcp://host:port or file:///path, "+
+			"and append ?rank=R&world_size=W unless RANK and WORLD_SIZE are set", url, strings.Join(v.wrong, "; "))
 	}
 	return w, nil
 }
@@ -80,18 +82,19 @@ func (v *variables) query(text string) {
 	keys := map[string]string{"rank": "RANK", "world_size": "WORLD_SIZE"}
 	query, err := url.ParseQuery(text)
 	if err != nil {
-		v.complain("its query: %v", err)
+		v.complain("invalid URL query: %v", err)
 	}
 	env, given := v.get, map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(query)) {
 		values, name := query[key], keys[key]
 		switch {
 		case name == "":
-			v.complain("its query has the key %q, not rank or world_size", key)
+			v.complain("unknown query parameter %q: must be rank or world_size", key)
 		case len(values) > 1:
-			v.complain("its query has %s %d times", key, len(values))
+			v.complain("query parameter %s is specified %d times", key, len(values))
 		case values[0] != "" && env(name) != "" && values[0] != env(name):
-			v.complain("%s=%s contradicts %s=%s", key, values[0], v.name(name), env(name))
+			v.complain("query parameter %s=%s does not match environment variable %s=%s",
+				key, values[0], v.name(name), env(name))
 		}
 		given[name] = values[0]
 	}
@@ -108,13 +111,13 @@ func (v *variables) hostPort(place string) string {
 	host, port, err := net.SplitHostPort(place)
 	switch n, e := strconv.Atoi(port); {
 	case err != nil && !strings.Contains(strings.TrimPrefix(place, "["), ":"):
-		v.complain("%q has no port", place)
+		v.complain("address %q has no port", place)
 	case err != nil:
 		v.complain("%v", err)
 	case host == "" || strings.ContainsAny(place, "/@ "):
-		v.complain("%q is not host:port", place)
+		v.complain("invalid address %q: must be host:port", place)
 	case e != nil || n < 1 || n > 65535:
-		v.complain("the port is %q, not a whole number from 1 to 65535", port)
+		v.complain("invalid port %q: must be an integer between 1 and 65535", port)
 	default:
 		return net.JoinHostPort(host, strconv.Itoa(n))
 	}
@@ -128,12 +131,12 @@ func (v *variables) file(place string) string {
 	case err != nil:
 		v.complain("%v", err)
 	case path == "":
-		v.complain("it has no path")
+		v.complain("the file:// URL has no path")
 	case path[0] != '/':
 		host, _, _ := strings.Cut(path, "/")
-		v.complain("its path is not absolute: %q stands for a host", host)
+		v.complain("the URL path is not absolute, so %q would be interpreted as a host name", host)
 	case strings.HasSuffix(path, "/") || strings.Contains(path, "\x00"):
-		v.complain("its path %q names no file", path)
+		v.complain("URL path %q is not a valid file name", path)
 	default:
 		if runtime.GOOS == "windows" {
 			path = strings.TrimPrefix(path, "/") // of /C:/run7

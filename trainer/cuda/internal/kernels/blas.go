@@ -46,13 +46,15 @@ func (b *blas) open(t *cuda.Thread) error {
 		if err = b.start(t); err == nil {
 			return nil
 		}
-		problem = cmp.Or(problem, fmt.Errorf("%s doesn't start: %w", path, err))
+		problem = cmp.Or(problem, fmt.Errorf("failed to initialize library %s: %w", path, err))
 		if err := b.close(); err != nil {
 			return errors.Join(problem, err)
 		}
 	}
 	if problem != nil {
-		slog.Warn(fmt.Sprintf("cuBLAS is left out, so matrix products are slow: %v: set SHARDFEED_CUBLAS to the path of one that suits the driver and the GPU, or to none", problem))
+		slog.Warn(fmt.Sprintf("cuBLAS is unavailable, so matrix multiplication will be slow: %v; "+
+			"set SHARDFEED_CUBLAS to the path of a library that is compatible with the driver and the GPU, "+
+			"or to none to silence this warning", problem))
 	}
 	return nil
 }

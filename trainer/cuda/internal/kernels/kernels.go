@@ -87,10 +87,10 @@ func blocks(n, size int) int { return (n + size - 1) / size }
 func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, block cuda.Dim, args []any) error {
 	k, ok := s.kernels[name]
 	if !ok {
-		return fmt.Errorf("kernels: there is no kernel %s", name)
+		return fmt.Errorf("kernels: unknown kernel %s", name)
 	}
 	if len(args) != len(k.types) {
-		return fmt.Errorf("kernels: %s takes %d arguments, got %d", name, len(k.types), len(args))
+		return fmt.Errorf("kernels: kernel %s expects %d arguments, but got %d", name, len(k.types), len(args))
 	}
 	s.args = s.args[:0]
 	for i, a := range args {
@@ -100,7 +100,8 @@ func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, bloc
 			bits, typ = uint64(a), "u64"
 		case int:
 			if a < math.MinInt32 || a > math.MaxInt32 {
-				return fmt.Errorf("kernels: %s with %d values: it takes at most 2^31-1: use smaller batches or layers", name, a)
+				return fmt.Errorf("kernels: kernel %s was called with size %d, which exceeds the limit of 2^31-1; "+
+					"use smaller batches or layers", name, a)
 			}
 			bits, typ = uint64(uint32(int32(a))), "u32"
 		case float32:
@@ -109,7 +110,8 @@ func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, bloc
 			bits, typ = math.Float64bits(a), "f64"
 		}
 		if typ != k.types[i] {
-			return fmt.Errorf("kernels: argument %d of %s is a %T, but the parameter is a .%s", i, name, a, k.types[i])
+			return fmt.Errorf("kernels: argument %d of kernel %s has type %T, but expected PTX type .%s",
+				i, name, a, k.types[i])
 		}
 		s.args = append(s.args, bits)
 	}

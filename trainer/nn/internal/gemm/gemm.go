@@ -65,7 +65,7 @@ func named(name string) (*Engine, error) {
 	case "go":
 		return plain(), nil
 	}
-	return nil, fmt.Errorf("unknown library for matrix products %q: use openblas, vek or go", name)
+	return nil, fmt.Errorf("unknown BLAS library %q: must be openblas, vek or go", name)
 }
 
 // Grow returns a slice of n undefined values. It reuses buf if that is large

@@ -32,12 +32,14 @@ var openBLAS = sync.OnceValues(func() (*Engine, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("can't load openblas: %w: install libopenblas0 (Debian, Ubuntu) or openblas (Fedora, Arch, Homebrew)", err)
+		return nil, fmt.Errorf("cannot load openblas: %w; install libopenblas0 (Debian, Ubuntu) or openblas (Fedora, "+
+			"Arch, Homebrew)", err)
 	}
 	address := map[string]uintptr{}
 	for _, f := range []string{"sgemm_", "openblas_set_num_threads", "openblas_get_config", "openblas_get_corename"} {
 		if address[f], err = purego.Dlsym(lib, f); err != nil {
-			return nil, fmt.Errorf("openblas has no function %s: %w: is the library that was loaded OpenBLAS?", f, err)
+			return nil, fmt.Errorf("function %s not found in openblas: %w; check that the installed library is OpenBLAS",
+				f, err)
 		}
 	}
 	var config, core func() string

@@ -5,5 +5,6 @@ package gemm
 import "errors"
 
 func openBLAS() (*Engine, error) {
-	return nil, errors.New("only a program for Linux or macOS can load openblas, built without the tag static or noopenblas: use vek or go")
+	return nil, errors.New("openblas requires a Linux or macOS build without the static and noopenblas tags; " +
+		"select the vek or go backend instead")
 }

@@ -11,7 +11,8 @@ import (
 // same bits as those of github.com/viterin/vek, but it is faster.
 func vek() (*Engine, error) {
 	if !lib.Info().Acceleration {
-		return nil, errors.New("vek needs a processor with AVX2 and FMA, and doesn't support macOS: use go or openblas")
+		return nil, errors.New("the vek backend requires a processor with AVX2 and FMA and does not support macOS; " +
+			"use go or openblas instead")
 	}
 	threads := 1
 	return &Engine{"vek (AVX2)", func() Multiplier { return &vekGemm{team: newTeam(threads)} }, func(n int) { threads = n }}, nil

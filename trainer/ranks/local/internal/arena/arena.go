@@ -37,7 +37,7 @@ const blockShift = 36 // a block has at most MaxBytes
 // Alloc implements [Arena].
 func (h *Heap) Alloc(n int) ([]float32, error) {
 	if uint64(n) > MaxBytes/4 {
-		return nil, fmt.Errorf("a rank can have at most %d values", uint64(MaxBytes)/4)
+		return nil, fmt.Errorf("the allocation exceeds the limit of %d values per rank", uint64(MaxBytes)/4)
 	}
 	mem := make([]float32, n+15)
 	skip := int(-address(mem)%64) / 4
@@ -87,7 +87,8 @@ func NewMapped(mem []byte, reserve func(i, j int) error) *Mapped {
 // Alloc implements [Arena].
 func (m *Mapped) Alloc(n int) ([]float32, error) {
 	if left := len(m.mem) - m.used; n > left/4 {
-		return nil, fmt.Errorf("%d of the %d bytes of address space of a rank are left", left, len(m.mem))
+		return nil, fmt.Errorf("out of address space: only %d of the %d bytes reserved for this rank are free",
+			left, len(m.mem))
 	}
 	if err := m.reserve(m.used, m.used+4*n); err != nil {
 		return nil, err

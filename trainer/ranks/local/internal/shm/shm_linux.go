@@ -78,20 +78,22 @@ func (m *Memory) Ticket() []byte {
 func Open(text []byte) (m *Memory, err error) {
 	m = new(Memory)
 	if err := json.Unmarshal(text, &m.ticket); err != nil {
-		return nil, fmt.Errorf("%.100q is no ticket for shared memory: run the same program on every rank", text)
+		return nil, fmt.Errorf("invalid shared memory handle %.100q; run the same program on every rank", text)
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", m.ticket.PID, m.ticket.FD)
 	// O_PATH has no effect on devices and does not block on pipes.
 	found, err := os.OpenFile(path, unix.O_PATH, 0)
 	if err != nil {
-		return nil, fmt.Errorf("shared memory: %w: run all ranks as one user in one container", err)
+		return nil, fmt.Errorf("failed to open shared memory: %w; run all ranks as the same user in the same container", err)
 	}
 	defer found.Close()
 	if err := m.check(found); err != nil {
-		return nil, fmt.Errorf("%s is not the shared memory of the run: %w: run all ranks as one user in one container, and use a port that no other program listens on", path, err)
+		return nil, fmt.Errorf("file %s is not this run's shared memory: %w; "+
+			"run all ranks as the same user in the same container, and use a port that no other program listens on",
+			path, err)
 	}
 	if m.file, err = os.OpenFile(self(found), os.O_RDWR, 0); err != nil {
-		return nil, fmt.Errorf("shared memory: %w", err)
+		return nil, fmt.Errorf("failed to open shared memory: %w", err)
 	}
 	if err := m.mmap(); err != nil {
 		return nil, errors.Join(err, m.Close(0, 0))
@@ -115,11 +117,11 @@ func (m *Memory) check(found *os.File) error {
 	case err != nil:
 		return err
 	case info.Mode&unix.S_IFMT != unix.S_IFREG || name != "/memfd:"+memfd+" (deleted)":
-		return fmt.Errorf("it is %q", name)
+		return fmt.Errorf("the file descriptor refers to unexpected file %q", name)
 	case int(info.Uid) != os.Geteuid():
-		return fmt.Errorf("it belongs to user %d", info.Uid)
+		return fmt.Errorf("the file is owned by a different user (uid %d)", info.Uid)
 	case m.ticket.Size < 0 || info.Size != huge+int64(m.ticket.Size):
-		return fmt.Errorf("it has %d bytes", info.Size)
+		return fmt.Errorf("the file has an unexpected size of %d bytes", info.Size)
 	}
 	f, err := os.Open(self(found))
 	if err != nil {
@@ -127,11 +129,11 @@ func (m *Memory) check(found *os.File) error {
 	}
 	defer f.Close()
 	if has, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0); err != nil || has&seals != seals { // newer kernels add F_SEAL_EXEC
-		return fmt.Errorf("its seals are %#x, %v", has, err)
+		return fmt.Errorf("the file does not have the required memfd seals (seals: %#x, error: %v)", has, err)
 	}
 	start := make([]byte, len(rand.Text()))
 	if _, err := f.ReadAt(start, 0); err != nil || string(start) != m.ticket.Check {
-		return errors.New("it belongs to another run")
+		return errors.New("the shared memory belongs to a different run")
 	}
 	return nil
 }
@@ -140,7 +142,7 @@ func (m *Memory) mmap() (err error) {
 	size := huge + m.ticket.Size
 	at, err := unix.MmapPtr(int(m.file.Fd()), 0, nil, uintptr(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_NORESERVE)
 	if err != nil {
-		return fmt.Errorf("address space for %d bytes of shared memory: %w: ulimit -v may be too low", size, err)
+		return fmt.Errorf("failed to map %d bytes of shared memory: %w; ulimit -v may be too low", size, err)
 	}
 	m.mapping = unsafe.Slice((*byte)(at), size)
 	m.Bytes = m.mapping[huge:size:size]
@@ -157,7 +159,7 @@ func (m *Memory) Reserve(i, j int) error {
 	unix.Madvise(pages, unix.MADV_HUGEPAGE) // has an effect if shmem_enabled is "advise"
 	err := unix.Madvise(pages, unix.MADV_POPULATE_WRITE)
 	if err != nil && err != unix.EINVAL { // EINVAL: before Linux 5.14
-		return fmt.Errorf("the system has no %d bytes of shared memory left: %w", j-i, err)
+		return fmt.Errorf("failed to allocate %d bytes of shared memory: %w", j-i, err)
 	}
 	return nil
 }
@@ -193,7 +195,7 @@ func (m *Memory) Close(i, j int) (err error) {
 		copy(buf[:], part)
 		at := unsafe.Pointer(unsafe.SliceData(part))
 		if _, e := unix.MmapPtr(-1, 0, at, uintptr(len(part)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_FIXED); e != nil {
-			return errors.Join(err, fmt.Errorf("private memory for %d bytes: %w", len(part), e))
+			return errors.Join(err, fmt.Errorf("failed to map %d bytes of private memory: %w", len(part), e))
 		}
 		copy(part, buf[:])
 	}

@@ -121,7 +121,7 @@ var process struct {
 }
 
 // ErrEnded is the error of Init after Finalize.
-var ErrEnded = errors.New("MPI has ended in this process, and can't start again")
+var ErrEnded = errors.New("MPI was already finalized in this process and cannot be initialized again")
 
 // Init starts MPI. It blocks until all processes of the job have called it. It
 // returns false if MPI runs already: then the caller must not end it.
@@ -144,7 +144,8 @@ func Init() (first bool, err error) {
 		var provided C.int
 		err := check("MPI_Init_thread", C.init(&provided))
 		if err == nil && provided < C.serialized() {
-			err = errors.New("this MPI was built without support for threads: use another one")
+			err = errors.New("the MPI library was built without thread support; " +
+				"use a build that supports MPI_THREAD_SERIALIZED")
 		}
 		begun <- err
 		<-process.end
@@ -210,7 +211,7 @@ func (c *Comm) Broadcast(ctx context.Context, v []float32, root int) error {
 // in their place. Errors are as in AllReduce.
 func (c *Comm) AllGather(ctx context.Context, all []byte, n int) error {
 	if n > math.MaxInt32 {
-		return errors.New("MPI takes less than 2 GiB from a rank: send the data in parts")
+		return errors.New("an MPI all-gather must be smaller than 2 GiB per rank; send the data in smaller pieces")
 	}
 	return c.run(ctx, "MPI_Iallgather", C.all_gather, unsafe.Pointer(unsafe.SliceData(all)), n)
 }

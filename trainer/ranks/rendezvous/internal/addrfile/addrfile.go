@@ -35,7 +35,7 @@ const (
 )
 
 // ErrForeign is the error of Read if the path is not a rendezvous file.
-var ErrForeign = errors.New("no rendezvous file")
+var ErrForeign = errors.New("not a valid rendezvous file")
 
 // New returns a File with a new secret. The caller sets Addr.
 func New(host string, pid int) File {
@@ -63,10 +63,10 @@ func Read(path string) (f File, err error) {
 		return f, err
 	}
 	if !info.Mode().IsRegular() {
-		return f, fmt.Errorf("%s is %w: it is of the type %v", path, ErrForeign, info.Mode().Type())
+		return f, fmt.Errorf("%s is %w: expected a regular file, but got file type %v", path, ErrForeign, info.Mode().Type())
 	}
 	if user, ours := owner(info); !ours {
-		return f, fmt.Errorf("%s is %w of yours: it belongs to user %d", path, ErrForeign, user)
+		return f, fmt.Errorf("%s is %w: the file is owned by a different user (uid %d)", path, ErrForeign, user)
 	}
 	text, err := io.ReadAll(io.LimitReader(file, maxSize+1))
 	if err != nil {
@@ -84,17 +84,17 @@ func Read(path string) (f File, err error) {
 // Parse returns the File that Write has written as text.
 func Parse(text []byte) (f File, err error) {
 	if len(text) > maxSize {
-		return f, fmt.Errorf("it has more than %d bytes", maxSize)
+		return f, fmt.Errorf("the rendezvous data exceeds the size limit of %d bytes", maxSize)
 	}
 	if json.Unmarshal(text, &f) != nil || f.Format != format {
-		return File{}, fmt.Errorf("it begins with %.40q", text)
+		return File{}, fmt.Errorf("unrecognized rendezvous data starting with %.40q", text)
 	}
 	host, port, err := net.SplitHostPort(f.Addr)
 	if number, e := strconv.Atoi(port); err != nil || e != nil || host == "" || number < 1 || number > 65535 {
-		return File{}, fmt.Errorf("its address is %q, not host:port", f.Addr)
+		return File{}, fmt.Errorf("invalid address %q: must be host:port", f.Addr)
 	}
 	if len(f.Secret) < 16 {
-		return File{}, fmt.Errorf("its secret has %d bytes, want at least 16", len(f.Secret))
+		return File{}, fmt.Errorf("the rendezvous secret has %d bytes, but must have at least 16", len(f.Secret))
 	}
 	return f, nil
 }

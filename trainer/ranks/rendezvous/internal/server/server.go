@@ -204,7 +204,8 @@ func (s *Server) admit(m *member) (answer wire.Message, all bool) {
 	defer s.mu.Unlock()
 	switch words := s.rejection(m.hello, token); {
 	case words != "":
-		s.rejected = fmt.Sprintf("%s, pid %d, tried to join as rank %d and was rejected: %s", m.hello.Host, m.hello.PID, m.hello.Rank, words)
+		s.rejected = fmt.Sprintf("a process on %s (pid %d) tried to join as rank %d and was rejected: %s",
+			m.hello.Host, m.hello.PID, m.hello.Rank, words)
 		answer = wire.Message{Kind: "refused", Words: words}
 	case s.failure != nil:
 		answer = *s.failure
@@ -228,16 +229,19 @@ func (s *Server) rejection(hello wire.Message, token bool) string {
 	case !token:
 		return wire.OtherToken
 	case hello.Version != s.hello.Version:
-		return fmt.Sprintf("it speaks version %d of the protocol, rank 0 version %d: build all ranks alike", hello.Version, s.hello.Version)
+		return fmt.Sprintf("the joining rank uses protocol version %d, but rank 0 uses version %d; "+
+			"build all ranks with the same shardfeed version", hello.Version, s.hello.Version)
 	case hello.Size != size || hello.Rank < 0 || hello.Rank >= size:
-		return fmt.Sprintf("it is one of %d, rank 0 expects a world of %d: give all ranks the same WORLD_SIZE", hello.Size, size)
+		return fmt.Sprintf("the joining rank has world size %d, but rank 0 has world size %d; "+
+			"set the same WORLD_SIZE on all ranks", hello.Size, size)
 	case hello.Kind == "connect":
 		if first := s.members[hello.Rank]; first == nil || subtle.ConstantTimeCompare([]byte(hello.Pass), []byte(first.pass)) != 1 {
-			return fmt.Sprintf("it is not the rank %d that has joined", hello.Rank)
+			return fmt.Sprintf("the connection does not come from the process that joined as rank %d", hello.Rank)
 		}
 	case s.members[hello.Rank] != nil:
 		first := s.members[hello.Rank].hello
-		return fmt.Sprintf("rank %d has joined before, from %s, pid %d: give each process a RANK of its own", first.Rank, first.Host, first.PID)
+		return fmt.Sprintf("rank %d has already joined from %s (pid %d); set a unique RANK for each process",
+			first.Rank, first.Host, first.PID)
 	}
 	return ""
 }
@@ -282,7 +286,7 @@ func (s *Server) expired(m *member, until string) {
 	if missing == "" {
 		return
 	}
-	words := fmt.Sprintf("%s of %d did not join %s", missing, len(s.members), until)
+	words := fmt.Sprintf("%s (world size %d) did not join %s", missing, len(s.members), until)
 	s.mu.Lock()
 	late := slices.Index(s.members, nil) + 1
 	if s.rejected != "" {
@@ -373,8 +377,8 @@ func (s *Server) Wait() error {
 	case <-time.After(wire.MessageTimeout):
 	}
 	late := s.ranks(func(m *member) bool { return m != nil && !m.left.Load() })
-	s.Fail("it closed the store before the others")
-	return fmt.Errorf("rendezvous: rank 0 closed the store, but %s did not within %v", late, wire.MessageTimeout)
+	s.Fail("rank 0 closed the rendezvous store while other ranks were still connected")
+	return fmt.Errorf("rendezvous: rank 0 closed the store, but %s did not disconnect within %v", late, wire.MessageTimeout)
 }
 
 // NextConn returns the next further connection that a rank has opened. It fails

@@ -51,7 +51,7 @@ func Get(ctx context.Context, addr, key string) (value []byte, err error) {
 			return err
 		}
 		if n > maxValue {
-			return fmt.Errorf("a value of %d bytes", n)
+			return fmt.Errorf("the value returned by the TCPStore is too large (%d bytes)", n)
 		}
 		value = make([]byte, n)
 		_, err := io.ReadFull(c, value)
@@ -75,7 +75,7 @@ func with(ctx context.Context, addr string, f func(net.Conn) error) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("the store at %s has closed the connection", addr)
+		return fmt.Errorf("the TCPStore at %s closed the connection", addr)
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func await(c net.Conn, key string) error {
 		return err
 	}
 	if answer[0] != 0 {
-		return fmt.Errorf("the answer to a wait is %d, not 0", answer[0])
+		return fmt.Errorf("unexpected TCPStore response to a wait request: expected 0, but got %d", answer[0])
 	}
 	return nil
 }

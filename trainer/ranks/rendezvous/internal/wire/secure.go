@@ -89,7 +89,7 @@ func secure(ctx context.Context, c *tls.Conn) (*Link, error) {
 	}
 	state := c.ConnectionState()
 	if state.NegotiatedProtocol != protocol[0] {
-		return nil, fmt.Errorf("%w: TLS, but not %s", ErrForeign, protocol[0])
+		return nil, fmt.Errorf("%w: the TLS peer did not negotiate protocol %s", ErrForeign, protocol[0])
 	}
 	session, err := state.ExportKeyingMaterial("EXPORTER-shardfeed-rendezvous", nil, 32)
 	return &Link{Conn: abrupt{c}, session: session}, err
@@ -122,12 +122,14 @@ func (l *Link) Handshake(hello Message, s Secrets) (Message, error) {
 
 // The reasons for a rejection if a proof is invalid.
 const (
-	OtherRun   = "it belongs to another run"
-	OtherToken = "its secret differs: give all ranks the same SHARDFEED_TOKEN, or all launchers the same SHARDFEED_RDZV_SECRET, and use another port or file for each run"
+	OtherRun   = "the joining rank belongs to a different run"
+	OtherToken = "the shared secret does not match; " +
+		"set the same SHARDFEED_TOKEN on all ranks (or the same SHARDFEED_RDZV_SECRET for shardfeed launch on " +
+		"all nodes), and use a separate port or file for each run"
 )
 
 // ErrSilent is the error of Dial if the other side does not answer.
-var ErrSilent = errors.New("it listens, but does not answer")
+var ErrSilent = errors.New("the peer accepted the connection but did not respond")
 
 // Dial connects to rank 0 and returns the result of [Link.Handshake]. Its error
 // may be ErrForeign or ErrSilent. Only ctx limits how long it waits: the
@@ -159,7 +161,7 @@ func classify(err error) error {
 	case errors.Is(err, ErrForeign):
 		return err
 	case errors.As(err, &record):
-		return fmt.Errorf("%w: it begins with %.40q", ErrForeign, record.RecordHeader[:])
+		return fmt.Errorf("%w: the response starts with %.40q", ErrForeign, record.RecordHeader[:])
 	case errors.As(err, &remote) && remote.Op == "remote error": // a TLS alert
 		return fmt.Errorf("%w: %w", ErrForeign, remote.Err)
 	}

@@ -76,7 +76,7 @@ func ErrorText(text string) string {
 }
 
 // ErrForeign is the error of Read if the other side uses another protocol.
-var ErrForeign = errors.New("no message of this protocol")
+var ErrForeign = errors.New("invalid rendezvous protocol message")
 
 // Read reads a message. It rejects one of more than limit bytes without reading
 // it.
@@ -87,7 +87,7 @@ func Read(r io.Reader, limit uint32) (m Message, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > limit {
-		return m, fmt.Errorf("%w: it has %d bytes, want at most %d", ErrForeign, n, limit)
+		return m, fmt.Errorf("%w: message size %d exceeds the limit of %d bytes", ErrForeign, n, limit)
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(r, body); err != nil {
