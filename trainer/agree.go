@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Totals returns the sums of the ranks' numbers, for instance to total the
-// counts of an evaluation. All ranks get the same bits.
+// Totals sums each of the given values over all ranks, for example to add up the
+// counts of an evaluation. The result is bitwise identical on all ranks.
 func Totals(ctx context.Context, g AllGatherer, mine ...float64) ([]float64, error) {
 	msg := make([]byte, 0, 8*len(mine))
 	for _, x := range mine {

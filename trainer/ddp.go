@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/builtin"
 )
 
-// Config sets up DDP. Its zero value works.
+// Config configures a [DDP]. The zero value is ready to use.
 type Config struct {
-	Seed uint64 // for Model.Init
+	Seed uint64 // seed that is passed to Model.Init
 	// Gradients are averaged in buckets of about this many bytes. FirstBucket is
 	// small, so that averaging starts early. 0 means 1 MiB for FirstBucket and 25
 	// MiB for Bucket.
 	FirstBucket, Bucket int
-	// Accumulate is the number of Steps in an update. Only the last of them
-	// communicates; the others add up gradients. 0 means 1.
+	// Accumulate is the number of gradient accumulation steps, that is, calls to Step per
+	// update. Only the last of them communicates. The default is 1.
 	Accumulate int
 	// GlobalBatch is the usual number of rows in an update, over all ranks and
 	// accumulated steps. If it is right, gradients need no scaling after the sum.
@@ -40,9 +40,9 @@ type Config struct {
 	// MustMatch lists other settings that must be equal on all ranks, such as the
 	// order of the samples. New compares them.
 	MustMatch []string
-	// KeepWeights goes on with the values that the model has from an earlier run,
-	// as a second stage of training does. Only parameters without values, such as
-	// those of a new head, get Init's. After [Load], values are always kept.
+	// KeepWeights keeps the model's weights from an earlier run, for example in a second
+	// stage of training. Only parameters that have no values yet, such as those of a new
+	// head, are initialized by Model.Init. Weights set by [Load] are always kept.
 	KeepWeights bool
 	// Log receives warnings, on rank 0 or the rank that calls Save. nil means slog.Default.
 	Log *slog.Logger
@@ -68,10 +68,10 @@ func (c *Config) setDefaults() {
 // every batch has the same weight. So the update is the same for every split of
 // a global batch over ranks and accumulated steps, except for rounding.
 //
-// The ranks' parameters stay equal, or the run fails: updates compare learning
-// rates, and some compare checksums of the values, as [DDP.Compare] does.
-// The first updates warn if all ranks have the same samples. For that, B must be
-// a *batch.Batch or embed a batch.Step.
+// DDP fails if the ranks' parameters diverge. Every update compares the learning
+// rates, and some also compare checksums of the parameters, as [DDP.Compare] does.
+// If B is a *batch.Batch or embeds a batch.Step, the first updates also log a warning
+// if all ranks train on the same samples.
 //
 // Several DDPs can share a group, as a generator and a discriminator do, if all
 // ranks step them in the same order. The methods of a DDP are not safe for
@@ -119,11 +119,11 @@ type DDP[B any] struct {
 //
 // New allocates the parameters, calls m.Init and copies the values of rank 0 to
 // the other ranks. It keeps the model's values after [Load], or with
-// Config.KeepWeights. Otherwise, if the model had some, the first step warns.
+// Config.KeepWeights. Otherwise it replaces any existing weights, and the first step warns of that.
 //
 // To train in stages, change the roles or the layers, and call New again. The
-// new DDP counts updates from 0, and an optimizer of package optim forgets its
-// momenta. The parameters remain valid after g.Close.
+// new DDP counts updates from 0, and an optimizer from package optim resets its
+// state. The parameters remain valid after g.Close.
 func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Config) (*DDP[B], error) {
 	cfg.setDefaults()
 	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.Of(opt), cfg: cfg, expectedRows: float64(cfg.GlobalBatch)}
@@ -236,7 +236,7 @@ func (d *DDP[B]) Stopping() bool { return d.stopping }
 // returns the mean loss over all rows of the update. Otherwise it returns the
 // loss of b.
 //
-// After an error the parameters may differ between ranks. End the rank with it.
+// After an error, the parameters may differ between ranks, so the rank must stop with that error.
 func (d *DDP[B]) Step(ctx context.Context, b B) (loss float64, err error) {
 	if d.pending+1 < d.cfg.Accumulate {
 		return d.NoSync(ctx, b)
@@ -284,8 +284,8 @@ func (d *DDP[B]) StepEmpty(ctx context.Context) (loss float64, err error) {
 	return d.update(ctx, func() error { return step(func(param int) { d.reduction.Ready(ctx, param) }) })
 }
 
-// Flush makes an update of the pending steps if there are any, for instance at
-// the end of an epoch. All ranks call it.
+// Flush applies the gradients accumulated by any pending steps, for example at the
+// end of an epoch. All ranks must call it.
 func (d *DDP[B]) Flush(ctx context.Context) (loss float64, err error) {
 	if d.pending == 0 {
 		return 0, nil
@@ -357,16 +357,16 @@ func (d *DDP[B]) noteUsed() error {
 
 // Stats counts what DDP has done on this rank since New.
 type Stats struct {
-	Updates int             // including skipped ones
+	Updates int             // number of updates, including skipped ones
 	Skipped int             // updates skipped because a loss or a gradient was not finite
-	Reason  *NonFiniteError // of the last skipped update, the same on all ranks
+	Reason  *NonFiniteError // why the last skipped update was skipped; the same on all ranks
 	// AllReduce is the time that all-reduces took, including the wait for slower
 	// ranks. Exposed is the part of it after the backward pass. With a group of
 	// package nccl, both are measured on the GPU's clock.
 	AllReduce, Exposed time.Duration
 }
 
-// Overlap returns the share of AllReduce that the backward pass has hidden.
+// Overlap returns the fraction of the all-reduce time that overlapped with the backward pass.
 func (s Stats) Overlap() float64 {
 	if s.AllReduce == 0 {
 		return 0

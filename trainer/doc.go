@@ -1,7 +1,7 @@
 // Package trainer trains a model on many ranks, as PyTorch's
-// DistributedDataParallel does. A loop of your own needs [Run], [New] and
-// [DDP.Step], and [Load] for trained weights. Package loop has a whole run, with
-// evaluation and checkpoints.
+// DistributedDataParallel does. To write a custom training loop, use [Run], [New] and
+// [DDP.Step], and [Load] for pretrained weights. Package loop provides a complete
+// training loop, with evaluation and checkpoints.
 //
 // A [Group] connects the ranks, a [Model] computes the loss and the gradients
 // of a batch, and an [Optimizer] applies the gradients. [DDP] drives the three.
@@ -10,8 +10,8 @@
 //
 // # How an update is made
 //
-// The rest of this comment is for readers of the code. One thing must stay true: all
-// ranks have the same bits in every parameter. [New] (ddp.go) starts them so. It compares
+// The rest of this comment describes the implementation. Its invariant is that parameters are
+// bitwise identical on all ranks. [New] (ddp.go) establishes this. It compares
 // the ranks' settings, puts all values into one vector and all gradients into another,
 // and broadcasts the values of rank 0. From then on, every rank applies the same sum of
 // gradients to the same values.

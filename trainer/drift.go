@@ -34,8 +34,8 @@ func (d *DDP[B]) digestDue() bool {
 }
 
 // Compare returns an error on all ranks if a trained or frozen parameter differs
-// between them. All ranks call it, for instance before one saves a checkpoint.
-// Updates also compare by themselves: the first three, and at least one in 128.
+// between them. All ranks must call it, for example before saving a checkpoint. The same
+// check runs automatically in the first three updates, and at least every 128 updates.
 func (d *DDP[B]) Compare(ctx context.Context) error {
 	if d.group.Size() == 1 {
 		return nil

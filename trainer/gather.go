@@ -12,8 +12,8 @@ import (
 // Gather returns the values of all ranks, by rank. It sends them as JSON, and
 // is meant for small values such as settings and metrics.
 //
-// JSON leaves out unexported fields, so it is an error if one is not zero. The
-// tag `json:"-"` allows that. If one rank can't send its value, all ranks fail.
+// Because JSON omits unexported fields, Gather returns an error if such a field is not zero,
+// unless it has the tag `json:"-"`. If one rank cannot encode its value, all ranks fail.
 func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
 	text, unsent := json.Marshal(mine)
 	if unsent == nil {

@@ -71,7 +71,7 @@ func (d *DDP[B]) tensors(prefix string, all Floats) (tensors []Tensor, err error
 // Restore continues from the tensors that Save returned after the given number
 // of updates. Pending steps are dropped. Every rank calls Restore with the same
 // tensors; if they differ, it fails on all ranks. The error names each tensor
-// that is missing, unknown or of another shape. To take only the values, for a
+// that is missing, unknown or has the wrong shape. To load only the weights, for a
 // new run or for predictions, use [Load].
 func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) error {
 	value, state, err := d.match(tensors)

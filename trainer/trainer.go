@@ -19,8 +19,8 @@ type Floats struct {
 	n      int
 }
 
-// Device is the memory of a device. Its methods are ordered with the compute on
-// the device.
+// Device provides access to the memory of a device such as a GPU. Its methods run in
+// order with the computations queued on the device.
 type Device interface {
 	Read(dst []float32, addr uintptr) error
 	Write(addr uintptr, src []float32) error
@@ -42,7 +42,7 @@ func (f Floats) Addr() uintptr { return f.addr }
 // Len returns the number of values.
 func (f Floats) Len() int { return len(f.Host) + f.n }
 
-// Slice returns the values from i to before j. They share memory with f.
+// Slice returns the values in the range [i, j). The result shares memory with f.
 func (f Floats) Slice(i, j int) Floats {
 	if f.device == nil {
 		return Floats{Host: f.Host[i:j:j]}
@@ -114,7 +114,7 @@ type AllGatherer interface {
 	Rank() int
 	Size() int
 	// AllGather returns the bytes that each rank passed, by rank. Their lengths
-	// may differ. It is also a barrier. The caller owns all.
+	// may differ. AllGather also acts as a barrier. The caller owns the result.
 	AllGather(ctx context.Context, mine []byte) (all [][]byte, err error)
 }
 
@@ -127,11 +127,12 @@ type Group interface {
 	// Alloc returns n zeros in memory that AllReduce can use without a copy.
 	// After Close the memory belongs to this rank alone.
 	Alloc(n int) (Floats, error)
-	// AllReduce starts to replace v by its sum over all ranks. Every rank gets the
-	// same bits. Package local adds in rank order, so every run does too. NCCL and
-	// MPI choose their own order. v belongs to the group until wait returns. Every
-	// rank must call wait, which may do all the work: call it in a goroutine to
-	// compute meanwhile. Calls run in the order in which they start.
+	// AllReduce starts replacing v with its sum over all ranks. Do not use v until wait
+	// returns. Every rank must call wait, which may do all the work; call it in a goroutine
+	// to overlap it with computation. Calls run in the order in which they start.
+	//
+	// The result is bitwise identical on all ranks. Package local sums in rank order, so its
+	// results are also reproducible across runs. NCCL and MPI choose their own order.
 	AllReduce(ctx context.Context, v Floats) (wait func() error, err error)
 	// Broadcast replaces v by the v of rank root.
 	Broadcast(ctx context.Context, v Floats, root int) error
@@ -203,7 +204,7 @@ func (p *Param) Len() int {
 type Model[B any] interface {
 	// Params returns the parameters in order of use, always the same slice.
 	Params() []*Param
-	// Init sets the first values of the parameters. Equal seeds give equal values.
+	// Init initializes the parameters deterministically from seed.
 	// New and Load call it once the parameters have memory, and then overwrite the
 	// values that are kept or loaded.
 	Init(seed uint64) error
@@ -218,7 +219,7 @@ type Model[B any] interface {
 	Step(ctx context.Context, b B, scale float64, ready func(param int)) (loss float64, err error)
 }
 
-// Optimizer changes the parameters by their gradients.
+// Optimizer updates a model's parameters from their gradients.
 type Optimizer interface {
 	// Update makes one step and sets the gradients to zero.
 	Update(u Update) error
@@ -232,13 +233,12 @@ type Optimizer interface {
 // Update is the input of one optimizer step.
 type Update struct {
 	Step        int          // steps before this one
-	Value, Grad Floats       // of all trained parameters, one after the other
+	Value, Grad Floats       // concatenated values and gradients of all trained parameters
 	Scale       float64      // the gradient is Grad times Scale
 	Params      []ParamRange // the parameters to change, in order: those that have a gradient on any rank
 }
 
-// ParamRange says which values of an Update belong to a parameter: those with
-// indexes from From to before To.
+// ParamRange locates a parameter in an Update: its values have the indices [From, To).
 type ParamRange struct {
 	Name     string
 	Shape    []int

@@ -153,8 +153,8 @@ func (d *DDP[B]) usedParams(all []report) []ParamRange {
 // NonFiniteError reports a loss or a gradient that is infinite or NaN.
 type NonFiniteError struct {
 	Step  int     // number of the update, from 0
-	Rank  int     // the lowest rank that had it
-	Param string  // whose gradient it is, the last one if there are several; "" if only the loss is not finite
+	Rank  int     // the lowest rank with a non-finite value
+	Param string  // the last parameter with a non-finite gradient; "" if only the loss is not finite
 	Loss  float64 // the mean loss of the rank
 }
 

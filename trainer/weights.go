@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Load gives a model the values of tensors, as PyTorch's load_state_dict does.
-// They come from checkpoint.Load or checkpoint.ReadFile. The model can predict
-// at once, without a group or an optimizer, and [New] keeps its values from
-// then on.
+// Load copies tensors into a model's parameters, like PyTorch's load_state_dict. Get
+// the tensors from checkpoint.Load or checkpoint.ReadFile. Afterwards the model can
+// predict without a group or an optimizer, and [New] keeps the loaded weights.
 //
-// Load ignores the optimizer's state in a checkpoint. It is an error if another
-// tensor is unknown, missing or of another shape, and then the model has not
-// changed. except names layers or parameters to leave out, both of the tensors
-// and of the model: "fc" leaves out fc.weight and fc.bias. These keep the
-// values that they have. If they have none, New draws them.
+// The except arguments name layers or parameters to skip, in both the tensors and the
+// model. For example, "fc" skips fc.weight and fc.bias. Skipped parameters keep their
+// current values; if they have none, New initializes them.
+//
+// Load ignores optimizer state. If any other tensor is unknown, missing or has the wrong
+// shape, Load returns an error and leaves the model unchanged.
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
 	given, err := weightsOf(params, tensors, except)

@@ -18,9 +18,11 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Dataset is a train.Dataset. GoMLX compiles the model again for each new shape,
-// so set DropLast in pipeline.Config, or in the loader's plan. For padded rows, also set Options.PadMultiple:
-// by default, GoMLX fails after 32 shapes.
+// Dataset adapts a pipeline or a loader to GoMLX's train.Dataset interface.
+//
+// GoMLX recompiles the model for each new batch shape, and by default fails after 32 shapes. To limit
+// their number, set DropLast in pipeline.Config or in the loader's plan. If rows are padded, also set
+// Options.PadMultiple.
 type Dataset struct {
 	// Context ends the iteration. nil means context.Background.
 	Context context.Context
@@ -33,15 +35,15 @@ type Dataset struct {
 	// LabelAxis adds a last axis of length 1 to the first of Labels. GoMLX's losses need it
 	// if a label is one number, such as a class: n of them must have the shape [n, 1].
 	LabelAxis bool
-	// Mask adds a last label of type bool, which is false for the rows that only fill up the
-	// steps of a rank: see batch.Step.Padded. GoMLX's losses leave those out if the mask has
-	// their shape: see MaskAxes. It masks rows, and not the tokens that pad a row.
+	// Mask appends a boolean label that is false for padding rows, which exist only to give all ranks
+	// the same number of rows (see batch.Step.Padded). GoMLX's losses ignore these rows if the mask has
+	// the shape that they expect (see MaskAxes). The mask covers whole rows, not padding tokens.
 	//
-	// A batch that has only such rows is left out, since its accuracy would be NaN. The rank then has
-	// fewer batches than the others, so save the cursor of rank 0.
+	// A batch that contains only padding is skipped, because its accuracy would be NaN. That rank then
+	// has fewer batches than the others, so save the cursor of rank 0.
 	//
-	// GoMLX's metrics weigh each batch by all its rows, and its binary accuracies refuse any mask.
-	// So evaluate with sampler.Uneven, and for those accuracies without Mask.
+	// GoMLX's metrics weight each batch by its total number of rows, so evaluate with sampler.Uneven.
+	// Its binary accuracy metrics do not support masks, so do not set Mask when you use them.
 	Mask bool
 	// MaskAxes is the number of axes of the mask, which are the first axes of the first label.
 	// 0 means all but the last, and at least one. GoMLX's losses differ in what they need:
@@ -54,8 +56,8 @@ type Dataset struct {
 	// Endless makes Iter continue into the next epoch. Each call of Iter continues the previous call.
 	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
 	Endless bool
-	// Next is the epoch of the next call of Iter, and Skip the number of its batches that are
-	// left out. To resume, set them to the epoch and step that Resume of a pipeline or a sampler
+	// Next is the epoch that the next call to Iter reads, and Skip is the number of batches that it
+	// skips. To resume, set them to the epoch and step that the Resume method of a pipeline or a sampler
 	// returns. Without Endless, Iter adds 1 to Next, and sets Skip to 0.
 	Next, Skip int
 

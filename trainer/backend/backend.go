@@ -21,11 +21,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Backend is what one rank trains with.
+// Backend holds the process group and the device that one rank trains with.
 type Backend struct {
 	// Group connects the ranks. Pass it to trainer.New.
 	Group trainer.Group
-	// Device is for a pinned.Pool and a pinned.Feeder. On CPUs it is a pinned.Host.
+	// Device is the device to pass to a pinned.Pool and a pinned.Feeder. On CPUs it is a pinned.Host.
 	Device pinned.Device
 	// Name is the name of the GPU, or "cpu".
 	Name string
@@ -45,7 +45,7 @@ type Classifier interface {
 	Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error)
 }
 
-// Config says how a rank joins the others. The zero Config works.
+// Config configures how a rank joins the others. The zero value is ready to use.
 type Config struct {
 	// CPU selects CPUs even in a build with the tag cuda.
 	CPU bool
@@ -55,7 +55,7 @@ type Config struct {
 	Timeout time.Duration
 	// StartTimeout limits NCCL's start instead of Timeout, unless it is 0. See nccl.Config.
 	StartTimeout time.Duration
-	// BFloat16 sends gradients as bfloat16, in half of the bytes. It needs GPUs.
+	// BFloat16 sends gradients as bfloat16, which halves the traffic. It requires GPUs.
 	BFloat16 bool
 	// GPU selects GPUs even in a build without the tag cuda.
 	GPU bool
@@ -119,6 +119,6 @@ func (b *Backend) Classifier(net []nn.Layer) Classifier { return b.classifier(ne
 // Close leaves the group and closes the device. Close the device's pools and
 // feeders first. It may be called twice.
 //
-// If a rank fails and its process goes on, it must tell the others before Close:
+// If a rank fails but its process keeps running, it must notify the others before Close;
 // see [trainer.Run].
 func (b *Backend) Close() error { return errors.Join(b.Group.Close(), b.closeDevice()) }

@@ -38,7 +38,7 @@ import (
 // Checkpoint is the state of a run after a step.
 type Checkpoint struct {
 	Step    int              // number of steps that the run has made
-	Tensors []trainer.Tensor // of the model and the optimizer
+	Tensors []trainer.Tensor // tensors of the model and the optimizer
 	// Metric is the quality of the model, such as its accuracy; higher is better.
 	// It is nil if it was not measured. NaN and infinity are saved as nil.
 	Metric *float64
@@ -82,13 +82,13 @@ const (
 )
 
 // Load reads the named checkpoint in dir. It decodes the program's state into
-// state, a pointer, and returns it as State; if state is nil, it skips that.
-// The tensors have the order in which they were saved, and names without the
-// prefix "module.".
+// state, which must be a pointer, and returns it as Checkpoint.State. Pass nil to
+// skip the state. Tensors are returned in the order in which they were saved, and
+// the prefix "module." is removed from their names.
 //
-// If dir has no such checkpoint, or doesn't exist, the error is fs.ErrNotExist.
-// If a checkpoint is damaged, the error names those that are not. It is an
-// error if state lacks a stored field, so that no option gets lost.
+// If dir or the checkpoint does not exist, the error wraps fs.ErrNotExist. If the
+// checkpoint is corrupt, the error lists the valid ones. Load also fails if a stored
+// field does not exist in state, so that no option is silently lost.
 func Load(dir, name string, state any) (Checkpoint, error) {
 	c, path, err := peek(dir, name, state)
 	if err == nil {
@@ -126,7 +126,7 @@ func Peek(dir, name string, state any) (Checkpoint, error) {
 }
 
 // Steps returns the steps of the checkpoints in dir, in ascending order. It
-// leaves out damaged checkpoints. If dir doesn't exist, there are none.
+// omits corrupt checkpoints. If dir does not exist, the result is empty.
 func Steps(dir string) ([]int, error) {
 	all, err := intact(dir)
 	if err != nil {

@@ -30,9 +30,9 @@ var ErrCleanup = errors.New("checkpoint cleanup failed")
 const filesPerCheckpoint = 2
 
 // Lock creates dir if needed, and locks it for this process. It checks that dir
-// is writable, and that its file system can rename a directory, which many
-// mounts of buckets can't. Save needs all of this; call Lock to find problems
-// before the training.
+// is writable, and that its file system can rename a directory, which many object
+// storage mounts cannot. Save requires both, so call Lock to detect problems before
+// training starts.
 //
 // Unlock or the end of the process releases the lock. If another process has
 // it, the error names that process. If the file system doesn't support locks,
@@ -105,8 +105,8 @@ func Unlock(dir string) error {
 // up to keep in total, and also the best one of each MetricName. If keep is 0,
 // it removes none.
 //
-// Damaged checkpoints don't count, and are never removed. Files that others
-// have added to a checkpoint stay in its directory.
+// Corrupt checkpoints do not count towards keep, and are never removed. Files that
+// other programs have added to a checkpoint stay in its directory.
 //
 // If Save fails, it leaves no partial checkpoint, and Load finds the previous
 // checkpoint or this one.
@@ -117,8 +117,8 @@ func Save(dir string, c Checkpoint, keep int) error {
 	return saver{}.save(dir, c, keep)
 }
 
-// SetMetric adds the metric to a saved checkpoint. So a run can save before it
-// evaluates, and loses nothing if the evaluation fails. SetMetric also updates
+// SetMetric adds a metric to a saved checkpoint. This lets a run save before it
+// evaluates, so that nothing is lost if the evaluation fails. SetMetric also updates
 // the file best and removes old checkpoints, as Save does.
 func SetMetric(dir string, step int, metric float64, keep int) error {
 	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {

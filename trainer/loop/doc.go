@@ -3,13 +3,13 @@
 // checkpoints and resumes from them. Besides Run, most programs need only [Data]
 // for their own samples, and [Run.Updates] for the length of a schedule.
 //
-// If you need another loop, write it with [trainer.DDP], as this package does.
+// To write a custom training loop, use [trainer.DDP], as this package does.
 //
-// # How a run survives a kill
+// # How a run resumes after it is killed
 //
 // The rest of this comment is for readers of the code. Train checks the Run (prepare.go),
 // finds the newest checkpoint (start.go), and makes the remaining steps (training.go). All
-// ranks make equally many, since each update needs them all. A rank that has no samples
+// ranks make the same number of steps, since each update needs them all. A rank that has no samples
 // in a step takes part with an empty batch (steps.go).
 //
 // A checkpoint has the tensors, and the cursor of the next step. It is saved only between
@@ -24,6 +24,6 @@
 // Take epochs of 100 updates, and a kill during the first evaluation. The newest
 // checkpoint is step-100. Its cursor is at the start of epoch 1, and its note epoch_end is
 // "pending". So the resumed run first evaluates and calls OnEpoch for epoch 0, then adds
-// the metric to step-100, and only then trains on. After a kill at update 101, it would
-// find the metric, and train on at once.
+// the metric to step-100, and only then continues training. If it had been killed at update
+// 101, it would find the metric and continue training immediately.
 package loop

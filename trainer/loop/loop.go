@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// Data is a set of samples, numbered from 0. A pipeline.Pipeline is one, and so is
-// a shards.Table. To make one from a function that reads a single sample, use
-// [batch.Collate].
+// Data is a dataset whose samples are numbered from 0. Both pipeline.Pipeline and
+// shards.Table implement it. To build one from a function that reads a single sample,
+// use [batch.Collate].
 //
-// A pipeline brings its own order, batch size and prefetching, and fetches remote
-// data ahead. Open it with the rank and size of the group.
+// A pipeline has its own sampling order, batch size and prefetching, and downloads remote
+// data ahead of time. Open it with the group's rank and world size.
 //
 // Data has the same methods as pipeline.Data, so one type serves as both. Pass it
 // to Run directly to keep the file formats out of the program. Pass it to
@@ -26,7 +26,7 @@ import (
 type Data interface {
 	Len() int
 	// Read returns a batch with the samples of the step. Several goroutines call it
-	// at once. It may leave out samples, but not all of a run. Train sets the
+	// concurrently. It may drop samples, as long as the run has at least one. Train sets the
 	// batch's Epoch and Index.
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
@@ -44,12 +44,12 @@ type Model interface {
 }
 
 // Run describes a training run. Data, Epochs, Model and Optimizer are required,
-// and Order.Global unless Data is a pipeline.
+// Order.Global is also required, unless Data is a pipeline.
 type Run struct {
 	Data Data
-	// Order says which samples make a step. Order.Global is the size of the global
-	// batch. Without an Order.Order, the samples are shuffled. Leave out Rank and
-	// World: they are those of the group, and other values are an error.
+	// Order assigns samples to steps. Order.Global is the global batch size. If
+	// Order.Order is nil, the samples are shuffled. Omit Rank and World: Train takes
+	// them from the group, and returns an error if they are set to different values.
 	//
 	// If Data is a pipeline, Train uses its sampler, so Order is not needed. It is
 	// an error if Order differs from that sampler.
@@ -59,12 +59,12 @@ type Run struct {
 	// that step has too few rows for an nn.BatchNorm. It may change at a resume,
 	// and never applies to Test.
 	//
-	// A pipeline in Data can have Config.DropLast instead. One with a stream must.
+	// If Data is a pipeline, you can set its Config.DropLast instead. For a stream, you must.
 	DropLast bool
 	Epochs   int
 
-	// Model starts with the weights that its Init draws. To start from given
-	// weights, call [trainer.Load] before Train. To go on with those of an earlier
+	// Model is the model to train. By default, its Init method sets the weights. To start from
+	// pretrained weights, call [trainer.Load] before Train. To keep the weights of an earlier
 	// Train, as in a second stage of fine-tuning, set DDP.KeepWeights. A run that
 	// resumes always has the weights of its checkpoint.
 	//
@@ -74,19 +74,19 @@ type Run struct {
 	Optimizer trainer.Optimizer
 	// DDP configures the updates. If its Seed or GlobalBatch is 0, Train takes it
 	// from Order, and a nil Log from Run.Log. Its Stop works as Run.Stop does. If Data
-	// is a pipeline with Config.Accumulation, that is Accumulate, and another is an error.
+	// is a pipeline, Accumulate is taken from its Config.Accumulation; a different value is an error.
 	DDP trainer.Config
 
 	// Test is evaluated after each epoch and at the end of the run. Each sample
-	// counts once, so a bad one that SkipBad covers is left out, and not replaced.
-	// nil means no evaluation, and a Test without samples is an error.
+	// counts once, so a bad sample that SkipBad skips is not replaced. If Test is nil,
+	// there is no evaluation. An empty Test is an error.
 	Test Data
-	// Best says which checkpoint is the best one. It needs Test. The zero Metric
-	// means Accuracy, or Loss as long as the model has classified no row correctly,
-	// as is the case for a regression. Each evaluation counts, also the last one of
+	// Best is the metric that selects the best checkpoint. It requires Test. The default
+	// is Accuracy, or Loss as long as the model has not classified any row correctly,
+	// as in a regression. Every evaluation is considered, including the last one of
 	// a run that MaxUpdates ends within an epoch.
 	//
-	// If a run resumes with another metric, it warns, keeps the former best
+	// If a run resumes with a different metric, it logs a warning, keeps the previous best
 	// checkpoint, and compares only the new ones.
 	Best Metric
 
@@ -122,7 +122,7 @@ type Run struct {
 	// after each epoch and its evaluation. An error ends the run.
 	//
 	// A resumed run calls OnEpoch for the epoch before its checkpoint only if that
-	// call was not made, failed on rank 0, or was cut short by a kill. It also
+	// call was not made, failed on rank 0, or was interrupted by a kill. It also
 	// calls it for an epoch that has no step left after a change at the resume, such
 	// as a shorter mixture or DropLast.
 	OnStep  func(Step) error
@@ -131,7 +131,7 @@ type Run struct {
 
 // Step describes a finished step.
 type Step struct {
-	batch.Step         // of this rank; it has no samples if only other ranks had some
+	batch.Step         // this rank's step; it has no samples if only other ranks had some
 	Updated    bool    // false if the gradients were only accumulated
 	Loss       float64 // mean loss of the update, over all ranks; of this rank's batch without an update
 }
@@ -140,23 +140,23 @@ type Step struct {
 type Epoch struct {
 	Epoch int
 	Loss  float64  // mean over the updates; after a resume within the epoch, only over those since then
-	Score nn.Score // of Test, over all ranks
+	Score nn.Score // score on Run.Test, summed over all ranks
 }
 
 // Result describes a finished run. Rows and times are those of this rank, since
 // the last resume.
 type Result struct {
-	Epoch         // the last one
-	Epochs    int // completed, including those before a resume
-	Updates   int // likewise
-	Rows      int // trained on
+	Epoch         // the last epoch
+	Epochs    int // number of completed epochs, including those before a resume
+	Updates   int // number of updates, including those before a resume
+	Rows      int // number of rows trained on
 	Training  time.Duration
 	Wait      time.Duration // part of Training that was spent waiting for data
 	FirstStep time.Time     // end of the first update; zero if there was none
 	DDP       trainer.Stats
 }
 
-// ErrStopped is the error of Train after [Run.Stop].
+// ErrStopped is wrapped by the error that Train returns after [Run.Stop] is closed.
 var ErrStopped = errors.New("training was stopped on request")
 
 // Train trains to the end of the last epoch. Every rank of g calls it with an
@@ -175,9 +175,9 @@ func (r Run) Train(ctx context.Context, g trainer.Group) (result Result, err err
 	return t.result, err
 }
 
-// Updates returns the number of updates that the run has made when Train ends,
-// for the length of a schedule. It is the same on all ranks, unlike the Steps of a
-// pipeline, and needs no Model or Optimizer yet. It doesn't communicate.
+// Updates returns the total number of updates in the run. Use it as the length of a learning
+// rate schedule. Unlike a pipeline's Steps, it is the same on all ranks. It does not
+// communicate, and can be called before Model and Optimizer are set.
 //
 // It takes DropLast, DDP.Accumulate and the checkpoint of a resume into account,
 // and is at most MaxUpdates. If MaxUpdates only pauses a longer run, set that

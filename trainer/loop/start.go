@@ -13,10 +13,10 @@ import (
 // Start is the starting point of a run: the beginning, or a checkpoint. Most
 // programs don't need it, since [Run.Train] looks for the checkpoint itself.
 type Start struct {
-	Resumed bool           // there is a checkpoint
+	Resumed bool           // whether a checkpoint was found
 	Updates int            // number of updates before the checkpoint
 	At      sampler.Cursor // the next step
-	Saved   sampler.Cursor // the same, in steps of the global batch that the checkpoint has
+	Saved   sampler.Cursor // the next step, counted with the checkpoint's global batch size
 
 	dropLast bool
 	batches  int // of an epoch, if the data has Config.Accumulation
@@ -36,8 +36,8 @@ const (
 // TotalUpdates returns the number of updates at the end of the last epoch,
 // including those before s. For a new run, s is the zero Start.
 //
-// It knows of a pipeline's Config.DropLast if s is from [FindStartOf], and of no
-// other DropLast. The same holds for Config.Accumulation. [Run.Updates] is simpler, and knows of all.
+// It accounts for a pipeline's Config.DropLast and Config.Accumulation only if s comes from
+// [FindStartOf], and ignores any other DropLast. Prefer [Run.Updates], which accounts for all of them.
 func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) int {
 	accumulate = max(1, accumulate)
 	updates := func(steps int) int { return (steps + accumulate - 1) / accumulate }
@@ -65,8 +65,8 @@ func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
 	return at.Epoch, at.Step, err
 }
 
-// Resumer is data that takes over what a cursor records, such as a pipeline.Pipeline: the lanes of
-// "streaming:auto", and the stages of a mixture. Its Sampler may be another after Resume.
+// Resumer is a dataset that restores settings from a cursor. For example, a pipeline.Pipeline restores
+// the stream lanes of "streaming:auto" and the stages of a mixture. Resume may change its Sampler.
 type Resumer interface {
 	Sampler() sampler.Distributed
 	Resume(sampler.Cursor) (epoch, skip int, err error)

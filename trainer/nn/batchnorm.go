@@ -23,9 +23,9 @@ import (
 type BatchNorm struct {
 	Name     string
 	Channels int
-	// Group makes mean and variance those of the rows of all its ranks. Then all
-	// ranks must take part in every training step, even without rows. nil means
-	// the rows of this rank.
+	// Group, if set, computes the mean and variance over the rows of all its ranks. Every
+	// rank must then take part in every training step, even if it has no rows. If Group is
+	// nil, only this rank's rows are used.
 	Group trainer.AllGatherer
 	// Frozen uses the running mean and variance in training, and doesn't change
 	// them.
@@ -58,8 +58,8 @@ const (
 	bnBatches
 )
 
-// Params returns the weight, the bias and the buffers. It gives the buffers
-// their Role back, so a loop that freezes or unfreezes all parameters doesn't
+// Params returns the weight, the bias and the buffers. It resets the Role of the
+// buffers, so a loop that freezes or unfreezes all parameters doesn't
 // affect them, as in PyTorch. To stop the running statistics, set Frozen.
 func (l *BatchNorm) Params() []*trainer.Param {
 	fields := paramFields{name: l.Name, out: l.Channels}

@@ -11,7 +11,7 @@ import (
 )
 
 // Check returns an error if net uses a layer or parameter twice, or if a layer
-// can't take the shape that it gets. input is the shape of a row, such as
+// does not accept the shape of its input. The input argument is the shape of one row, such as
 // [3 32 32]. The shapes after a layer from another package are not checked.
 //
 // [Classifier] and [Regressor] make these checks themselves. Check is for models

@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 )
 
-// LabelError reports a label that is not the number of a class.
+// LabelError reports a label that is not a valid class index.
 type LabelError struct {
-	Row     int // in the batch
+	Row     int // index of the row in the batch
 	Label   int
 	Classes int
 }
@@ -28,15 +28,15 @@ func (e *LabelError) Error() string {
 // Classifier is a neural network that is trained with softmax and
 // cross-entropy. It is a trainer.Model.
 //
-// Step trains, Evaluate and Predict don't. There is no mode to switch, as in
-// PyTorch.
+// Step runs in training mode, and Evaluate and Predict run in evaluation mode. Unlike
+// in PyTorch, you do not switch modes yourself.
 //
-// Several goroutines may call Evaluate, Predict and Logits: the calls take turns,
-// also with those of other models that have the same layers. Layers can't be
-// shared with a model that trains at the same time: that is an error.
+// Evaluate, Predict and Logits are safe for concurrent use. The calls are serialized,
+// including calls on other models that share the same layers. It is an error to share
+// layers with a model that is training at the same time.
 type Classifier struct {
 	// Net has one output for each class. The program may change it between calls,
-	// as to replace the head. New parameters get their values from trainer.New or
+	// for example to replace the head. New parameters get their values from trainer.New or
 	// trainer.Load, and training them needs a new DDP.
 	Net []Layer
 	// Image is the column with the input: integers, float32 or float64. uint8 is
@@ -55,7 +55,7 @@ type Classifier struct {
 // Params returns the parameters of all layers in order of use.
 func (c *Classifier) Params() []*trainer.Param { return c.passes.params.of(c.Net) }
 
-// Init sets the first values of all parameters. Dropout uses the same seed.
+// Init initializes all parameters from seed. Dropout uses the same seed.
 // trainer.New calls Init after it has allocated the parameters.
 func (c *Classifier) Init(seed uint64) error { return c.passes.init(c.Net, seed) }
 

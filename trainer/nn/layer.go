@@ -29,12 +29,12 @@ func (m Matrix) Resize(rows, cols int) Matrix {
 // Pass tells layers about the current run of a batch through the net. Each batch
 // has a new Pass.
 type Pass struct {
-	Context context.Context // ends the communication with other ranks
-	Train   bool            // gradients follow; otherwise layers must not change their state
+	Context context.Context // cancels communication with other ranks
+	Train   bool            // whether this is a training pass; if not, layers must not change their state
 	Layer   int             // index of the layer in the net; inside a Sequential or Residual -1, -2, … in the order of running
-	Seed    uint64          // of the run
+	Seed    uint64          // random seed of the run
 	Epoch   int
-	Samples []int // of each row; nil means the rows are numbered from 0
+	Samples []int // sample index of each row; nil means the rows are numbered from 0
 
 	inner int    // number of layers inside others that have run
 	trace *trace // nil unless a model of this package runs the pass
@@ -42,7 +42,7 @@ type Pass struct {
 
 // Layer is a differentiable function with parameters. The matrices that its
 // methods return are valid until the next call of the same method. A Layer is
-// not safe for concurrent use. It remembers its last input, so it can be used
+// not safe for concurrent use. It stores its last input, so it can be used
 // only once in a net. It may work in place: the models and containers of this
 // package give it a copy of x and of dy.
 //
@@ -52,7 +52,7 @@ type Layer interface {
 	// Params returns the parameters in order of use. They stay the same
 	// unless the program changes the layer.
 	Params() []*trainer.Param
-	// Init sets the first values of the parameters. Random ones come from r.
+	// Init initializes the parameters, using r for random values.
 	Init(r *rand.Rand)
 	// Forward computes the output for x. The caller must not change x until
 	// Backward has returned.

@@ -5,9 +5,9 @@
 //
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.
-// Equal inputs give equal bits. Layers reuse their memory: after the first step
-// they hardly allocate any. A prediction keeps only a few layers' outputs at a time,
-// so it runs again if the program then calls a layer's Gradient or Backward.
+// Results are bitwise deterministic. Layers reuse their memory, and allocate almost
+// nothing after the first step. Prediction keeps only a few layers' outputs at a time,
+// so they are recomputed if the program then calls a layer's Gradient or Backward.
 //
 // Matrix products use one of several libraries; see [SetBLAS].
 package nn
@@ -36,8 +36,8 @@ func MLP(sizes ...int) []Layer {
 	return net
 }
 
-// CNN returns a small convolutional network for images. Twice, it has a 5×5
-// convolution, pooling, BatchNorm and ReLU; a linear layer follows. The layers
+// CNN returns a small convolutional network for images. It has two blocks of a 5×5
+// convolution, pooling, BatchNorm and ReLU, followed by a linear layer. The layers
 // are named conv1, bn1, conv2, bn2 and fc. On MNIST it reaches 99 % accuracy in
 // three epochs.
 //

@@ -6,22 +6,21 @@ import (
 	"math"
 )
 
-// MaxPool2D returns the maximum of each square of Size×Size values, as
-// PyTorch's nn.MaxPool2d. It ignores incomplete squares at the right and at the
-// bottom.
+// MaxPool2D returns the maximum of each Size×Size window, like PyTorch's
+// nn.MaxPool2d. It ignores incomplete windows at the right and bottom edges.
 type MaxPool2D struct {
 	noParams
 	Height, Width, Size int
-	Stride              int // distance between squares; 0 means Size
-	Padding             int // how far squares reach over each edge; at most Size/2
+	Stride              int // distance between windows; 0 means Size
+	Padding             int // how far windows extend past each edge; at most Size/2
 
 	recaller
 	x, y, dx Matrix
 	at       []int // indexes in x.Data of the maxima: of a line of y if tiled, or else of all
 }
 
-// OutputSize returns the height and width of an output image. One is 0 if a
-// square is larger than the padded input.
+// OutputSize returns the height and width of an output image. A dimension is 0 if
+// the window is larger than the padded input.
 func (l *MaxPool2D) OutputSize() (height, width int) {
 	return places(l.Height, l.Size, l.stride(), l.Padding), places(l.Width, l.Size, l.stride(), l.Padding)
 }
@@ -47,8 +46,8 @@ func (l *MaxPool2D) output(in shape) (shape, error) {
 	return planar(channels, height, width), err
 }
 
-// Forward returns the maxima. The maximum of a square with a NaN is NaN.
-// Forward returns an error if a square is larger than the image.
+// Forward returns the maximum of each window, which is NaN if the window contains a NaN.
+// It returns an error if the window is larger than the image.
 func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	out, err := p.enter(l, x)
 	if err != nil {
@@ -101,7 +100,7 @@ func (l *MaxPool2D) search(out Matrix, remember bool) {
 }
 
 // Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
-// square has equal maxima, the first one counts.
+// window has several equal maxima, the first one receives the gradient.
 func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	if err := l.recall(); err != nil {
 		return Matrix{}, err

@@ -20,7 +20,7 @@ type Regressor struct {
 	// Input is the column with the input: integers, float32 or float64. uint8 is
 	// divided by 255. "" means input.
 	Input string
-	// Target is the column with the right outputs: integers, float32 or float64.
+	// Target is the column with the expected outputs: integers, float32 or float64.
 	// They are not scaled, unless Target is the column Input. A null without a
 	// fill value is an error. "" means target.
 	Target string
@@ -33,7 +33,7 @@ type Regressor struct {
 // Params returns the parameters of all layers in order of use.
 func (r *Regressor) Params() []*trainer.Param { return r.passes.params.of(r.Net) }
 
-// Init sets the first values of all parameters, as [Classifier.Init] does.
+// Init initializes all parameters, as [Classifier.Init] does.
 func (r *Regressor) Init(seed uint64) error { return r.passes.init(r.Net, seed) }
 
 // Step returns the mean squared error of the batch and adds its gradient, as

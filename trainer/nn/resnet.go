@@ -4,7 +4,7 @@ import "fmt"
 
 // ResNet18 returns the residual network with 18 layers by He et al. Its
 // parameters have the names and shapes of torchvision's resnet18, so trained
-// weights can be exchanged. It also starts as torchvision's does: the weights of
+// weights can be exchanged. It is also initialized as in torchvision: the weights of
 // the convolutions are normally distributed with the variance 2/(Out·Kernel²),
 // as by kaiming_normal_ with the mode fan_out. ResNet18 panics if an argument is
 // below 1.
@@ -19,7 +19,7 @@ func ResNet34(channels, height, width, classes int) []Layer {
 
 // SmallResNet returns a residual network for small images that trains in minutes
 // on a CPU: a 5×5 convolution and two blocks of a ResNet, each with a stride of
-// 2. Its layers are named as in [ResNet18], but its first values are those of
+// 2. Its layers are named as in [ResNet18], but its convolutions are initialized as in
 // [Conv2D.Init]. It panics if an argument is below 1.
 func SmallResNet(channels, height, width, classes int) []Layer {
 	b := newBuilder(channels, height, width, classes)

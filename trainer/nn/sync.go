@@ -12,9 +12,9 @@ import (
 // statistics of all ranks. It reaches those inside a [Container]. It returns
 // net.
 //
-// If a layer has a parameter running_mean of a BatchNorm that SyncBatchNorm
-// can't reach, it is replaced in net by one that fails in training, unless the
-// program sets that Group itself.
+// A custom layer that is not a Container can hide a BatchNorm. SyncBatchNorm detects this
+// by the running_mean parameter, and wraps the layer in net so that training fails unless
+// the program sets the Group of that BatchNorm itself.
 func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
 	reached := map[*trainer.Param]bool{}
 	err := walk(net, func(l Layer) error {

@@ -3,8 +3,8 @@
 // [AdamW] of its own, with a [Schedule] such as [Constant] or [Cosine]. The other
 // types, except for [Clip], are for those who implement a device.
 //
-// Every operation rounds to float32. So an update gives the same bits on all
-// processors, and however the parameters are divided.
+// Every operation rounds to float32, so updates are bitwise identical on all
+// processors, regardless of how the parameters are partitioned.
 package optim
 
 import (
@@ -57,7 +57,7 @@ type Step struct {
 	Bound       float32 // then limits it to the range from -Bound to Bound; 0 means no limit
 }
 
-// Run is a range of values with the same weight decay, from From to before To.
+// Run is a range [From, To) of values that have the same weight decay.
 type Run struct {
 	From, To int
 	Decay    float64 // 0 means none

@@ -50,9 +50,9 @@ func StepDecay(rate float64, every int, gamma float64) Schedule {
 //
 //	least + (rate-least) · (1 + cos(π·step/total)) / 2
 //
-// It stays at least. PyTorch's CosineAnnealingLR is the same up to total, but
-// then the rate rises again. If total is below 1, the rate is NaN, so that an
-// update fails.
+// After that, the rate remains equal to least. PyTorch's CosineAnnealingLR is the same up
+// to total, but then increases the rate again. If total is less than 1, the rate is NaN,
+// which makes updates fail.
 func Cosine(rate float64, total int, least float64) Schedule {
 	if total < 1 {
 		return Constant(math.NaN())
@@ -65,10 +65,9 @@ func Cosine(rate float64, total int, least float64) Schedule {
 	}
 }
 
-// Warmup returns a schedule that starts with a linear rise. Over the given
-// number of steps, the rate grows from a fraction (from) of the first rate of
-// then to all of it. After that, then starts with its step 0. So if then is
-// planned for total updates, the run has steps+total.
+// Warmup adds a linear warmup before another schedule. Over the given number of steps,
+// the learning rate rises from from·then(0) to then(0). After that, the second schedule
+// starts at its own step 0, so if it covers total updates, the result covers steps+total.
 //
 // PyTorch's equivalent is a SequentialLR of a LinearLR and another schedule.
 // Warmup panics if from is not between 0 and 1, or if then is nil.

@@ -14,12 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// Classifier is nn.Classifier on a GPU, with the same layers, first values and
+// Classifier is nn.Classifier on a GPU, with the same layers, initial values and
 // dropout. Its batches come from a pinned.Feeder. Train it with a group of
 // package nccl, which puts its parameters on an [Engine]. To serve a checkpoint
 // without a group, set Engine and call trainer.Load.
 //
-// Several goroutines may call Evaluate, Predict and Logits: the calls take turns.
+// Evaluate, Predict and Logits are safe for concurrent use; the calls are serialized.
 type Classifier struct {
 	// Net is the layers, in order. The last one's outputs are the scores of the
 	// classes. Only layers of package nn run on a GPU. The program may change Net
@@ -30,8 +30,8 @@ type Classifier struct {
 	// host converts them. "" means image. Convolutions need the channels first: set
 	// Images.Planar in the pipeline.
 	Image string
-	// Label is the name of the column with the classes: one whole number a row,
-	// from 0. "" means label. A null without a fill value is an error.
+	// Label is the name of the column with the class indices: one integer per row, starting
+	// at 0. The default is "label". A null without a fill value is an error.
 	Label string
 	// Engine is the GPU for a model that has no group, as in a server. Values that
 	// are in host memory, as after trainer.Load, move there at the first call.
@@ -55,7 +55,7 @@ func (c *Classifier) Params() []*trainer.Param {
 	return c.host.Params()
 }
 
-// Init sets the first values of all parameters, the same as nn.Classifier does.
+// Init initializes all parameters to the same values as nn.Classifier does.
 // trainer.New and trainer.Load call it after they have allocated the parameters.
 func (c *Classifier) Init(seed uint64) error {
 	params := c.Params()
@@ -114,8 +114,8 @@ func (c *Classifier) dropNetwork() error {
 // gradient is queued.
 //
 // Step queues the backward pass before it knows the loss, so that the GPU
-// doesn't wait for the host. So if a label is no class, which is a
-// *nn.LabelError, or if it is null, some gradients have changed.
+// does not wait for the host. As a result, some gradients have already changed when
+// Step reports a null label or an out-of-range label (a *nn.LabelError).
 func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
 	if err := c.begin(ctx, b, true); err != nil {
 		return 0, err

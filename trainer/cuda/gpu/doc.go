@@ -1,5 +1,5 @@
-// Package gpu trains on an NVIDIA GPU. A program needs two names: Open returns an Engine, which
-// holds a model's values in the GPU's memory, and Classifier is nn.Classifier there.
+// Package gpu trains models on an NVIDIA GPU. [Open] returns an [Engine], which keeps a model's
+// parameters in GPU memory, and [Classifier] is the GPU version of nn.Classifier.
 //
 // The optimizers of package optim work on the GPU as they do on the host:
 //

@@ -16,7 +16,7 @@ import (
 )
 
 // Engine is an open GPU for training. It is an optim.Device. All its work runs
-// on the stream of compute, in order.
+// in order on the device's compute stream.
 type Engine struct {
 	// Device is the GPU itself, for a pinned.Feeder and a pinned.Pool.
 	Device *cuda.Device
@@ -148,14 +148,13 @@ func (e *Engine) Close() error {
 	return e.Device.Close()
 }
 
-// Grow makes m hold at least n bytes of the GPU's memory, with any content. The
-// Engine frees them. It is for package nccl.
+// Grow ensures that m has at least n bytes of GPU memory, whose contents are undefined.
+// The Engine frees the memory. Grow is intended for package nccl.
 func (e *Engine) Grow(m *pinned.Mem, n int) error {
 	return e.replace(m, n, func() (pinned.Mem, error) { return e.Device.Alloc(n) })
 }
 
-// GrowHost makes m hold at least n bytes of page-locked host memory, with any
-// content. The Engine frees them. It is for package nccl.
+// GrowHost is like Grow, but allocates page-locked host memory.
 func (e *Engine) GrowHost(m *pinned.Mem, n int) error {
 	return e.replace(m, n, func() (pinned.Mem, error) {
 		b, err := e.Device.AllocHost(n)
@@ -290,9 +289,9 @@ func (e *Engine) await(ctx context.Context, queue func(t *cuda.Thread) error) er
 // flag is an int32 on the GPU, and a copy on the host.
 type flag struct{ mem, host pinned.Mem }
 
-// CheckFinite starts to look for infinities and NaNs among n values. What is
-// queued later may change the values. verdict waits for the compute queued so
-// far. It returns the index of the last one found, or -1.
+// CheckFinite queues a search for infinities and NaNs in the n values at addr. Work that
+// is queued later may modify the values. The returned function waits for the work queued
+// so far, and returns the index of the last non-finite value, or -1 if there is none.
 func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err error), err error) {
 	f, err := e.flag()
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package grouptest tests implementations of [trainer.Group], as testing/fstest tests file systems.
-// Only their authors need it, and call [TestGroup].
+// If you implement a Group, call [TestGroup] from its tests.
 //
 // The ranks of the group may be goroutines, processes or devices: the caller of
 // [TestGroup] starts them and runs a [Case] on each.
@@ -23,8 +23,8 @@ type Group interface {
 	Err() error
 }
 
-// Unordered returns g for a [Case] if the group doesn't add values up in the order
-// of the ranks. The case then uses values whose sum is the same in any order.
+// Unordered marks g as a group that does not sum values in rank order. A [Case] that
+// receives the result uses values whose sum is the same in any order.
 func Unordered(g Group) Group { return unordered{g} }
 
 type unordered struct{ Group }

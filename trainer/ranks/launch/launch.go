@@ -1,17 +1,17 @@
 // Package launch starts a program as several ranks on this machine, as torchrun does, and ends them
-// together. A launcher needs [Init], and [Run] with a [Config]. The command shardfeed launch does
-// the same for any program.
+// together. Call [Init] at the start of main, and then [Run] with a [Config]. The shardfeed launch
+// command does this for any program.
 //
 // [Run] sets torchrun's environment variables, so programs written for torchrun
 // work. With further variables, package rendezvous connects the ranks faster.
 // If a rank fails, Run ends the others, and starts all again if
 // [Config.MaxRestarts] allows it.
 //
-// No process stays behind. Each rank leads a process group, which Run kills
+// No process is left running. Each rank leads a process group, which Run kills
 // when the rank has ended. On Linux, Run also kills descendants that have left
 // the group, for example daemons. It finds them by the variable
-// SHARDFEED_LAUNCH in their environment, unless they have another environment
-// or another user.
+// SHARDFEED_LAUNCH in their environment, so it misses those that have replaced their
+// environment or run as a different user.
 //
 // This also works if the launcher itself is killed: a second process of the
 // same program, named shardfeed-keeper, waits for that. So a program that calls
@@ -28,7 +28,7 @@ import (
 	"time"
 )
 
-// Config says what Run starts. Only Nproc and Args are required.
+// Config configures [Run]. Only Nproc and Args are required.
 type Config struct {
 	// Nproc is the number of ranks on this machine, at least 1. [CPUs] returns
 	// the number of processors.
@@ -50,7 +50,7 @@ type Config struct {
 
 	// Nodes is the number of machines that take part in the run. 0 means 1.
 	// Call Run on each, with the same Nodes, Rendezvous and Secret; Nproc may
-	// differ. Several machines don't support MaxRestarts.
+	// differ. MaxRestarts is not supported with more than one machine.
 	Nodes int
 	// Node is the number of this machine, from 0.
 	Node int
@@ -60,10 +60,10 @@ type Config struct {
 	// MeetTimeout limits how long the launchers wait for each other. 0 means 5
 	// minutes.
 	MeetTimeout time.Duration
-	// Secret is a long random text. Only launchers that know it can take part.
+	// Secret is a long random string that every node must know in order to join.
 	Secret string
 
-	// MaxRestarts is how often Run starts all ranks again after one has failed.
+	// MaxRestarts is the maximum number of times that Run restarts all ranks after a failure.
 	MaxRestarts int
 	// Restarted, if not nil, is called before each restart with its number,
 	// from 1, and the *Error of the attempt before.
@@ -84,7 +84,7 @@ type Config struct {
 	LogDir string
 
 	// Timeout limits how long the other ranks may run after one has ended
-	// without an error. Later ones count as failed. 0 means no limit.
+	// without an error. Ranks that exceed it count as failed. 0 means no limit.
 	Timeout time.Duration
 	// Grace is the time between SIGTERM and SIGKILL. 0 means 3 s; a negative
 	// Grace means none.
@@ -98,7 +98,7 @@ type Config struct {
 // CPU affinity and the quota of the cgroup. The variable GOMAXPROCS overrides both.
 func CPUs() int { return runtime.GOMAXPROCS(0) }
 
-// Error is the error of a run whose ranks were started.
+// Error is returned by [Run] if the run fails after its ranks have started.
 type Error struct {
 	// Failures are the ranks that failed. If Cause is nil, the first to fail
 	// comes first, according to package rendezvous if the ranks use it. The
@@ -118,7 +118,7 @@ type Failure struct {
 	Rank, PID int
 	Exit      int    // exit status; -1 after a signal; 0 if the rank ended too early for the others
 	Signal    string // the signal that killed the rank, such as "killed"
-	Told      bool   // whether the launcher had told the rank to end
+	Told      bool   // whether Run had asked the rank to terminate
 
 	// Late is Config.Timeout if the rank was still running that long after
 	// another one had ended without an error.

@@ -2,7 +2,7 @@
 // functions: [Spawn] starts ranks as goroutines of one process, and [Join] connects processes,
 // which share memory.
 //
-// Both kinds use the same code, so they compute the same bits. All ranks can
+// Both use the same code, so their results are bitwise identical. All ranks can
 // reach the memory of every rank. In an all-reduce each rank adds up one part
 // of the vector, in the order of the ranks, and writes the sum to all of them.
 // So nothing is copied in between, and the result doesn't depend on timing.

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Config configures a group. The zero Config works.
+// Config configures a group. The zero value is ready to use.
 type Config struct {
 	// Timeout limits every wait for other ranks: in Join, in a collective, and
 	// in the Close of rank 0. After it, the group fails on all ranks with a

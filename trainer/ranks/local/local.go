@@ -105,10 +105,10 @@ func (g *Group) Alloc(n int) (trainer.Floats, error) {
 	return trainer.Floats{Host: v}, nil
 }
 
-// AllReduce starts to replace v, which is memory from Alloc, by its sum over
-// all ranks: ((v0 + v1) + v2) + … in float32. The function wait does the work,
-// so every rank must call it. To compute meanwhile, call it in a goroutine. v
-// belongs to the group until wait returns.
+// AllReduce starts replacing v with its sum over all ranks, computed in float32 as
+// ((v0 + v1) + v2) + …. The vector must come from Alloc, and must not be used until wait
+// returns. The wait function does the work, so every rank must call it. To overlap it
+// with computation, call it in a goroutine.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
 	n, err := g.startOn(ctx, v, collective.Op{Kind: collective.AllReduce})
 	if err != nil {
@@ -139,7 +139,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 }
 
 // AllGather returns the bytes that each rank passed, by rank. Their lengths may
-// differ. The caller owns all.
+// differ. The caller owns the result.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	op := collective.Op{Kind: collective.AllGather, Length: uint64(len(mine))}
 	n, err := g.start(call{ctx: ctx, Op: op, mine: mine, all: &all})

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local/internal/barrier"
 )
 
-// Ranks are ranks that Spawn has started.
+// Ranks is a handle for waiting on or stopping the ranks that Spawn has started.
 type Ranks struct {
 	shared *sharedState
 	done   chan struct{}

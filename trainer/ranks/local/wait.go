@@ -11,12 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local/internal/barrier"
 )
 
-// TimeoutError is the error of a group if ranks have waited for others longer
-// than Config.Timeout. All ranks get it, also the late ones. It wraps
+// TimeoutError reports that some ranks waited for others longer than
+// Config.Timeout. All ranks receive it, including the late ones. It wraps
 // context.DeadlineExceeded.
 type TimeoutError struct {
 	Ranks []int         // the late ranks, ascending
-	Call  string        // the call of the others, such as "all-gather of 8 bytes (call 3)"
+	Call  string        // the call that timed out, such as "all-gather of 8 bytes (call 3)"
 	After time.Duration // Config.Timeout
 
 	pids string // of Ranks

@@ -1,5 +1,5 @@
-// Package mpi makes a trainer.Group of ranks on the CPUs of several machines. Most programs need
-// only Join, and the Close of its Group. Build with -tags mpi.
+// Package mpi implements trainer.Group for CPU training on several machines. Most programs need
+// only Join and Group.Close. Build with -tags mpi.
 //
 //	func Join(ctx context.Context, w rendezvous.World) (*Group, error)
 //
@@ -9,11 +9,11 @@
 //	CC=mpicc go build -tags mpi ./cmd/shardfeed
 //	mpirun --bind-to none --host node0:2,node1:2 -x MASTER_ADDR=node0 ./shardfeed train
 //
-// MPI hangs if ranks make different calls, or if one has died. So the ranks first compare their
-// calls: MPI gets a call when all ranks have made it. If a rank fails, dies, leaves or doesn't
-// come, all calls on all ranks return an error with the same reason.
+// MPI itself hangs if ranks make different calls, or if a rank has died. To prevent that, the ranks
+// compare each call first, and pass it to MPI only once all of them have made it. If a rank fails,
+// dies, leaves or times out, all calls on all ranks return an error with the same cause.
 //
-// go doc ignores build tags, so it lists no names here. Their comments are in mpi.go, in the folder
+// go doc ignores build tags, so it lists no names here. Their comments are in mpi.go, in the directory
 // that this command prints:
 //
 //	go list -f '{{.Dir}}' github.com/shardfeed/shardfeed/trainer/ranks/mpi

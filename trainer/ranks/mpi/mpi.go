@@ -25,7 +25,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Config sets up a group. Its zero value works.
+// Config configures a group. The zero value is ready to use.
 type Config struct {
 	// Timeout limits every wait for other ranks: in Join, in a collective, and in
 	// Close. With 0, Join waits up to 60 s, Close up to 5 s, and a collective
@@ -283,7 +283,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 }
 
 // AllGather returns the bytes that each rank passed, by rank. Their lengths may
-// differ. The caller owns all. If the lengths are equal, and add up to more than
+// differ. The caller owns the result. If the lengths are equal, and add up to more than
 // 1 KiB, MPI moves the data. Otherwise it goes through rank 0.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	return g.ranks.AllGather(ctx, mine)
@@ -370,19 +370,19 @@ func (g *Group) blame(err error) error {
 	return g.Err()
 }
 
-// Fail ends the group: calls of this rank return err, and those of the others an
-// error that names this rank and err. It does nothing if err is nil or the group
-// has failed before.
+// Fail aborts the group. Calls on this rank then return err, and calls on other ranks
+// return an error that includes this rank's number and err. Fail does nothing if err
+// is nil or the group has already failed.
 //
-// After a failure, Close doesn't end MPI: end the process.
+// After a failure, Close does not finalize MPI, so the process should exit.
 func (g *Group) Fail(err error) { g.ranks.Fail(err) }
 
-// Close leaves the group. If a call is pending, that ends the group and is an
-// error. If the group has failed, Close returns the reason, unless a call has
-// returned it before. Calls of other ranks that need this rank fail from then
-// on. Rank 0 waits until the others have left, for Config.Timeout or else 5 s,
-// and returns an error that names those that haven't. Close does nothing if it is
-// called again.
+// Close leaves the group. From then on, calls on other ranks that need this rank fail.
+// Rank 0 waits up to Config.Timeout (5 s by default) for the others to leave, and
+// returns an error that lists any that remain. Calling Close again does nothing.
+//
+// If a call is still pending, Close aborts the group and returns an error. If the group
+// has failed, Close returns the cause, unless an earlier call has returned it.
 func (g *Group) Close() (err error) {
 	g.closeOnce.Do(func() { err = g.close() })
 	return err

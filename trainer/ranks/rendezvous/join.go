@@ -30,8 +30,8 @@ type World struct {
 	// Rank counts from 0 to Size-1 over all machines, LocalRank from 0 to
 	// LocalSize-1 on this one.
 	Rank, Size, LocalRank, LocalSize int
-	// Addr is host:port of rank 0. If Size is 1, it is not needed. Nor is it if
-	// File, Agent or Job is set: then rank 0 chooses a port.
+	// Addr is the host:port of rank 0. It is optional if Size is 1, or if File, Agent or
+	// Job is set, in which case rank 0 chooses a port.
 	Addr string
 	// File is a path that all ranks can see. Rank 0 writes its address there.
 	File string
@@ -42,7 +42,7 @@ type World struct {
 	// can't join. If all ranks are on one machine, it is enough to find rank 0.
 	Job string
 	// Token is a secret that must be the same on all ranks. Rank 0 rejects
-	// others.
+	// ranks that have a different token.
 	Token string
 	// ListenFD is a file descriptor of an open listener for Addr, which rank 0
 	// inherits from the launcher. If it is 0, rank 0 opens the port itself.
@@ -74,8 +74,8 @@ const (
 // this machine. The file contains the address and a new secret, and only its
 // user can read it. Close removes it. If a killed run has left a file, rank 0
 // replaces it, and the other ranks wait for that. Join fails on rank 0 if the
-// run of the file is alive, or if the path is another kind of file and not
-// empty.
+// run that wrote the file is still alive, or if the path is a non-empty file that is
+// not a rendezvous file.
 //
 // With only a Job, the ranks use such a file in the system's directory for
 // temporary files until they have joined.

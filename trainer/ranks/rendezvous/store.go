@@ -54,7 +54,7 @@ type get struct {
 	value []byte
 }
 
-// RankError is the error of all ranks after the first one has failed.
+// RankError describes the first rank that failed. All ranks receive it.
 type RankError struct {
 	Rank int
 	Host string // the machine of the rank
@@ -136,7 +136,7 @@ func (w World) report(what string, rank int) { wire.Report(w.ReportFD, fmt.Sprin
 func (s *Store) World() World { return s.world }
 
 // Handover returns a World that makes Join return s instead of connecting again.
-// Ranks can so exchange values before they choose a kind of group. Only one group
+// This lets ranks exchange values before they choose a kind of group. Only one group
 // may join with that World, and it closes s.
 func (s *Store) Handover() World {
 	w := s.world
@@ -205,7 +205,7 @@ func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 	return nil, s.usable(ctx, key)
 }
 
-// Connect opens a further connection to rank 0, where [Store.Accept] returns
+// Connect opens an additional connection to rank 0, where [Store.Accept] returns
 // the other end. It is encrypted and authenticated like the store's own. The
 // caller closes it; the store ends it when rank 0 calls Close.
 func (s *Store) Connect(ctx context.Context) (net.Conn, error) {
@@ -271,7 +271,7 @@ func (s *Store) usable(ctx context.Context, key string) error {
 // still call Close.
 func (s *Store) Fail(err error) { s.tell(err, 0) }
 
-// FailRank is like Fail if another rank is at fault, for example because it
+// FailRank is like Fail, but blames a different rank, for example one that
 // doesn't answer. The launcher then reports that rank as the one that failed.
 func (s *Store) FailRank(rank int, err error) { s.tell(err, rank+1) }
 
