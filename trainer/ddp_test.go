@@ -201,15 +201,15 @@ func TestSameBitsInEveryRun(t *testing.T) {
 // If settings differ between ranks, New returns the same error on all of them.
 func TestRanksThatDiffer(t *testing.T) {
 	for want, change := range map[string]func(m *plane, cfg *trainer.Config){
-		"rank 1 has parameter 1: second.weight float32[4], rank 0 has parameter 1: second.weight float32[1]":       func(m *plane, _ *trainer.Config) { m.params[1].Shape = []int{4} },
-		"rank 1 has parameter 0: other float32[2], rank 0 has parameter 0: first.weight float32[2]":                func(m *plane, _ *trainer.Config) { m.params[0].Name = "other" },
-		"rank 1 has a model of 2 parameters, rank 0 has a model of 3 parameters":                                   func(m *plane, _ *trainer.Config) { m.params = m.params[:2] },
-		"rank 1 has seed 8, rank 0 has seed 0":                                                                     func(_ *plane, cfg *trainer.Config) { cfg.Seed = 8 },
-		"rank 1 has order b, rank 0 has order a":                                                                   func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = []string{"order b"} },
-		"rank 1 has parameter 2: bias float32[] (frozen), rank 0 has parameter 2: bias float32[]":                  func(m *plane, _ *trainer.Config) { m.params[2].Role = trainer.Frozen },
-		"rank 1 has 3 accumulated steps, a global batch of 0, rank 0 has 1 accumulated steps, a global batch of 0": func(_ *plane, cfg *trainer.Config) { cfg.Accumulate = 3 },
-		"rank 1 has nothing more, rank 0 has order a":                                                              func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = nil },
-		"rank 1 has buckets of 1048576 and 8 bytes, rank 0 has buckets of 1048576 and 26214400 bytes":              func(_ *plane, cfg *trainer.Config) { cfg.Bucket = 8 },
+		"rank 1 has parameter 1: second.weight float32[4], but rank 0 has parameter 1: second.weight float32[1]":       func(m *plane, _ *trainer.Config) { m.params[1].Shape = []int{4} },
+		"rank 1 has parameter 0: other float32[2], but rank 0 has parameter 0: first.weight float32[2]":                func(m *plane, _ *trainer.Config) { m.params[0].Name = "other" },
+		"rank 1 has a model of 2 parameters, but rank 0 has a model of 3 parameters":                                   func(m *plane, _ *trainer.Config) { m.params = m.params[:2] },
+		"rank 1 has seed 8, but rank 0 has seed 0":                                                                     func(_ *plane, cfg *trainer.Config) { cfg.Seed = 8 },
+		"rank 1 has order b, but rank 0 has order a":                                                                   func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = []string{"order b"} },
+		"rank 1 has parameter 2: bias float32[] (frozen), but rank 0 has parameter 2: bias float32[]":                  func(m *plane, _ *trainer.Config) { m.params[2].Role = trainer.Frozen },
+		"rank 1 has 3 accumulated steps, a global batch of 0, but rank 0 has 1 accumulated steps, a global batch of 0": func(_ *plane, cfg *trainer.Config) { cfg.Accumulate = 3 },
+		"rank 1 has nothing more, but rank 0 has order a":                                                              func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = nil },
+		"rank 1 has buckets of 1048576 and 8 bytes, but rank 0 has buckets of 1048576 and 26214400 bytes":              func(_ *plane, cfg *trainer.Config) { cfg.Bucket = 8 },
 	} {
 		errs := make([]error, 3)
 		_ = local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
@@ -284,7 +284,7 @@ func TestOverlap(t *testing.T) {
 func TestModelsThatMisreport(t *testing.T) {
 	for want, around := range map[string]func(ready func(int)) error{
 		"no gradient for first.weight, bias": func(ready func(int)) error { ready(1); return nil },
-		"ready twice in a step for bias":     func(ready func(int)) error { ready(2); ready(2); return nil },
+		"parameter bias as ready twice":      func(ready func(int)) error { ready(2); ready(2); return nil },
 		"ready(3), but has 3 parameters":     func(ready func(int)) error { ready(3); return nil },
 	} {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -392,14 +392,14 @@ func TestRestoreRefuses(t *testing.T) {
 		}
 	}
 	for want, change := range map[string]func(rank int) []trainer.Tensor{
-		"the checkpoint lacks bias": func(int) []trainer.Tensor { return good()[:2] },
-		"the checkpoint has third, this model has no such parameter": func(int) []trainer.Tensor {
+		"the checkpoint is missing tensor bias": func(int) []trainer.Tensor { return good()[:2] },
+		"the checkpoint contains tensor third, but the model has no such parameter": func(int) []trainer.Tensor {
 			return append(good(), trainer.Tensor{Name: "third", Data: make([]float32, 1)})
 		},
-		"the checkpoint's bias has the shape [7], this model's []": func(int) []trainer.Tensor {
+		"tensor bias has shape [7] in the checkpoint, but shape [] in the model": func(int) []trainer.Tensor {
 			return append(good()[:2], trainer.Tensor{Name: "bias", Shape: []int{7}, Data: make([]float32, 7)})
 		},
-		"the checkpoint lacks optimizer.momentum.second.weight": func(int) []trainer.Tensor {
+		"the checkpoint is missing tensor optimizer.momentum.second.weight": func(int) []trainer.Tensor {
 			return append(good(), trainer.Tensor{Name: "optimizer.momentum.first.weight", Shape: []int{2}, Data: make([]float32, 2)})
 		},
 		"rank 1 has restored values": func(rank int) []trainer.Tensor {
@@ -442,7 +442,7 @@ func TestRestoredShapesDiffer(t *testing.T) {
 		return nil
 	}).Wait()
 	for rank, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "the ranks differ: rank 1 has restored values") {
+		if err == nil || !strings.Contains(err.Error(), "configuration mismatch between ranks: rank 1 has restored values") {
 			t.Errorf("rank %d: %v", rank, err)
 		}
 	}
@@ -460,7 +460,7 @@ func TestStateOfAnotherLength(t *testing.T) {
 		_, err = d.Save()
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "the optimizer's state momentum has 4 values, the model trains 3") {
+	if err == nil || !strings.Contains(err.Error(), "optimizer state momentum has 4 values, but the model has 3") {
 		t.Error(err)
 	}
 }
@@ -486,7 +486,7 @@ func TestRankWithFewerBatches(t *testing.T) {
 		}
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty, or set DropLast") {
+	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty on that rank or set DropLast") {
 		t.Errorf("the error is %v, want the rank and the cure", err)
 	}
 }

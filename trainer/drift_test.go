@@ -59,9 +59,9 @@ func TestRatesThatDiffer(t *testing.T) {
 		every := []int{12, 12, 11}[rank]
 		return models[rank], &optim.AdamW{LR: optim.StepDecay(0.1, every, 0.5)}
 	})
-	wantError(t, err, "at step 11 rank 2 has the learning rate 0.05, rank 0 has 0.1")
+	wantError(t, err, "learning rate mismatch at step 11: rank 2 has 0.05, but rank 0 has 0.1")
 	if !slices.Equal(valuesOf(models[2]), valuesOf(models[0])) {
-		t.Errorf("rank 2 has %v, rank 0 has %v", valuesOf(models[2]), valuesOf(models[0]))
+		t.Errorf("rank 2 has %v, but rank 0 has %v", valuesOf(models[2]), valuesOf(models[0]))
 	}
 }
 
@@ -117,9 +117,9 @@ func TestDigestFindsDrift(t *testing.T) {
 				}
 				return steps(ctx, d, 128)
 			}).Wait()
-			wantError(t, err, fmt.Sprintf("after %d updates, rank 2 and rank 0 have other values of first.weight:", c.found))
+			wantError(t, err, fmt.Sprintf("after %d updates, rank 2 and rank 0 have different values for first.weight;", c.found))
 			if role == trainer.Frozen {
-				wantError(t, err, "Role Buffer")
+				wantError(t, err, "Role to Buffer")
 			}
 		}
 	}
@@ -183,7 +183,7 @@ func TestCompare(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, err := range errs {
-		wantError(t, err, "rank 1 and rank 0 have other values of large:")
+		wantError(t, err, "rank 1 and rank 0 have different values for large;")
 	}
 }
 
@@ -211,7 +211,7 @@ func (*stateful) State() map[string]trainer.Floats {
 func TestRanksThatShare(t *testing.T) {
 	model := newPlane()
 	err := trainOn(t, 2, 3, func(int) (*plane, trainer.Optimizer) { return model, new(optim.SGD) })
-	wantError(t, err, "several ranks use one model")
+	wantError(t, err, "multiple ranks share the same model")
 
 	err = trainOn(t, 3, 3, func(rank int) (*plane, trainer.Optimizer) {
 		m := newPlane()
@@ -220,11 +220,11 @@ func TestRanksThatShare(t *testing.T) {
 		}
 		return m, new(optim.SGD)
 	})
-	wantError(t, err, "the layer of bias")
+	wantError(t, err, "layer (parameter bias)")
 
 	for _, shared := range []trainer.Optimizer{new(optim.SGD), new(optim.AdamW), &stateful{descent{0.1}}} {
 		err = trainOn(t, 2, 1, func(int) (*plane, trainer.Optimizer) { return newPlane(), shared })
-		wantError(t, err, "several ranks use one optimizer")
+		wantError(t, err, "multiple ranks share the same optimizer")
 	}
 
 	harmless := &descent{0.1}
@@ -248,7 +248,7 @@ func TestModelsThatShareAnOptimizer(t *testing.T) {
 			return errors.Join(steps(ctx, a, 1), steps(ctx, b, 1), steps(ctx, a, 1))
 		}).Wait()
 	}
-	wantError(t, both(&optim.SGD{Momentum: 0.9}), "two models use one optimizer")
+	wantError(t, both(&optim.SGD{Momentum: 0.9}), "two models cannot share a stateful optimizer")
 	if err := both(new(optim.SGD)); err != nil {
 		t.Error(err)
 	}
@@ -261,11 +261,11 @@ func TestParamsThatChangeAfterNew(t *testing.T) {
 	}{
 		"unfrozen": {func(_ context.Context, _ *local.Group, m *plane) { m.params[0].Role = trainer.Trained }, "the Role of first.weight has changed"},
 		"frozen":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Role = trainer.Frozen }, "the Role of bias has changed"},
-		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias no longer has the memory"},
-		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias no longer has the memory"},
+		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias no longer uses the memory"},
+		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias no longer uses the memory"},
 		"a new DDP": {func(ctx context.Context, g *local.Group, m *plane) {
 			trainer.New[points](ctx, g, m, new(optim.SGD), trainer.Config{KeepWeights: true})
-		}, "use only the new DDP"},
+		}, "use only the DDP from the latest"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
@@ -293,7 +293,7 @@ func TestParamsThatChangeAfterNew(t *testing.T) {
 func TestScheduleOverNoUpdates(t *testing.T) {
 	for _, schedule := range []optim.Schedule{optim.Linear(0.1, 0), optim.Cosine(0.1, 0, 0), optim.Warmup(5, 0, optim.Cosine(0.1, -5, 0))} {
 		err := trainOn(t, 2, 1, func(int) (*plane, trainer.Optimizer) { return newPlane(), &optim.SGD{LR: schedule} })
-		wantError(t, err, "a total of at least 1 update")
+		wantError(t, err, "total number of updates must be at least 1")
 	}
 }
 

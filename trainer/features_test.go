@@ -172,7 +172,7 @@ func TestUnusedIsNamed(t *testing.T) {
 		return errs[g.Rank()]
 	}).Wait()
 	for rank, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "step 0 gave no gradient for first.weight, bias") || rank == 0 && !strings.Contains(err.Error(), "rank 1") {
+		if err == nil || !strings.Contains(err.Error(), "step 0 produced no gradient for first.weight, bias") || rank == 0 && !strings.Contains(err.Error(), "rank 1") {
 			t.Errorf("rank %d: %v", rank, err)
 		}
 	}
@@ -269,7 +269,7 @@ func TestAccumulatedUse(t *testing.T) {
 			}
 			return err
 		}).Wait()
-		if err == nil || !strings.Contains(err.Error(), "failed: trainer: step 0 gave no gradient for second.weight") {
+		if err == nil || !strings.Contains(err.Error(), "failed: trainer: step 0 produced no gradient for second.weight") {
 			t.Errorf("accumulated step %d leaves out a parameter: %v", bad, err)
 		}
 	}
@@ -341,7 +341,7 @@ func TestFrozen(t *testing.T) {
 		_, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{})
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "no parameter of the model is trained") {
+	if err == nil || !strings.Contains(err.Error(), "the model has no trainable parameters") {
 		t.Errorf("all frozen: %v", err)
 	}
 }

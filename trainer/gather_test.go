@@ -30,7 +30,7 @@ func TestGather(t *testing.T) {
 		_, err := trainer.Gather(ctx, g, math.NaN())
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "Gather can't send") {
+	if err == nil || !strings.Contains(err.Error(), "Gather cannot encode") {
 		t.Errorf("Gather of a value that JSON can't encode: %v", err)
 	}
 }
@@ -69,7 +69,7 @@ func TestGatherLosesNothing(t *testing.T) {
 		struct{ Cause error }{errors.New("lost")},
 	} {
 		_, err := gatherFromSecond(t, value)
-		wantError(t, err, "the value of rank 1: JSON would lose the unexported field")
+		wantError(t, err, "the value from rank 1: unexported field")
 	}
 
 	type whole struct {

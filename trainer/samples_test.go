@@ -79,7 +79,7 @@ func TestWarnsOfSameSamples(t *testing.T) {
 			}
 			return b, nil
 		})
-		if n := strings.Count(said, "the same samples"); n != c.warnings {
+		if n := strings.Count(said, "the same sample indices"); n != c.warnings {
 			t.Errorf("%s: %d warnings, want %d: %s", c.name, n, c.warnings, said)
 		}
 	}
@@ -99,7 +99,7 @@ func TestWarnsOfSameSamplesInOwnBatches(t *testing.T) {
 	model := func() trainer.Model[ownBatch] { return ownModel{newPlane()} }
 	read := func(_ int, s batch.Step) (ownBatch, error) { return ownBatch{s}, nil }
 	for _, sharded := range []bool{false, true} {
-		if said := warningsOf(t, 2, 4, sharded, model, read); strings.Contains(said, "the same samples") == sharded {
+		if said := warningsOf(t, 2, 4, sharded, model, read); strings.Contains(said, "the same sample indices") == sharded {
 			t.Errorf("sharded %v: the log is %q", sharded, said)
 		}
 	}

@@ -56,8 +56,8 @@ func (l *tracker) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 // The mistakes that a random program can make, and the words that the error for each must contain.
 const (
 	noMistake       = ""
-	ownSchedule     = "has the learning rate"
-	sharedOptimizer = "several ranks use one optimizer"
+	ownSchedule     = "learning rate mismatch"
+	sharedOptimizer = "multiple ranks share the same optimizer"
 	frozenBuffer    = "tracker.sum: their Role is Frozen"
 )
 
@@ -203,7 +203,7 @@ func TestRanksStayEqualOrFail(t *testing.T) {
 		for rank, updates := range history {
 			for i := range min(len(updates), len(history[0])) {
 				if !maps.EqualFunc(updates[i], history[0][i], slices.Equal) {
-					t.Fatalf("seed %d, %+v: after update %d rank %d has %v, rank 0 has %v", seed, p, i, rank, updates[i], history[0][i])
+					t.Fatalf("seed %d, %+v: after update %d rank %d has %v, but rank 0 has %v", seed, p, i, rank, updates[i], history[0][i])
 				}
 			}
 			if err == nil && (len(updates) == 0 || len(updates) != len(history[0])) {
@@ -215,7 +215,7 @@ func TestRanksStayEqualOrFail(t *testing.T) {
 			outcomes[noMistake]++
 		case err != nil && p.mistake != noMistake && strings.Contains(err.Error(), p.mistake):
 			outcomes[p.mistake]++
-		case err != nil && strings.Contains(err.Error(), oneRow) && strings.Contains(err.Error(), "larger batches"):
+		case err != nil && strings.Contains(err.Error(), oneRow) && strings.Contains(err.Error(), "increase the batch size"):
 			outcomes[oneRow]++
 		default:
 			t.Fatalf("seed %d, %+v: the error is %v", seed, p, err)

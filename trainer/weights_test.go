@@ -130,14 +130,14 @@ func TestLoadRefuses(t *testing.T) {
 		tensors []trainer.Tensor
 		except  []string
 	}{
-		"the model has no third.weight":                         {append(pretrained(), trainer.Tensor{Name: "third.weight"}), nil},
-		"the tensors have bias twice":                           {append(pretrained(), all[0]), nil},
-		"the tensors lack bias.":                                {all[1:], nil},
-		"the tensors lack first.weight, second.weight, bias.":   {nil, nil},
-		"second.weight (1 values as [1 1], the model has [1])":  {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1, 1}, Data: []float32{3}}), nil},
-		"second.weight (2 values as [1], the model has [1])":    {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1}, Data: []float32{3, 3}}), nil},
-		"neither the model nor the tensors have a layer secon.": {all, []string{"secon"}},
-		"no tensor left": {all, []string{"first", "second", "bias"}},
+		"unexpected tensors: third.weight":                                  {append(pretrained(), trainer.Tensor{Name: "third.weight"}), nil},
+		"duplicate tensors: bias":                                           {append(pretrained(), all[0]), nil},
+		"missing tensors: bias.":                                            {all[1:], nil},
+		"missing tensors: first.weight, second.weight, bias.":               {nil, nil},
+		"second.weight (got 1 values with shape [1 1], expected shape [1])": {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1, 1}, Data: []float32{3}}), nil},
+		"second.weight (got 2 values with shape [1], expected shape [1])":   {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1}, Data: []float32{3, 3}}), nil},
+		"not found in the model or the tensors: secon;":                     {all, []string{"secon"}},
+		"all of them were excluded":                                         {all, []string{"first", "second", "bias"}},
 	} {
 		m := newPlane()
 		before := stage(t, m, new(optim.SGD), trainer.Config{}, 0)

@@ -239,15 +239,15 @@ func TestBatchOfOnlyPaddingIsLeftOut(t *testing.T) {
 
 func TestErrors(t *testing.T) {
 	for want, change := range map[string]func(*gomlx.Dataset){
-		`no column "idd": there are [id float32`: func(d *gomlx.Dataset) { d.Inputs = []string{"idd"} },
-		`no column "clas"`:                       func(d *gomlx.Dataset) { d.Labels = []string{"clas"} },
-		"MaskAxes needs Dataset.Mask":            func(d *gomlx.Dataset) { d.MaskAxes = 1 },
-		"has the shape [4]: use 0 to 1":          func(d *gomlx.Dataset) { d.Mask, d.MaskAxes = true, 2 },
-		"lengths: pad them with Options.Pad":     func(d *gomlx.Dataset) { d.Inputs = []string{"text"} },
-		"Epoch is nil":                           func(d *gomlx.Dataset) { d.Epoch = nil },
-		"Skip is -1":                             func(d *gomlx.Dataset) { d.Skip = -1 },
-		"need a column in Dataset.Labels":        func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
-		"no samples, or too few": func(d *gomlx.Dataset) { // only padding
+		`column "idd" not found; the available columns are [id float32`: func(d *gomlx.Dataset) { d.Inputs = []string{"idd"} },
+		`column "clas" not found`:                       func(d *gomlx.Dataset) { d.Labels = []string{"clas"} },
+		"MaskAxes requires Dataset.Mask":                func(d *gomlx.Dataset) { d.MaskAxes = 1 },
+		"with shape [4]: must be between 0 and 1":       func(d *gomlx.Dataset) { d.Mask, d.MaskAxes = true, 2 },
+		"lengths; set Options.Pad":                      func(d *gomlx.Dataset) { d.Inputs = []string{"text"} },
+		"Epoch is nil":                                  func(d *gomlx.Dataset) { d.Epoch = nil },
+		"Skip -1":                                       func(d *gomlx.Dataset) { d.Skip = -1 },
+		"require at least one column in Dataset.Labels": func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
+		"is empty or has too few": func(d *gomlx.Dataset) { // only padding
 			d.Epoch = numbered(sampler.Distributed{Order: sampler.Sequential(1), Global: 2, Rank: 1, World: 2}).Epoch
 			d.Endless, d.Mask = true, true
 		},

@@ -87,7 +87,7 @@ func TestTrainAndPredict(t *testing.T) {
 
 func TestBFloat16NeedsGPUs(t *testing.T) {
 	_, err := backend.Config{CPU: true, BFloat16: true}.Join(t.Context(), alone)
-	if err == nil || !strings.Contains(err.Error(), "BFloat16 is for GPUs") {
+	if err == nil || !strings.Contains(err.Error(), "BFloat16 requires a GPU") {
 		t.Errorf("got %v", err)
 	}
 }

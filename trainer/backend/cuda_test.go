@@ -28,7 +28,7 @@ func TestNoGPU(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestUsesNCCL$")
 	cmd.Env = append(os.Environ(), "SIM_DEVICES=0", "CUDA_VISIBLE_DEVICES=")
 	out, err := cmd.CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "no GPU for rank 0") {
+	if err == nil || !strings.Contains(string(out), "no GPU is available for rank 0") {
 		t.Errorf("the process ended with %v, and printed\n%s", err, out)
 	}
 }

@@ -137,7 +137,7 @@ func TestNoCheckpoint(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"", "newest", "step-", "step-03", "step-3/", "../step-3"} {
-		if _, err := Load(some, name, nil); err == nil || errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "use latest, best, or a name such as step-500") {
+		if _, err := Load(some, name, nil); err == nil || errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "must be latest, best, or a name such as step-500") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
@@ -714,14 +714,14 @@ func TestSaveErrors(t *testing.T) {
 	}{
 		{"negative step", "step -1", dir, -1, 0, one, nil},
 		{"negative keep", "keep -1", dir, 0, -1, one, nil},
-		{"a state that is no JSON", "the state of step 4", dir, 4, 0, one, math.NaN()},
-		{"another number of values", `tensor "a" has the shape [2], which is 2 values, but has 1 values`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{2}, Data: []float32{1}}}, nil},
+		{"a state that is no JSON", "the state for step 4", dir, 4, 0, one, math.NaN()},
+		{"another number of values", `tensor "a" has shape [2], which requires 2 values, but its data has 1 values`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{2}, Data: []float32{1}}}, nil},
 		{"impossible shape", `invalid shape [-1]`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{-1}}}, nil},
 		{"overflowing shape", `invalid shape`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{math.MaxInt, math.MaxInt}}}, nil},
-		{"a name twice", `two tensors are named "a"`, dir, 4, 0, slices.Concat(one, one), nil},
-		{"no name", `a tensor is named ""`, dir, 4, 0, []trainer.Tensor{{Data: []float32{1}}}, nil},
-		{"not UTF-8", `a tensor is named "\xff"`, dir, 4, 0, []trainer.Tensor{{Name: "\xff", Data: []float32{1}}}, nil},
-		{"the metadata's name", `two tensors are named "__metadata__"`, dir, 4, 0, []trainer.Tensor{{Name: metadata, Data: []float32{1}}}, nil},
+		{"a name twice", `duplicate tensor name "a"`, dir, 4, 0, slices.Concat(one, one), nil},
+		{"no name", `invalid tensor name ""`, dir, 4, 0, []trainer.Tensor{{Data: []float32{1}}}, nil},
+		{"not UTF-8", `invalid tensor name "\xff"`, dir, 4, 0, []trainer.Tensor{{Name: "\xff", Data: []float32{1}}}, nil},
+		{"the metadata's name", `duplicate tensor name "__metadata__"`, dir, 4, 0, []trainer.Tensor{{Name: metadata, Data: []float32{1}}}, nil},
 		{"a file for a directory", file, file, 4, 0, one, nil},
 		{"below a file", file, filepath.Join(file, "below"), 4, 0, one, nil},
 	} {
@@ -760,19 +760,19 @@ func TestLoadErrors(t *testing.T) {
 		{"latest is empty", write("latest", ""), "latest", `contains ""`},
 		{"latest names no checkpoint", write("latest", "../step-2"), "latest", `contains "../step-2"`},
 		{"latest names a step in another way", write("latest", "step-02\n"), "latest", `contains "step-02\n"`},
-		{"latest is long", write("latest", strings.Repeat("x", 100)), "latest", "longer than 64 bytes"},
-		{"latest names what is missing", write("latest", "step-3\n"), "latest", "names step-3, which is missing; to use an undamaged checkpoint, write its name into "},
+		{"latest is long", write("latest", strings.Repeat("x", 100)), "latest", "size limit of 64 bytes"},
+		{"latest names what is missing", write("latest", "step-3\n"), "latest", "refers to checkpoint step-3, which is missing; to fall back to a valid checkpoint, write one of these names to the file "},
 		{"no state", remove(state), state, "no such file"},
 		{"no model", remove(model), model, "no such file"},
 		{"state cut short", write(state, `{"format": 1, "st`), state, "unexpected end"},
-		{"newer state", write(state, `{"format": 2, "step": 2, "more": 1}`), state, "has format 2, but this version of shardfeed reads only 1 to 1"},
-		{"state with a name twice", write(state, `{"format": 1, "step": 3, "step": 2, "state": {}}`), state, `an object has the name "step" twice`},
-		{"state with a name twice within", write(state, `{"format": 1, "step": 2, "state": {"Epoch": 1, "Epoch": 2}}`), state, `an object has the name "Epoch" twice`},
+		{"newer state", write(state, `{"format": 2, "step": 2, "more": 1}`), state, "has format version 2, but this version of shardfeed supports only versions 1 to 1"},
+		{"state with a name twice", write(state, `{"format": 1, "step": 3, "step": 2, "state": {}}`), state, `duplicate key "step" in JSON object`},
+		{"state with a name twice within", write(state, `{"format": 1, "step": 2, "state": {"Epoch": 1, "Epoch": 2}}`), state, `duplicate key "Epoch" in JSON object`},
 		{"state with more behind it", write(state, `{"format": 1, "step": 2, "state": {}}{}`), state, "after top-level value"},
 		{"state with a metric that is no number", write(state, `{"format": 1, "step": 2, "metric": "0.5", "state": {}}`), state, "metric"},
 		{"state with a metric beyond all numbers", write(state, `{"format": 1, "step": 2, "metric": 1e999, "state": {}}`), state, "metric"},
-		{"state of something else", write(state, `{}`), state, "format 0"},
-		{"state of another step", write(state, `{"format": 1, "step": 3, "state": {}}`), state, "is for step 3"},
+		{"state of something else", write(state, `{}`), state, "format version 0"},
+		{"state of another step", write(state, `{"format": 1, "step": 3, "state": {}}`), state, "was saved at step 3"},
 		{"state of another program", write(state, `{"format": 1, "step": 2, "state": {"Epoch": 1, "Shape": 2}}`), state, `unknown field "Shape"`},
 		{"state of another type", write(state, `{"format": 1, "step": 2, "state": {"Epoch": "one"}}`), state, "cannot unmarshal"},
 		{"model is empty", write(model, ""), model, "0 bytes"},

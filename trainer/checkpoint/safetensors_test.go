@@ -153,19 +153,19 @@ func TestLostValues(t *testing.T) {
 		value     uint64
 		want      string // of the error; "" if there is none
 	}{
-		{"2^24+1", "I64", 1<<24 + 1, "type I64 and the value 16777217, which float32 can't represent"},
-		{"-(2^24+1)", "I64", ^uint64(1 << 24), "the value -16777217"},
+		{"2^24+1", "I64", 1<<24 + 1, "I64 value 16777217 cannot be represented as float32"},
+		{"-(2^24+1)", "I64", ^uint64(1 << 24), " value -16777217"},
 		{"2^24+2", "I64", 1<<24 + 2, ""},
-		{"the largest", "I64", math.MaxInt64, "the value 9223372036854775807"},
-		{"the largest without a sign", "U64", math.MaxUint64, "the value 18446744073709551615"},
+		{"the largest", "I64", math.MaxInt64, " value 9223372036854775807"},
+		{"the largest without a sign", "U64", math.MaxUint64, " value 18446744073709551615"},
 		{"beyond an int64", "U64", 1<<63 + 1<<40, ""},
-		{"2^53+1, which is no float64", "I64", 1<<53 + 1, "the value 9007199254740993"},
+		{"2^53+1, which is no float64", "I64", 1<<53 + 1, " value 9007199254740993"},
 		{"minus one", "I64", math.MaxUint64, ""},
-		{"2^24+1 in 32 bits", "I32", 1<<24 + 1, "the value 16777217"},
-		{"2^32-1", "U32", math.MaxUint32, "the value 4294967295"},
-		{"a tenth", "F64", math.Float64bits(0.1), "type F64 and the value 0.1"},
-		{"beyond all float32", "F64", math.Float64bits(1e39), "the value 1e+39"},
-		{"below all float32", "F64", math.Float64bits(1e-50), "the value 1e-50"},
+		{"2^24+1 in 32 bits", "I32", 1<<24 + 1, " value 16777217"},
+		{"2^32-1", "U32", math.MaxUint32, " value 4294967295"},
+		{"a tenth", "F64", math.Float64bits(0.1), "F64 value 0.1"},
+		{"beyond all float32", "F64", math.Float64bits(1e39), " value 1e+39"},
+		{"below all float32", "F64", math.Float64bits(1e-50), " value 1e-50"},
 		{"a half", "F64", math.Float64bits(0.5), ""},
 		{"not a number", "F64", math.Float64bits(math.NaN()), ""},
 	} {
@@ -197,20 +197,20 @@ var malformed = []struct {
 }{
 	{"empty", "0 bytes", nil},
 	{"shorter than the length", "7 bytes", []byte("1234567")},
-	{"header longer than the file", "a length of 3 bytes", append(binary.LittleEndian.AppendUint64(nil, 3), "{}"...)},
-	{"header of more than a file can have", "a length of 18446744073709551615 bytes", binary.LittleEndian.AppendUint64(nil, math.MaxUint64)},
+	{"header longer than the file", "header length 3 exceeds", append(binary.LittleEndian.AppendUint64(nil, 3), "{}"...)},
+	{"header of more than a file can have", "header length 18446744073709551615 exceeds", binary.LittleEndian.AppendUint64(nil, math.MaxUint64)},
 	{"no header", "truncated", file("", "")},
 	{"header of another type", "not a JSON object", file("[]", "")},
 	{"header that says nothing", "not a JSON object", file("null", "")},
 	{"header cut short", "malformed", file(`{"a":`, "")},
 	{"two headers", "malformed", file(`{}{}`, "")},
-	{"bytes of no tensor", "end at byte 0, but the file has 4", file(`{}`, four)},
+	{"bytes of no tensor", "data ends at byte 0, but the file has 4", file(`{}`, four)},
 	{"tensor of another type", `tensor "a": malformed`, file(`{"a":1}`, "")},
 	{"tensor with more fields", `unknown field "strides"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4],"strides":[1]}}`, four)},
 	{"tensor without a shape", "expected a list", file(`{"a":{"dtype":"F32","shape":null,"data_offsets":[0,4]}}`, four)},
 	{"tensor without offsets", "offsets []", file(`{"a":{"dtype":"F32","shape":[1]}}`, "")},
 	{"tensor with three offsets", "offsets [0 4 8]", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4,8]}}`, four)},
-	{"another type", `the unsupported type "F8_E4M3": save it as one of BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8`, file(`{"a":{"dtype":"F8_E4M3","shape":[4],"data_offsets":[0,4]}}`, four)},
+	{"another type", `unsupported type "F8_E4M3"; save it as one of BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8`, file(`{"a":{"dtype":"F8_E4M3","shape":[4],"data_offsets":[0,4]}}`, four)},
 	{"no type", `type ""`, file(`{"a":{"shape":[1],"data_offsets":[0,4]}}`, four)},
 	{"shape above the bytes", "and shape [2] ends at byte 4, expected 8", file(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,4]}}`, four)},
 	{"shape below the bytes", "and shape [0] ends at byte 4, expected 0", file(`{"a":{"dtype":"F32","shape":[0],"data_offsets":[0,4]}}`, four)},
@@ -221,16 +221,16 @@ var malformed = []struct {
 	{"overlap", `tensor "b" starts at byte 0, expected 4`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"b":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
 	{"backwards", "ends at byte 0, expected 8", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[4,0]}}`, four)},
 	{"before the start", "starts at byte -4", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[-4,0]}}`, "")},
-	{"cut short", "it is truncated", file(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, four)},
-	{"huge and cut short", "it is truncated", file(`{"a":{"dtype":"F32","shape":[1000000000000],"data_offsets":[0,4000000000000]}}`, four)},
+	{"cut short", "the file is truncated", file(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, four)},
+	{"huge and cut short", "the file is truncated", file(`{"a":{"dtype":"F32","shape":[1000000000000],"data_offsets":[0,4000000000000]}}`, four)},
 	{"longer elements than the bytes", "of type F64 and shape [1] ends at byte 4, expected 8", file(`{"a":{"dtype":"F64","shape":[1],"data_offsets":[0,4]}}`, four)},
 	{"a name twice", `an object has the name "a" twice`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
 	{"a name twice, once escaped", `an object has the name "a" twice`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"\u0061":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
 	{"a field twice", `an object has the name "dtype" twice`, file(`{"a":{"dtype":"F16","dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
 	{"metadata twice", `an object has the name "__metadata__" twice`, file(`{"__metadata__":{},"__metadata__":{}}`, "")},
 	{"nested without end", "exceeded max depth", file(`{"a":{"shape":`+strings.Repeat("[", 1<<20), "")},
-	{"rest", "end at byte 4, but the file has 8", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, eight)},
-	{"one name with and without module.", `two tensors are named "a"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"module.a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
+	{"rest", "data ends at byte 4, but the file has 8", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, eight)},
+	{"one name with and without module.", `duplicate tensor name "a"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"module.a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
 }
 
 func TestMalformed(t *testing.T) {
@@ -250,7 +250,7 @@ func TestHeaderMemory(t *testing.T) {
 	data := file(`{`+nothing.String()+`"last":{}}`, "")
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" has the shape []`) {
+	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" has shape []`) {
 		t.Errorf("a million tensors of nothing: %v", err)
 	}
 	runtime.ReadMemStats(&after)

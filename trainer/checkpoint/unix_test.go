@@ -146,7 +146,7 @@ func TestLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.Chmod(dir, 0o777)
-	if err := Lock(dir); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), dir+" cannot be written") {
+	if err := Lock(dir); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), dir+" is not writable") {
 		t.Errorf("a read-only directory: %v", err)
 	}
 }

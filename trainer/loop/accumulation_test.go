@@ -46,7 +46,7 @@ func TestRefusesTwoAccumulations(t *testing.T) {
 		r.Data, r.Order = newPipeline(t, r.Data, pipeline.Config{BatchSize: 2, Accumulation: 3}), sampler.Distributed{}
 		r.DDP.Accumulate = 2
 	})
-	if err == nil || !strings.Contains(err.Error(), "leave out DDP.Accumulate") {
+	if err == nil || !strings.Contains(err.Error(), "omit DDP.Accumulate") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -76,7 +76,7 @@ func TestReadWithoutABatch(t *testing.T) {
 		func(_ int, r *loop.Run) { r.Test = none },
 	} {
 		_, err := train(t.Context(), 1, change)
-		if err == nil || !strings.Contains(err.Error(), "step 0: loop: Read returned no batch") {
+		if err == nil || !strings.Contains(err.Error(), "step 0: loop: Data.Read returned a nil batch") {
 			t.Error(err)
 		}
 	}

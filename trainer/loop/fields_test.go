@@ -88,7 +88,7 @@ func TestConflicts(t *testing.T) {
 	for want, change := range map[string]func(*loop.Run){
 		"Rank 0 and World 4, but this is rank 0 of 1": func(r *loop.Run) { r.Order.World = 4 },
 		"Rank 1 and World 0, but this is rank 0 of 1": func(r *loop.Run) { r.Order.Rank = 1; pipe(r) },
-		"Run.Order differs":                           func(r *loop.Run) { r.Order.Data = "other"; pipe(r) },
+		"Run.Order does not match":                    func(r *loop.Run) { r.Order.Data = "other"; pipe(r) },
 		"Run.Best is incomplete":                      func(r *loop.Run) { r.Best.Name = "f1" },
 		"set Run.Test":                                func(r *loop.Run) { r.Best, r.Test = loop.Loss, nil },
 	} {

@@ -321,14 +321,14 @@ func TestErrors(t *testing.T) {
 		want   string
 		change func(rank int, r *loop.Run)
 	}{
-		{"set Run.Data, Run.Model and Run.Optimizer", func(_ int, r *loop.Run) { r.Model = nil }},
-		{"Run.Epochs is 0", func(_ int, r *loop.Run) { r.Epochs = 0 }},
+		{"Run.Data, Run.Model and Run.Optimizer must all be set", func(_ int, r *loop.Run) { r.Model = nil }},
+		{"invalid Run.Epochs 0", func(_ int, r *loop.Run) { r.Epochs = 0 }},
 		{"Run.Order.Global is 0", func(_ int, r *loop.Run) { r.Order.Global = 0 }},
 		{"Global", func(_ int, r *loop.Run) { r.Order.Global = 1 }}, // fewer than ranks
-		{"set Run.Resume to continue", func(_ int, r *loop.Run) { r.Checkpoint = dir }},
+		{"set Run.Resume to resume", func(_ int, r *loop.Run) { r.Checkpoint = dir }},
 		{"Run.Checkpoint: can't write to the URL s3://b/run", func(_ int, r *loop.Run) { r.Checkpoint = "s3://b/run" }},
 		{"seed 5, now 6", func(_ int, r *loop.Run) { r.Checkpoint, r.Resume, r.Order.Seed = dir, true, 6 }},
-		{"the ranks differ: rank 1 has no checkpoint, rank 0 has a checkpoint after update 11", func(rank int, r *loop.Run) {
+		{"configuration mismatch between ranks: rank 1 has no checkpoint, but rank 0 has a checkpoint after update 11", func(rank int, r *loop.Run) {
 			r.Checkpoint, r.Resume = []string{dir, ""}[rank], true
 		}},
 		{"epoch 0, step 3: disk full", func(rank int, r *loop.Run) {

@@ -83,7 +83,7 @@ func TestBest(t *testing.T) {
 			warned := scripted(t, dir, 2, c.best, c.scores[:2]...) + scripted(t, dir, 3, c.best, c.scores[2])
 			wantBest(t, dir, 2, c.want)
 			unranked := map[string]int{"not finite": 2, "no classes": 1}[name]
-			if strings.Count(warned, "\n") != unranked || strings.Count(warned, "can't be the best") != unranked {
+			if strings.Count(warned, "\n") != unranked || strings.Count(warned, "cannot be selected as the best") != unranked {
 				t.Errorf("want %d warnings, got %q", unranked, warned)
 			}
 		})

@@ -50,8 +50,8 @@ func TestPipelines(t *testing.T) {
 func TestPipelineMistakes(t *testing.T) {
 	for want, cfg := range map[string]pipeline.Config{
 		"rank 0 of 2, but this is rank 0 of 1": {GlobalBatch: global, Seed: 5, World: 2},
-		"Run.Test drops its last step":         {GlobalBatch: global, Seed: 5, DropLast: true},
-		"Run.Order differs":                    {GlobalBatch: global, Seed: 6},
+		"Run.Test drops its last batch":        {GlobalBatch: global, Seed: 5, DropLast: true},
+		"Run.Order does not match":             {GlobalBatch: global, Seed: 6},
 		"Run.Test drops samples":               {GlobalBatch: global, Seed: 5, Tail: sampler.Drop},
 	} {
 		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Data, r.Test = newPipeline(t, r.Data, cfg), newPipeline(t, r.Test, cfg) })

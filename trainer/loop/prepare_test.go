@@ -33,17 +33,17 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 		change func(rank int, r *loop.Run)
 	}{
 		{"Run.Data has no samples", func(_ int, r *loop.Run) { r.Data = points(0) }},
-		{"the order has no samples", func(_ int, r *loop.Run) { r.Order.Order = sampler.Sequential(0) }},
-		{"the Tail Drop leaves none", func(_ int, r *loop.Run) { r.Data, r.Order.Tail = points(1), sampler.Drop }},
-		{"DropLast omits all 7 samples", func(_ int, r *loop.Run) { r.Data, r.DropLast = points(7), true }},
-		{"DropLast omits all 9 samples", func(rank int, r *loop.Run) { r.Data = stream(rank, 9, true) }},
-		{"trained on no rows", func(_ int, r *loop.Run) { r.Data = onlyIn(never) }},
+		{"the sampling order is empty", func(_ int, r *loop.Run) { r.Order.Order = sampler.Sequential(0) }},
+		{"sampler.Drop discards all", func(_ int, r *loop.Run) { r.Data, r.Order.Tail = points(1), sampler.Drop }},
+		{"DropLast discards all 7 samples", func(_ int, r *loop.Run) { r.Data, r.DropLast = points(7), true }},
+		{"DropLast discards all 9 samples", func(rank int, r *loop.Run) { r.Data = stream(rank, 9, true) }},
+		{"no rows were used for training", func(_ int, r *loop.Run) { r.Data = onlyIn(never) }},
 		{"Run.Test has no samples", func(_ int, r *loop.Run) { r.Test = points(0) }},
-		{"no rows to score", func(_ int, r *loop.Run) { r.Test = onlyIn(never) }},
-		{"Run.Test drops its last step", func(rank int, r *loop.Run) { r.Test = stream(rank, 27, true) }},
+		{"no rows to evaluate", func(_ int, r *loop.Run) { r.Test = onlyIn(never) }},
+		{"Run.Test drops its last batch", func(rank int, r *loop.Run) { r.Test = stream(rank, 27, true) }},
 		{"set the pipeline's Config.DropLast", func(rank int, r *loop.Run) { r.Data, r.DropLast = stream(rank, 27, false), true }},
-		{"rank 1 has DropLast true, rank 0 has DropLast false", func(rank int, r *loop.Run) { r.DropLast = rank == 1 }},
-		{"rank 1 has DropLast true, rank 0 has DropLast false", func(rank int, r *loop.Run) {
+		{"rank 1 has DropLast true, but rank 0 has DropLast false", func(rank int, r *loop.Run) { r.DropLast = rank == 1 }},
+		{"rank 1 has DropLast true, but rank 0 has DropLast false", func(rank int, r *loop.Run) {
 			r.Data = newPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5, Tail: sampler.Uneven, DropLast: rank == 1, Rank: rank, World: 2})
 		}},
 		{"rank 1 has Run.Epochs and Run.MaxUpdates for 5 updates", func(rank int, r *loop.Run) { r.MaxUpdates = 5 * rank }},

@@ -57,7 +57,7 @@ func TestDriftIsNeverSaved(t *testing.T) {
 					}
 				}
 			})
-			if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("drifted apart: after %d updates", c.after)) {
+			if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("diverged across ranks: after %d updates", c.after)) {
 				t.Errorf("error %v", err)
 			}
 			wantSteps(t, dir, c.saved...)

@@ -335,15 +335,15 @@ func TestBadBatches(t *testing.T) {
 	half := batch.Values("image", make([]uint16, 12), 6)
 	half.Type = batch.Float16
 	for want, columns := range map[string][]batch.Column{
-		"row 1 has the label 3, but the model has 3 classes: labels must be 0 to 2": {values, batch.Values("label", []uint16{2, 3})},
-		"row 0 has the label -1":                     {values, batch.Values("label", []int32{-1, 0})},
-		"fc1 takes rows of 6 values, got rows of 7":  {batch.Values("image", make([]float32, 14), 7), labels},
-		"column image float16[6] can't be the image": {half, labels},
+		"row 1 has label 3, but the model has 3 classes; labels must be between 0 and 2": {values, batch.Values("label", []uint16{2, 3})},
+		"row 0 has label -1":                            {values, batch.Values("label", []int32{-1, 0})},
+		"fc1 expects 6 input values per row, but got 7": {batch.Values("image", make([]float32, 14), 7), labels},
+		"invalid input column image float16[6]":         {half, labels},
 		`no column "image", only [label int8]; rename one of these columns to "image", or select one with the Image field of an nn.Classifier`:       {labels},
 		`no column "label", only [image float32[6]]; rename one of these columns to "label", or select one with the Label field of an nn.Classifier`: {values},
-		"column image uint8[-1] can't be the image": {batch.Ragged("image", make([][]uint8, 2)), labels},
-		"column label float32 can't be the label":   {values, batch.Values("label", make([]float32, 2))},
-		"column label int64[1] can't be the label":  {values, batch.Values("label", make([]int64, 2), 1)},
+		"invalid input column image uint8[-1]": {batch.Ragged("image", make([][]uint8, 2)), labels},
+		"invalid label column label float32":   {values, batch.Values("label", make([]float32, 2))},
+		"invalid label column label int64[1]":  {values, batch.Values("label", make([]int64, 2), 1)},
 	} {
 		b, err := batch.From(step, columns...)
 		if err != nil {

@@ -51,12 +51,12 @@ func TestSyncBatchNormInsideLayers(t *testing.T) {
 		"hidden deep": func(bn *BatchNorm, _ *local.Group) Layer { return &Residual{Main: []Layer{hiding{naming{bn}}}} },
 	} {
 		_, err := trainSplit(t, []int{0, 4, 9}, []int{5}, with(wrap))
-		wantError(t, name, err, "can't reach the statistics bn.running_mean")
+		wantError(t, name, err, "cannot find the BatchNorm that owns buffer bn.running_mean")
 
 		net := with(wrap)(new(local.Group)).(*Classifier).Net
 		allocate(paramsOf(net))
 		_, err = net[0].Forward(&Pass{Train: true}, Matrix{2, 5, noise(0, 10)})
-		wantError(t, name+" in another model", err, "can't reach the statistics bn.running_mean")
+		wantError(t, name+" in another model", err, "cannot find the BatchNorm that owns buffer bn.running_mean")
 	}
 }
 
@@ -85,11 +85,11 @@ func TestLayerUsedTwice(t *testing.T) {
 		net  []Layer
 		want string
 	}{
-		"flat":       {[]Layer{relu, fc, relu}, "layer ReLU is used twice"},
-		"nested":     {[]Layer{relu, &Residual{Main: []Layer{fc, relu}}}, "layer ReLU is used twice"},
-		"hidden":     {[]Layer{hiding{relu}, fc, hiding{relu}}, "layer ReLU is used twice"},
-		"weights":    {[]Layer{fc, fc}, "layer fc is used twice"},
-		"own":        {[]Layer{own, fc, own}, "layer *nn.hiding is used twice"},
+		"flat":       {[]Layer{relu, fc, relu}, "layer ReLU: the same layer instance is used twice"},
+		"nested":     {[]Layer{relu, &Residual{Main: []Layer{fc, relu}}}, "layer ReLU: the same layer instance is used twice"},
+		"hidden":     {[]Layer{hiding{relu}, fc, hiding{relu}}, "layer ReLU: the same layer instance is used twice"},
+		"weights":    {[]Layer{fc, fc}, "layer fc: the same layer instance is used twice"},
+		"own":        {[]Layer{own, fc, own}, "layer *nn.hiding: the same layer instance is used twice"},
 		"parameters": {[]Layer{fc, &twin}, "parameter fc.weight is used twice"},
 		"no state":   {[]Layer{identity{}, new(identity), fc, identity{}, new(identity)}, ""},
 	} {
@@ -123,16 +123,16 @@ func TestShapes(t *testing.T) {
 		"norm of each value":     {[]Layer{&BatchNorm{Channels: 48}}, []int{4, 4, 3}, ""},
 		"norm of gray":           {[]Layer{&BatchNorm{Channels: 1}}, []int{4, 4}, ""},
 		"norm of a series":       {[]Layer{&BatchNorm{Channels: 3}}, []int{3, 8}, ""},
-		"norm, fewer channels":   {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 2}}, []int{16}, "takes 2 channels, got the shape [4 4 4]"},
-		"norm, more channels":    {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 16}}, []int{16}, "takes 16 channels"},
+		"norm, fewer channels":   {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 2}}, []int{16}, "expects 2 channels, but got shape [4 4 4]"},
+		"norm, more channels":    {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 16}}, []int{16}, "expects 16 channels"},
 		"pool":                   {[]Layer{&MaxPool2D{Height: 4, Width: 4, Size: 2}}, []int{4, 4, 3}, planar},
 		"pool of smaller images": {[]Layer{conv(1, 4, 4), &MaxPool2D{Height: 2, Width: 2, Size: 2}}, []int{16}, "got [4 4 4]"},
 		"pool, much padding":     {[]Layer{&MaxPool2D{Height: 4, Width: 4, Size: 2, Padding: 2}}, []int{16}, "at most half"},
 		"mean":                   {[]Layer{&GlobalAvgPool{Height: 4, Width: 4}}, []int{4, 4, 3}, planar},
-		"mean without a size":    {[]Layer{new(GlobalAvgPool)}, []int{16}, "1 or more"},
+		"mean without a size":    {[]Layer{new(GlobalAvgPool)}, []int{16}, "at least 1"},
 		"conv after conv":        {[]Layer{conv(1, 4, 4), conv(4, 2, 8)}, []int{16}, "got [4 4 4]"},
 		"conv after linear":      {[]Layer{&Linear{In: 3, Out: 16}, conv(4, 2, 2)}, []int{3}, ""},
-		"residual":               {[]Layer{&Residual{Main: []Layer{conv(3, 2, 2)}}}, []int{3, 2, 2}, "Main gives the shape [4 2 2], Shortcut [3 2 2]"},
+		"residual":               {[]Layer{&Residual{Main: []Layer{conv(3, 2, 2)}}}, []int{3, 2, 2}, "Main ([4 2 2]) and Shortcut ([3 2 2]) do not match"},
 		"after a residual":       {[]Layer{&Residual{Main: []Layer{conv(4, 2, 2)}}, conv(2, 4, 2)}, []int{16}, "got [4 2 2]"},
 	} {
 		wantError(t, name, firstStep(t, c.net, c.shape...), c.want)
@@ -238,7 +238,7 @@ func TestReLUTwiceInAnotherModel(t *testing.T) {
 	if err := errors.Join(passes(1, 2), passes(2, 1), passes(1, 1)); err != nil {
 		t.Error(err)
 	}
-	wantError(t, "two uses", passes(2, 2), "ReLU is used twice")
+	wantError(t, "two uses", passes(2, 2), "ReLU: the same layer instance is used twice")
 }
 
 // both runs two layers in a row, without a Sequential.

@@ -57,21 +57,21 @@ func TestChannelsOfFeatures(t *testing.T) {
 		return &Conv2D{Name: "conv", In: in, Out: 4, Height: side, Width: side, Kernel: 1}
 	}
 	head := func() Layer { return &Linear{Name: "fc", In: 16, Out: 4} }
-	const wrong = "layer bn takes 4 channels, but its rows have 16"
+	const wrong = "layer bn expects 4 channels, but its input has 16"
 	for name, c := range map[string]struct {
 		rest []Layer // after 16 features
 		want string
 	}{
 		"right":            {[]Layer{norm(16), head()}, ""},
 		"too few":          {[]Layer{norm(4), new(ReLU), head()}, wrong},
-		"one":              {[]Layer{norm(1), head()}, "layer bn takes 1 channels"},
-		"too many":         {[]Layer{norm(32), head()}, "layer bn takes rows of 32"},
+		"one":              {[]Layer{norm(1), head()}, "layer bn expects 1 channels"},
+		"too many":         {[]Layer{norm(32), head()}, "layer bn expects 32 channels"},
 		"after others":     {[]Layer{new(ReLU), &Dropout{}, norm(4), head()}, wrong},
 		"last":             {[]Layer{norm(4)}, wrong},
 		"in a shortcut":    {[]Layer{&Residual{Shortcut: []Layer{norm(4)}}, head()}, wrong},
 		"after a mean":     {[]Layer{&GlobalAvgPool{Height: 1, Width: 1}, norm(4), head()}, wrong},
 		"a generator":      {[]Layer{norm(4), new(ReLU), conv(4, 2), head()}, ""},
-		"a bad generator":  {[]Layer{norm(2), conv(4, 2)}, "layer bn takes 2 channels, but its rows have 4"},
+		"a bad generator":  {[]Layer{norm(2), conv(4, 2)}, "layer bn expects 2 channels, but its input has 4"},
 		"an own unflatten": {[]Layer{identity{}, norm(4), head()}, ""},
 	} {
 		wantError(t, name, firstStep(t, append(MLP(3, 16), c.rest...), 3), c.want)

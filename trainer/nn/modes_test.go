@@ -281,7 +281,7 @@ func TestFailedExchange(t *testing.T) {
 	left := 9
 	c := model(t, SyncBatchNorm(CNN(1, 16, 16, 3), broken{left: &left, bring: []byte("what?")}))
 	_, err := c.Step(t.Context(), examples(5, 256, 3).batch(), 1, func(int) {})
-	if want := "layer bn1: rank 1 sent 5 bytes of statistics, expected 200"; err == nil || !strings.Contains(err.Error(), want) {
+	if want := "layer bn1: rank 1 sent 5 bytes of batch statistics, expected 200"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
 	}
 }

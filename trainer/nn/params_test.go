@@ -189,8 +189,8 @@ func TestModelsThatCannotRun(t *testing.T) {
 	}{
 		"no values":        {MLP(5, 4), good, "trainer.New or trainer.Load"},
 		"a new head":       {append(ready(), &Linear{Name: "head", In: 4, Out: 4}), good, "head.weight"},
-		"nil":              {append(ready(), nil), good, "is nil"},
-		"a nil pointer":    {append(ready(), &Residual{Shortcut: []Layer{(*Linear)(nil)}}), good, "is nil"},
+		"nil":              {append(ready(), nil), good, "contains a nil layer"},
+		"a nil pointer":    {append(ready(), &Residual{Shortcut: []Layer{(*Linear)(nil)}}), good, "contains a nil layer"},
 		"values on a GPU":  {onGPU, good, "gpu.Classifier"},
 		"a batch on a GPU": {ready(), &batch.Batch{Step: good.Step, Layout: good.Layout, Addr: 64}, "gpu.Classifier"},
 		"a released batch": {ready(), released, "released"},
@@ -202,9 +202,9 @@ func TestModelsThatCannotRun(t *testing.T) {
 	}
 	wantError(t, "Init on a GPU", (&Classifier{Net: onGPU}).Init(1), "gpu.Classifier")
 	for want, net := range map[string][]Layer{
-		"is nil":          SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
-		"no parameter":    nil,
-		"In is 4, Out -1": append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
+		"contains a nil layer": SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
+		"no parameter":         nil,
+		"In (4) and Out (-1)":  append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
 	} {
 		_, err := stage(t, &Classifier{Net: net}, trainer.Config{})
 		wantError(t, "a run", err, want)

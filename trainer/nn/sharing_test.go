@@ -42,7 +42,7 @@ func runOnce(ctx context.Context, c *Classifier, train bool) (err error) {
 
 // A second pass starts while the first has run the shared layer, but hasn't ended.
 func TestSharedLayers(t *testing.T) {
-	const shared = "is shared with another model"
+	const shared = "is already in use by another model"
 	for name, c := range map[string]struct {
 		layer          Layer // nil means that the whole model is shared
 		trains, second bool  // whether the first and the second pass train
@@ -57,7 +57,7 @@ func TestSharedLayers(t *testing.T) {
 		"constants":                 {&constants{table: []float32{1}}, true, true, false, ""},
 		"two evaluations":           {new(ReLU), false, false, true, ""},
 		"training after evaluation": {new(ReLU), false, true, true, ""},
-		"one model, two steps":      {nil, true, true, false, "two goroutines train"},
+		"one model, two steps":      {nil, true, true, false, "two goroutines are training"},
 		"one model evaluates, too":  {nil, true, false, true, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -479,37 +479,37 @@ func TestState(t *testing.T) {
 func TestUpdateErrors(t *testing.T) {
 	nan, inf := math.NaN(), math.Inf(1)
 	for want, spoil := range map[string]func(*SGD, *update){
-		"5 values and 4 gradients":                         func(_ *SGD, u *update) { u.Grad = u.Grad[:4] },
-		`5 values of "momentum", the model 4`:              func(_ *SGD, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
-		"Scale is NaN":                                     func(_ *SGD, u *update) { u.Scale = nan },
-		"Scale is -Inf":                                    func(_ *SGD, u *update) { u.Scale = -inf },
-		"Scale is 1e+39":                                   func(_ *SGD, u *update) { u.Scale = 1e39 },
-		"the range of p1 is 3 to 6: it must be between 3":  func(_ *SGD, u *update) { u.Params[1].To = 6 },
-		"the range of p1 is 2 to 5: it must be between 3":  func(_ *SGD, u *update) { u.Params[1].From = 2 },
-		"the range of p1 is 5 to 4: it must be between 3":  func(_ *SGD, u *update) { u.Params[1].From, u.Params[1].To = 5, 4 },
-		"the range of p0 is -1 to 3: it must be between 0": func(_ *SGD, u *update) { u.Params[0].From = -1 },
-		"the learning rate of step 1 is NaN":               func(o *SGD, _ *update) { o.LR = Constant(nan) },
-		"the learning rate of step 1 is +Inf":              func(o *SGD, _ *update) { o.LR = Constant(inf) },
-		"the learning rate of step 1 is -0.1":              func(o *SGD, _ *update) { o.LR = Constant(-0.1) },
-		"Momentum is -0.5":                                 func(o *SGD, _ *update) { o.Momentum = -0.5 },
-		"Nesterov is set, but Momentum is 0":               func(o *SGD, _ *update) { o.Momentum, o.Nesterov = 0, true },
-		"WeightDecay is -1":                                func(o *SGD, _ *update) { o.WeightDecay = -1 },
-		"Clip.Norm is NaN":                                 func(o *SGD, _ *update) { o.Clip.Norm = nan },
-		"Clip.Value is -2":                                 func(o *SGD, _ *update) { o.Clip.Value = -2 },
-		"the gradient of p1 is not finite":                 func(_ *SGD, u *update) { u.Grad[4] = float32(nan) },
-		"the gradient of p0 is not finite":                 func(_ *SGD, u *update) { u.Grad[2], u.Grad[4] = float32(-inf), float32(nan) },
+		"values (5) does not match the number of gradients (4)": func(_ *SGD, u *update) { u.Grad = u.Grad[:4] },
+		`5 values for "momentum", but this model requires 4`:    func(_ *SGD, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
+		"invalid Scale NaN":                               func(_ *SGD, u *update) { u.Scale = nan },
+		"invalid Scale -Inf":                              func(_ *SGD, u *update) { u.Scale = -inf },
+		"invalid Scale 1e+39":                             func(_ *SGD, u *update) { u.Scale = 1e39 },
+		"p1 has invalid range [3:6]: must be within [3:":  func(_ *SGD, u *update) { u.Params[1].To = 6 },
+		"p1 has invalid range [2:5]: must be within [3:":  func(_ *SGD, u *update) { u.Params[1].From = 2 },
+		"p1 has invalid range [5:4]: must be within [3:":  func(_ *SGD, u *update) { u.Params[1].From, u.Params[1].To = 5, 4 },
+		"p0 has invalid range [-1:3]: must be within [0:": func(_ *SGD, u *update) { u.Params[0].From = -1 },
+		"the learning rate at step 1 is NaN":              func(o *SGD, _ *update) { o.LR = Constant(nan) },
+		"the learning rate at step 1 is +Inf":             func(o *SGD, _ *update) { o.LR = Constant(inf) },
+		"the learning rate at step 1 is -0.1":             func(o *SGD, _ *update) { o.LR = Constant(-0.1) },
+		"invalid Momentum -0.5":                           func(o *SGD, _ *update) { o.Momentum = -0.5 },
+		"Nesterov requires a Momentum greater than 0":     func(o *SGD, _ *update) { o.Momentum, o.Nesterov = 0, true },
+		"invalid WeightDecay -1":                          func(o *SGD, _ *update) { o.WeightDecay = -1 },
+		"invalid Clip.Norm NaN":                           func(o *SGD, _ *update) { o.Clip.Norm = nan },
+		"invalid Clip.Value -2":                           func(o *SGD, _ *update) { o.Clip.Value = -2 },
+		"the gradient of p1 is not finite":                func(_ *SGD, u *update) { u.Grad[4] = float32(nan) },
+		"the gradient of p0 is not finite":                func(_ *SGD, u *update) { u.Grad[2], u.Grad[4] = float32(-inf), float32(nan) },
 	} {
 		o := &SGD{Momentum: 0.9, Clip: Clip{Norm: 1}}
 		fails(t, o, want, func(u *update) { spoil(o, u) })
 	}
 	for want, spoil := range map[string]func(*AdamW, *update){
-		", the model 4: it belongs to another model": func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
-		"Step is -1":                         func(_ *AdamW, u *update) { u.Step = -1 },
-		"Betas[0] is -1":                     func(o *AdamW, _ *update) { o.Betas = [2]float64{-1, 0.9} },
-		"Betas[1] is 1":                      func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, 1} },
-		"Betas[1] is NaN":                    func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, nan} },
-		"Eps is -1":                          func(o *AdamW, _ *update) { o.Eps = -1 },
-		"the learning rate of step 1 is NaN": func(o *AdamW, _ *update) { o.LR = Constant(nan) },
+		", but this model requires 4":        func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
+		"invalid Step -1":                    func(_ *AdamW, u *update) { u.Step = -1 },
+		"invalid Betas[0] -1":                func(o *AdamW, _ *update) { o.Betas = [2]float64{-1, 0.9} },
+		"invalid Betas[1] 1":                 func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, 1} },
+		"invalid Betas[1] NaN":               func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, nan} },
+		"invalid Eps -1":                     func(o *AdamW, _ *update) { o.Eps = -1 },
+		"the learning rate at step 1 is NaN": func(o *AdamW, _ *update) { o.LR = Constant(nan) },
 		"the gradient of p0 is not finite":   func(_ *AdamW, u *update) { u.Grad[0] = float32(inf) },
 	} {
 		o := &AdamW{Clip: Clip{Value: 1}}
@@ -577,14 +577,14 @@ func TestRestoreErrors(t *testing.T) {
 		optimizer
 		state
 	}{
-		{`SGD has no state "exp_avg"`, used(&SGD{Momentum: 0.9}), state{"exp_avg": {1, 2}, "momentum": {1, 2}}},
+		{`SGD has no state named "exp_avg"`, used(&SGD{Momentum: 0.9}), state{"exp_avg": {1, 2}, "momentum": {1, 2}}},
 		{"Momentum is 0", new(SGD), state{"momentum": {1, 2}}},
-		{`3 values of "momentum", the model 2`, used(&SGD{Momentum: 0.9}), state{"momentum": {1, 2, 3}}},
-		{`AdamW has no state "momentum"`, used(new(AdamW)), state{"momentum": {1, 2}}},
-		{`lacks "exp_avg_sq"`, used(new(AdamW)), state{"exp_avg": {1, 2}}},
-		{`lacks "exp_avg"`, new(AdamW), state{"exp_avg_sq": {1, 2}}},
-		{`3 values of "exp_avg_sq" and 2 of "exp_avg"`, new(AdamW), state{"exp_avg": {1, 2}, "exp_avg_sq": {1, 2, 3}}},
-		{`3 values of "exp_avg", the model 2`, used(new(AdamW)), state{"exp_avg": {1, 2, 3}, "exp_avg_sq": {1, 2, 3}}},
+		{`3 values for "momentum", but the model requires 2`, used(&SGD{Momentum: 0.9}), state{"momentum": {1, 2, 3}}},
+		{`AdamW has no state named "momentum"`, used(new(AdamW)), state{"momentum": {1, 2}}},
+		{`is missing "exp_avg_sq"`, used(new(AdamW)), state{"exp_avg": {1, 2}}},
+		{`is missing "exp_avg"`, new(AdamW), state{"exp_avg_sq": {1, 2}}},
+		{`3 values for "exp_avg_sq", but 2 for "exp_avg"`, new(AdamW), state{"exp_avg": {1, 2}, "exp_avg_sq": {1, 2, 3}}},
+		{`3 values for "exp_avg", but the model requires 2`, used(new(AdamW)), state{"exp_avg": {1, 2, 3}, "exp_avg_sq": {1, 2, 3}}},
 	} {
 		before := fmt.Sprint(kept(c.optimizer))
 		err := c.Restore(c.state)
@@ -601,7 +601,7 @@ func TestRestoreErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := o.Update(update{Value: start(2), Grad: start(2), Scale: 1, Params: cut(2)}.of())
-	if err == nil || !strings.Contains(err.Error(), `3 values of "momentum", the model 2`) {
+	if err == nil || !strings.Contains(err.Error(), `3 values for "momentum", but this model requires 2`) {
 		t.Errorf("%v, want the two lengths", err)
 	}
 }

@@ -47,11 +47,11 @@ func TestSchedules(t *testing.T) {
 
 func TestSchedulePanics(t *testing.T) {
 	for want, make := range map[string]func(){
-		"after every 0 updates":            func() { StepDecay(0.1, 0, 0.5) },
-		"from 1.5: it must be a fraction":  func() { Warmup(3, 1.5, Constant(0.1)) },
-		"from -0.5: it must be a fraction": func() { Warmup(3, -0.5, Constant(0.1)) },
-		"from NaN: it must be a fraction":  func() { Warmup(3, math.NaN(), Constant(0.1)) },
-		"Warmup before a nil schedule":     func() { Warmup(3, 0, nil) },
+		"StepDecay interval 0":                 func() { StepDecay(0.1, 0, 0.5) },
+		"factor 1.5: must be between 0 and 1":  func() { Warmup(3, 1.5, Constant(0.1)) },
+		"factor -0.5: must be between 0 and 1": func() { Warmup(3, -0.5, Constant(0.1)) },
+		"factor NaN: must be between 0 and 1":  func() { Warmup(3, math.NaN(), Constant(0.1)) },
+		"Warmup called with a nil schedule":    func() { Warmup(3, 0, nil) },
 	} {
 		func() {
 			defer func() {

@@ -291,17 +291,17 @@ func TestErrors(t *testing.T) {
 		err  error
 		want string
 	}{
-		{"an unknown layer", unknown.Init(1), "other doesn't run on a GPU"},
-		{"values on the host", onHost.Init(1), "fc1.weight isn't on a GPU"},
-		{"no parameters", (&gpu.Classifier{Net: []nn.Layer{new(nn.ReLU)}}).Init(1), "the net has no parameters"},
-		{"without Init", step(&gpu.Classifier{Net: mlp()}, on(t, e, good)), "the model has no values yet"},
-		{"a batch on the host", step(p.device, good), "take batches from a pinned.Feeder"},
-		{"rows of another width", step(p.device, on(t, e, wide)), "layer fc1 takes rows of 100 values, got rows of 144"},
+		{"an unknown layer", unknown.Init(1), "other is not supported on a GPU"},
+		{"values on the host", onHost.Init(1), "fc1.weight is not on a GPU"},
+		{"no parameters", (&gpu.Classifier{Net: []nn.Layer{new(nn.ReLU)}}).Init(1), "the network has no parameters"},
+		{"without Init", step(&gpu.Classifier{Net: mlp()}, on(t, e, good)), "is not initialized"},
+		{"a batch on the host", step(p.device, good), "use a pinned.Feeder"},
+		{"rows of another width", step(p.device, on(t, e, wide)), "layer fc1 expects 100 input values per row, but got 144"},
 		{"a batch of one row", step(newPair(t, e, small, nil).device, on(t, e, examples[uint8](t, 1, 1, 144, 4, 0))), "layer bn1: expected more than 1 value per channel"},
-		{"images of another type", step(p.device, on(t, e, from(t, good.Step, half, good.Column("label")))), "image float16[100] can't be images"},
+		{"images of another type", step(p.device, on(t, e, from(t, good.Step, half, good.Column("label")))), "invalid image column image float16[100]"},
 		{"no images", step(p.device, on(t, e, from(t, good.Step, good.Column("label")))), "the Image field of a gpu.Classifier"},
 		{"no labels", step(p.device, on(t, e, from(t, good.Step, good.Column("image")))), "the Label field of a gpu.Classifier"},
-		{"labels of another type", step(p.device, on(t, e, from(t, good.Step, good.Column("image"), batch.Values("label", make([]float32, 3))))), "label float32 can't be labels"},
+		{"labels of another type", step(p.device, on(t, e, from(t, good.Step, good.Column("image"), batch.Values("label", make([]float32, 3))))), "invalid label column label float32"},
 		{"after all that", step(p.device, on(t, e, good)), ""},
 	} {
 		if (c.err == nil) != (c.want == "") || c.err != nil && !strings.Contains(c.err.Error(), c.want) {
@@ -348,7 +348,7 @@ func TestRefusesAsTheHost(t *testing.T) {
 		{"a layer twice", before(func() nn.Layer {
 			relu := new(nn.ReLU)
 			return &nn.Residual{Main: []nn.Layer{relu, relu}}
-		}), image(144), "ReLU is used twice"},
+		}), image(144), "ReLU: the same layer instance is used twice"},
 		{"too few channels", func() []nn.Layer {
 			return append(nn.MLP(144, 8), &nn.BatchNorm{Name: "bn", Channels: 4}, &nn.Linear{Name: "fc", In: 8, Out: 2})
 		}, image(144), "bn takes 4 channels"},
@@ -382,8 +382,8 @@ func TestInitRefuses(t *testing.T) {
 	e := open(t)
 	norm := func() nn.Layer { return &nn.BatchNorm{Name: "bn", Channels: 2} }
 	for want, net := range map[string][]nn.Layer{
-		"hiding doesn't run": nn.SyncBatchNorm([]nn.Layer{&nn.Residual{Shortcut: []nn.Layer{hiding{norm()}}}}, new(local.Group)),
-		"block doesn't run":  {&block{nn.Sequential{Net: []nn.Layer{norm()}}}},
+		"hiding is not supported": nn.SyncBatchNorm([]nn.Layer{&nn.Residual{Shortcut: []nn.Layer{hiding{norm()}}}}, new(local.Group)),
+		"block is not supported":  {&block{nn.Sequential{Net: []nn.Layer{norm()}}}},
 	} {
 		model := &gpu.Classifier{Net: net}
 		for _, q := range model.Params() {

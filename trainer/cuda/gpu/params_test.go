@@ -84,10 +84,10 @@ func TestServesACheckpoint(t *testing.T) {
 	_, err = p.device.Step(t.Context(), b, 1, func(int) {})
 	wantError(t, "Step", err, "trainer.New")
 	_, err = (&gpu.Classifier{Net: p.device.Net, Engine: open(t)}).Predict(t.Context(), b, nil)
-	wantError(t, "a second Engine", err, "another Engine")
+	wantError(t, "a second Engine", err, "a different Engine")
 	p.device.Net = append(p.device.Net, nil)
 	_, err = p.device.Predict(t.Context(), b, nil)
-	wantError(t, "a nil layer", err, "is nil")
+	wantError(t, "a nil layer", err, "contains a nil layer")
 }
 
 // Stages of fine-tuning give the host's losses, and each frees the last one's network.
@@ -159,7 +159,7 @@ func TestFineTuning(t *testing.T) {
 		_, err := trainer.New(ctx, g, &gpu.Classifier{Net: mlp(), Engine: e}, &optim.SGD{}, trainer.Config{})
 		return err
 	}).Wait()
-	wantError(t, "a group on the CPU", err, "package nccl")
+	wantError(t, "a group on the CPU", err, "nccl.Join")
 }
 
 func TestInputsAreConverted(t *testing.T) {

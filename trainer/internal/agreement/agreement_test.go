@@ -112,7 +112,7 @@ func TestDiffer(t *testing.T) {
 		}
 		c.Post(2, p, nil)
 	}
-	want := "nccl: call 2: rank 2 called all-reduce of 99 values, ranks 0, 1 called all-reduce of 100 values; call 1 was all-reduce of 100 values on all: every rank has to make the same calls in the same order, of Alloc too"
+	want := "nccl: collective mismatch at call 2: rank 2 called all-reduce of 99 values, ranks 0, 1 called all-reduce of 100 values; call 1 was all-reduce of 100 values on all ranks; all ranks must make the same calls in the same order, including calls to Alloc"
 	for rank, c := range clients {
 		if _, err := c.Await(t.Context(), 1); err != nil {
 			t.Error(err)

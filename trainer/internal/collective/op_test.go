@@ -16,7 +16,7 @@ func TestMismatch(t *testing.T) {
 		{[]Op{sum, shorter}, "rank 1 called all-reduce of 9 values, rank 0 called all-reduce of 10 values"},
 		{[]Op{shorter, sum, sum}, "rank 0 called all-reduce of 9 values, ranks 1, 2 called all-reduce of 10 values"},
 		{[]Op{sum, sum, shorter}, "rank 2 called all-reduce of 9 values, ranks 0, 1 called all-reduce of 10 values"},
-		{[]Op{sum, elsewhere}, "rank 1 called all-reduce of 10 values at byte 128 of its memory, rank 0 called all-reduce of 10 values at byte 64 of its memory"},
+		{[]Op{sum, elsewhere}, "rank 1 called all-reduce of 10 values at byte offset 128, rank 0 called all-reduce of 10 values at byte offset 64"},
 		{
 			[]Op{sum, {Kind: Broadcast, Length: 5, Root: 2}, sum, {Kind: AllGather, Length: 3}, sum},
 			"rank 3 called all-gather of 3 bytes, rank 1 called broadcast of 5 values from rank 2, ranks 0, 2, 4 called all-reduce of 10 values",

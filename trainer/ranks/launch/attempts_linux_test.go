@@ -98,7 +98,7 @@ func TestRestartCancelled(t *testing.T) {
 	cfg.Restarted = func(int, error) { cancel(cause) }
 	cfg.Stdout = cfg.Stderr
 	err := Run(ctx, cfg)
-	if want := "launch: attempt 0: rank 1 (pid N): exit status 3\nattempt 1: the ranks were told to end: enough"; withoutPIDs(err) != want || !errors.Is(err, cause) {
+	if want := "launch: attempt 0: rank 1 (pid N): exit status 3\nattempt 1: the ranks were terminated: enough"; withoutPIDs(err) != want || !errors.Is(err, cause) {
 		t.Errorf("\n got %s\nwant %s", withoutPIDs(err), want)
 	}
 }
@@ -111,7 +111,7 @@ func TestRestartImpossible(t *testing.T) {
 	cfg.MaxRestarts = 5
 	cfg.LogDir = os.DevNull + "/logs"
 	cfg.Restarted = func(attempt int, err error) { t.Errorf("attempt %d after %v", attempt, err) }
-	if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "launch: rank 0: mkdir /dev/null") {
+	if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "launch: failed to redirect the output of rank 0: mkdir /dev/null") {
 		t.Error(err)
 	}
 	cfg.LogDir = ""
@@ -162,7 +162,7 @@ func TestLate(t *testing.T) {
 		}
 		syscall.Kill(pids["0"], syscall.SIGTERM)
 		failed := s.failures()
-		want := fmt.Sprintf("launch: rank 1 (pid N): still running %v after another rank had ended well; %s (the launcher had told it to end)", cfg.Timeout, c.want)
+		want := fmt.Sprintf("launch: rank 1 (pid N): still running %v after another rank had exited successfully; %s (after it was asked to terminate)", cfg.Timeout, c.want)
 		if got := withoutPIDs(failed); got != want {
 			t.Errorf("\n got %s\nwant %s", got, want)
 		}
@@ -249,7 +249,7 @@ func TestInterrupted(t *testing.T) {
 				t.Errorf("rank %s was told %s, want %v", who, words, sent)
 			}
 		}
-		if _, words := out.next("returned"); words != fmt.Sprintf("launch: the ranks were told to end: %v signal received", sent) {
+		if _, words := out.next("returned"); words != fmt.Sprintf("launch: the ranks were terminated: %v signal received", sent) {
 			t.Error(words)
 		}
 		out.end()
@@ -358,7 +358,7 @@ func TestPortTaken(t *testing.T) {
 		cfg := config("hold", 2)
 		cfg.MasterPort = l.Addr().(*net.TCPAddr).Port
 		comm, _ := os.ReadFile("/proc/self/comm")
-		want := fmt.Sprintf("launch: port %d of 127.0.0.1 is in use by %s (pid %d): choose another one, or none to get a free one", cfg.MasterPort, strings.TrimSpace(string(comm)), os.Getpid())
+		want := fmt.Sprintf("launch: port %d on 127.0.0.1 is in use by %s (pid %d); choose a different port, or omit it to use a free one", cfg.MasterPort, strings.TrimSpace(string(comm)), os.Getpid())
 		if err := Run(t.Context(), cfg); fmt.Sprint(err) != want {
 			t.Errorf("\n got %v\nwant %s", err, want)
 		}
@@ -369,9 +369,9 @@ func TestPortTaken(t *testing.T) {
 		port int
 		want string
 	}{
-		{"", 65536, "launch: port 65536: give 1 to 65535"},
-		{"", -1, "launch: port -1"},
-		{"192.0.2.1", 0, "launch: 192.0.2.1 is no address of this machine"}, // reserved by RFC 5737
+		{"", 65536, "launch: invalid port 65536: must be between 1 and 65535"},
+		{"", -1, "launch: invalid port -1"},
+		{"192.0.2.1", 0, "launch: 192.0.2.1 is not an address of this machine"}, // reserved by RFC 5737
 		{"127.0.0.1:1", 0, "launch: listen tcp"},
 	} {
 		cfg := config("hold", 2)

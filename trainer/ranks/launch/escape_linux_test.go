@@ -90,7 +90,7 @@ func TestNestedInterrupted(t *testing.T) {
 	out.ranks(4)
 	cmd.Process.Signal(os.Interrupt)
 	for range 3 {
-		if _, words := out.next("returned"); !strings.HasPrefix(words, "launch: the ranks were told to end: interrupt signal received") {
+		if _, words := out.next("returned"); !strings.HasPrefix(words, "launch: the ranks were terminated: interrupt signal received") {
 			t.Error(words)
 		}
 	}

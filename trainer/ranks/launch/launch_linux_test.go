@@ -450,7 +450,7 @@ func TestDeath(t *testing.T) {
 func TestForgottenClose(t *testing.T) {
 	s := start(t, config("forget", 2))
 	pids := s.ranks(2)
-	if who, words := s.next("error"); who != "0" || !strings.Contains(words, fmt.Sprintf("pid %d) died, or ended without Close", pids["1"])) {
+	if who, words := s.next("error"); who != "0" || !strings.Contains(words, fmt.Sprintf("pid %d) died or exited without calling Close", pids["1"])) {
 		t.Errorf("rank %s: %s", who, words)
 	}
 	failed := s.failures()
@@ -483,7 +483,7 @@ func TestAbsent(t *testing.T) {
 // The run also fails if the other rank then succeeds.
 func TestAbsentPolitely(t *testing.T) {
 	err := Run(t.Context(), config("absent politely", 2))
-	if want := "launch: rank 1 (pid N): exit status 0, but before the others were done"; withoutPIDs(err) != want {
+	if want := "launch: rank 1 (pid N): exit status 0 (exited before the other ranks had finished)"; withoutPIDs(err) != want {
 		t.Errorf("\n got %v\nwant %s", err, want)
 	}
 }
@@ -515,7 +515,7 @@ func TestLastWords(t *testing.T) {
 
 func TestVerdict(t *testing.T) {
 	ends := []Failure{{Rank: 2}, {Rank: 0, PID: 10, Exit: 1}, {Rank: 1, PID: 11, Exit: -1, Signal: "killed"}, {Rank: 3, PID: 13, Exit: 143, Told: true}}
-	const others = "rank 3 (pid 13): exit status 143 (the launcher had told it to end)"
+	const others = "rank 3 (pid 13): exit status 143 (after it was asked to terminate)"
 	for _, c := range []struct {
 		ends     []Failure
 		reported int
@@ -528,10 +528,10 @@ func TestVerdict(t *testing.T) {
 		{ends, -1, nil, "launch: the first to fail was rank 0 (pid 10): exit status 1; then rank 1 (pid 11): signal: killed; then " + others},
 		{ends, 1, nil, "launch: the first to fail was rank 1 (pid 11): signal: killed; then rank 0 (pid 10): exit status 1; then " + others},
 		{ends, 7, nil, "launch: the first to fail was rank 0 (pid 10): exit status 1; then rank 1 (pid 11): signal: killed; then " + others},
-		{ends[:2], 2, nil, "launch: the first to fail was rank 2 (pid 0): exit status 0, but before the others were done; then rank 0 (pid 10): exit status 1"},
-		{ends[:1], -1, context.Canceled, "launch: the ranks were told to end: context canceled"},
-		{ends[:2], 2, context.Canceled, "launch: the ranks were told to end: context canceled; rank 0 (pid 10): exit status 1"},
-		{ends[3:], -1, context.Canceled, "launch: the ranks were told to end: context canceled"},
+		{ends[:2], 2, nil, "launch: the first to fail was rank 2 (pid 0): exit status 0 (exited before the other ranks had finished); then rank 0 (pid 10): exit status 1"},
+		{ends[:1], -1, context.Canceled, "launch: the ranks were terminated: context canceled"},
+		{ends[:2], 2, context.Canceled, "launch: the ranks were terminated: context canceled; rank 0 (pid 10): exit status 1"},
+		{ends[3:], -1, context.Canceled, "launch: the ranks were terminated: context canceled"},
 	} {
 		if got := fmt.Sprint(result(c.ends, c.reported, c.cause)); got != c.want {
 			t.Errorf("reported %d:\n got %s\nwant %s", c.reported, got, c.want)
@@ -583,7 +583,7 @@ func TestCancel(t *testing.T) {
 			s.ranks(2)
 			s.cancel(cause)
 			failed := s.failures()
-			if !errors.Is(failed, cause) || !strings.HasPrefix(failed.Error(), "launch: the ranks were told to end: enough") {
+			if !errors.Is(failed, cause) || !strings.HasPrefix(failed.Error(), "launch: the ranks were terminated: enough") {
 				t.Error(failed)
 			}
 			if c.want == "" {
@@ -697,7 +697,7 @@ func TestKeeperKilled(t *testing.T) {
 	out.ranks(2)
 	killKeeper(t, cmd.Process.Pid)
 	cmd.Process.Signal(os.Interrupt)
-	if _, words := out.next("returned"); words != "launch: the ranks were told to end: interrupt signal received" {
+	if _, words := out.next("returned"); words != "launch: the ranks were terminated: interrupt signal received" {
 		t.Error(words)
 	}
 	out.end()
@@ -825,9 +825,9 @@ func TestNothingStarted(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{Config{Args: []string{"true"}}, "launch: 0 ranks: at least 1 is needed"},
-		{Config{Nproc: -1, Args: []string{"true"}}, "launch: -1 ranks"},
-		{Config{Nproc: 2}, "launch: no program is given"},
+		{Config{Args: []string{"true"}}, "launch: invalid number of ranks 0: must be at least 1"},
+		{Config{Nproc: -1, Args: []string{"true"}}, "launch: invalid number of ranks -1"},
+		{Config{Nproc: 2}, "launch: no program specified"},
 		{Config{Nproc: 2, Args: []string{"no-such-program"}}, `launch: exec: "no-such-program": executable file not found`},
 		{Config{Nproc: 2, Args: []string{missing}}, missing},
 		{Config{Nproc: 2, Args: []string{"/"}}, "/"},

@@ -209,7 +209,7 @@ func TestEarlyEnd(t *testing.T) {
 							t.Errorf("rank %d has found it out after %v", rank, d)
 						}
 						switch {
-						case how == "close" && strings.Contains(found.Error, fmt.Sprintf("rank %d has left (pid %d)", victim, ranks[victim].Process.Pid)):
+						case how == "close" && strings.Contains(found.Error, fmt.Sprintf("rank %d has left the group (pid %d)", victim, ranks[victim].Process.Pid)):
 						case when == "connect" && strings.Contains(found.Error, fmt.Sprint("closed its port before it replied to rank ", rank)):
 						case found.Dead != nil && found.Dead.Rank == victim && found.Dead.PID == ranks[victim].Process.Pid:
 						default:
@@ -315,7 +315,7 @@ func TestStopped(t *testing.T) {
 			for _, victim := range f.Victims {
 				found := runs[i][victim].finding(t)
 				t.Logf("rank %d, which goes on: %s", victim, found.Error)
-				if f.When != "join" && (found.Late == nil || !slices.Contains(found.Late.Ranks, victim) || !strings.Contains(found.Error, "given up waiting for this rank")) {
+				if f.When != "join" && (found.Late == nil || !slices.Contains(found.Late.Ranks, victim) || !strings.Contains(found.Error, "timed out waiting for this rank")) {
 					t.Errorf("rank %d goes on and gets %s", victim, found.Error)
 				}
 				if err := runs[i][victim].Wait(); err != nil {

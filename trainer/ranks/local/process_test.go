@@ -411,7 +411,7 @@ func TestImpostor(t *testing.T) {
 		}
 		<-impostor.Failed()
 	}()
-	if _, err := local.Join(ctx, rendezvous.World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2, Addr: zero.Addr}); err == nil || !strings.Contains(err.Error(), "is not the shared memory of the run") {
+	if _, err := local.Join(ctx, rendezvous.World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2, Addr: zero.Addr}); err == nil || !strings.Contains(err.Error(), "is not this run's shared memory") {
 		t.Errorf("rank 1 joined a stranger: %v", err)
 	}
 	for err := range left {

@@ -326,7 +326,7 @@ func TestWithoutMPIRun(t *testing.T) {
 	}
 	for rank := range 2 {
 		text, err := os.ReadFile(filepath.Join(dir, strconv.Itoa(rank)))
-		if want := "MPI has started 1 processes, but the run has 2 ranks"; err != nil || !strings.Contains(string(text), want) {
+		if want := "MPI started 1 processes, but the world size is 2"; err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("rank %d says %s, %v, want %q", rank, text, err, want)
 		}
 	}

@@ -46,7 +46,7 @@ func TestNoAgent(t *testing.T) {
 	l.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	for rank, want := range []string{"rank 0 can't tell torchrun's agent its address", "could not connect to rank 0 by torchrun's agent at " + l.Addr().String()} {
+	for rank, want := range []string{"rank 0 failed to publish its address to the torchrun agent", "could not connect to rank 0 through the torchrun agent at " + l.Addr().String()} {
 		if _, err := Join(ctx, World{Rank: rank, Size: 2, LocalSize: 2, Agent: l.Addr().String()}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("rank %d: %v, want %q", rank, err, want)
 		}
@@ -81,10 +81,10 @@ func TestOtherJob(t *testing.T) {
 	all := worlds(t, 2)
 	all[0].Job, all[1].Job = "srun-1.0", "srun-2.0"
 	both := join(brief(t), all...)
-	if err := both[0].err; err == nil || !strings.Contains(err.Error(), "rank 1 of 2 did not join") {
+	if err := both[0].err; err == nil || !strings.Contains(err.Error(), "rank 1 (world size 2) did not join") {
 		t.Errorf("rank 0: %v", err)
 	}
-	if err := both[1].err; err == nil || !strings.Contains(err.Error(), "rejected rank 1: it belongs to another run") {
+	if err := both[1].err; err == nil || !strings.Contains(err.Error(), "rejected rank 1: the joining rank belongs to a different run") {
 		t.Errorf("rank 1: %v", err)
 	}
 }

@@ -75,7 +75,7 @@ func TestNoListenerHandedDown(t *testing.T) {
 	}
 	for _, fd := range []int{file, 1 << 19} {
 		_, err := Join(soon(t), World{Size: 2, Addr: "127.0.0.1:1", ListenFD: fd})
-		if err == nil || !strings.Contains(err.Error(), "is no open listener") || !strings.Contains(err.Error(), "SHARDFEED_LISTEN_FD") {
+		if err == nil || !strings.Contains(err.Error(), "is not a listening socket") || !strings.Contains(err.Error(), "SHARDFEED_LISTEN_FD") {
 			t.Errorf("%d: %v", fd, err)
 		}
 	}
@@ -150,7 +150,7 @@ func TestReportOfTheLate(t *testing.T) {
 			all[0].FailRank(1, errors.New("it has not arrived"))
 		}},
 		{"missing", "failed 1", func(world []World) {
-			if _, err := Join(soonOver(), world[0]); err == nil || !strings.Contains(err.Error(), "ranks 1, 2 of 3 did not join") {
+			if _, err := Join(soonOver(), world[0]); err == nil || !strings.Contains(err.Error(), "ranks 1, 2 (world size 3) did not join") {
 				t.Errorf("rank 0: %v", err)
 			}
 		}},

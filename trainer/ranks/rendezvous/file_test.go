@@ -182,9 +182,9 @@ func stale(t *testing.T) map[string]struct{ addr, want string } {
 	reach(t, other[0])
 	return map[string]struct{ addr, want string }{
 		"nobody":          {worlds(t, 1)[0].Addr, "refused"},
-		"another program": {answer(func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }), "no message of this protocol"},
-		"another run":     {other[0].Addr, "another run answers"},
-		"silence":         {answer(func(net.Conn) {}), "it listens, but does not answer"},
+		"another program": {answer(func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }), "invalid rendezvous protocol message"},
+		"another run":     {other[0].Addr, "in use by a different run"},
+		"silence":         {answer(func(net.Conn) {}), "accepted the connection but did not respond"},
 	}
 }
 
@@ -214,7 +214,7 @@ func TestStaleFileFound(t *testing.T) {
 			t.Parallel()
 			w := fileWorlds(t, 2)[1]
 			n := leave(t, w, c.addr)
-			ctx, wants := soon(t), []string{"the file is stale: rank 0 of an earlier run has written it (" + n.String() + ")", "for several machines, set LOCAL_RANK"}
+			ctx, wants := soon(t), []string{"the rendezvous file is stale: it was written by an earlier run (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
 			if name == "silence" {
 				ctx, wants = brief(t), []string{"rank 0 (" + n.String() + ")"}
 			}
@@ -240,7 +240,7 @@ func TestNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		_, err := Join(t.Context(), world[1])
-		if want := "rank 1 could not connect to rank 0 by the file " + world[1].File + " within 1m0s: "; err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, fs.ErrNotExist) {
+		if want := "rank 1 could not connect to rank 0 through the rendezvous file " + world[1].File + " within 1m0s: "; err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%v, want %q", err, want)
 		}
 		if d := time.Since(began); d != joinTimeout {
@@ -269,7 +269,7 @@ func TestForeignFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for rank, j := range join(soon(t), world...) {
-		if want := world[0].File + ` is no rendezvous file: it begins with "import torch\n"`; j.err == nil || !strings.Contains(j.err.Error(), want) || !strings.Contains(j.err.Error(), "another path") {
+		if want := world[0].File + ` is not a valid rendezvous file: unrecognized rendezvous data starting with "import torch\n"`; j.err == nil || !strings.Contains(j.err.Error(), want) || !strings.Contains(j.err.Error(), "a different path") {
 			t.Errorf("rank %d: %v, want %q", rank, j.err, want)
 		}
 	}
@@ -281,7 +281,7 @@ func TestForeignFile(t *testing.T) {
 func TestFileCannotBeWritten(t *testing.T) {
 	w := fileWorlds(t, 2)[0]
 	w.File = filepath.Join(w.File, "below")
-	if _, err := Join(soon(t), w); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "rank 0 cannot write its file") {
+	if _, err := Join(soon(t), w); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "rank 0 cannot write the rendezvous file") {
 		t.Error(err)
 	}
 }
@@ -296,7 +296,7 @@ func TestFileOfALiveRun(t *testing.T) {
 	second := func(w World) {
 		t.Helper()
 		_, err := Join(soon(t), w)
-		for _, want := range []string{world[0].File + " belongs to another rank 0 (" + n.String() + "), which is alive at " + n.Addr, "another file for each run"} {
+		for _, want := range []string{world[0].File + " is in use by another rank 0 process (" + n.String() + ") listening at " + n.Addr, "a separate file for each run"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v, want %q", err, want)
 			}
@@ -326,7 +326,7 @@ func TestFileReplaced(t *testing.T) {
 		t.Fatal(m, err)
 	}
 	other := leave(t, world[0], "127.0.0.1:1")
-	want := "another rank 0 (" + other.String() + ") has replaced its file " + world[0].File
+	want := "another rank 0 process (" + other.String() + ") replaced the rendezvous file " + world[0].File
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("rank 0: %v, want %q", err, want)
 	}
@@ -362,10 +362,10 @@ func TestTurnedAwayByFile(t *testing.T) {
 		change func(*World)
 		want   string
 	}{
-		{"another token", func(w *World) { w.Token = "other" }, "its secret differs"},
-		{"no token", func(w *World) { w.Token = "" }, "its secret differs"},
-		{"another world", func(w *World) { w.Size = 4 }, "it is one of 4, rank 0 expects a world of 3"},
-		{"the rank of another", func(w *World) { w.Rank = 1 }, "rank 1 has joined before, from "},
+		{"another token", func(w *World) { w.Token = "other" }, "the shared secret does not match"},
+		{"no token", func(w *World) { w.Token = "" }, "the shared secret does not match"},
+		{"another world", func(w *World) { w.Size = 4 }, "the joining rank has world size 4, but rank 0 has world size 3"},
+		{"the rank of another", func(w *World) { w.Rank = 1 }, "rank 1 has already joined from "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			world := fileWorlds(t, 3)
@@ -384,7 +384,7 @@ func TestTurnedAwayByFile(t *testing.T) {
 			}
 			close(ctx.done)
 			err = (<-first)[0].err
-			for _, want := range []string{"rank 2 of 3 did not join within 30s; ", "was rejected: " + c.want} {
+			for _, want := range []string{"rank 2 (world size 3) did not join within 30s; ", "was rejected: " + c.want} {
 				if err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("rank 0: %v, want %q", err, want)
 				}
@@ -401,7 +401,7 @@ func TestFileSecret(t *testing.T) {
 	go func() { first <- join(soon(t), world[0]) }()
 	n := written(t, world[0])
 	_, err := Join(soon(t), World{Rank: 1, Size: 2, Addr: n.Addr, Token: world[1].Token})
-	if err == nil || !strings.Contains(err.Error(), "rejected rank 1: it belongs to another run") {
+	if err == nil || !strings.Contains(err.Error(), "rejected rank 1: the joining rank belongs to a different run") {
 		t.Errorf("by the address alone: %v", err)
 	}
 	guessed := world[1]
@@ -417,7 +417,7 @@ func TestMissingByFile(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 4)
 	wrong := func(j joined) bool {
-		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 of 4 did not join within ")
+		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 (world size 4) did not join within ")
 	}
 	all := join(brief(t), world[:3]...)
 	if slices.ContainsFunc(all, wrong) { // on a busy machine, the three need longer to connect

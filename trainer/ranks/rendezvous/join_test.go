@@ -78,10 +78,10 @@ func TestTurnedAway(t *testing.T) {
 		w    World
 		want string
 	}{
-		{"another token", other(func(w *World) { w.Token = "other" }), "rejected rank 2: its secret differs: give all ranks the same SHARDFEED_TOKEN"},
-		{"no token", other(func(w *World) { w.Token = "" }), "rejected rank 2: its secret differs"},
-		{"another world", other(func(w *World) { w.Size = 4 }), "rejected rank 2: it is one of 4, rank 0 expects a world of 3"},
-		{"the rank of another", other(func(w *World) { w.Rank = 1 }), "rejected rank 1: rank 1 has joined before, from host, pid 4711"},
+		{"another token", other(func(w *World) { w.Token = "other" }), "rejected rank 2: the shared secret does not match; set the same SHARDFEED_TOKEN"},
+		{"no token", other(func(w *World) { w.Token = "" }), "rejected rank 2: the shared secret does not match"},
+		{"another world", other(func(w *World) { w.Size = 4 }), "rejected rank 2: the joining rank has world size 4, but rank 0 has world size 3"},
+		{"the rank of another", other(func(w *World) { w.Rank = 1 }), "rejected rank 1: rank 1 has already joined from host (pid 4711)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Join(soon(t), c.w)
@@ -100,7 +100,7 @@ func TestTurnedAway(t *testing.T) {
 		t.Errorf("rank 1: %+v", m)
 	}
 	// All ranks have joined, but a further one still gets a reason.
-	if _, err := Join(soon(t), world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 has joined before") {
+	if _, err := Join(soon(t), world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 has already joined") {
 		t.Errorf("a late duplicate: %v", err)
 	}
 	l.Send(wire.Message{Kind: "leave"})
@@ -115,11 +115,11 @@ func TestHello(t *testing.T) {
 		change func(*wire.Message)
 		want   string
 	}{
-		{func(m *wire.Message) { m.Version = 9 }, "it speaks version 9 of the protocol, rank 0 version 2"},
-		{func(m *wire.Message) { m.Rank = 2 }, "rank 0 expects a world of 2"},
-		{func(m *wire.Message) { m.Rank = -1 }, "rank 0 expects a world of 2"},
-		{func(m *wire.Message) { m.Rank = 0 }, "rank 0 has joined before"},
-		{func(m *wire.Message) { m.Size = 0 }, "it is one of 0, rank 0 expects a world of 2"},
+		{func(m *wire.Message) { m.Version = 9 }, "uses protocol version 9, but rank 0 uses version 2"},
+		{func(m *wire.Message) { m.Rank = 2 }, "rank 0 has world size 2"},
+		{func(m *wire.Message) { m.Rank = -1 }, "rank 0 has world size 2"},
+		{func(m *wire.Message) { m.Rank = 0 }, "rank 0 has already joined"},
+		{func(m *wire.Message) { m.Size = 0 }, "the joining rank has world size 0, but rank 0 has world size 2"},
 	} {
 		asked := hello(world[1])
 		c.change(&asked)
@@ -207,9 +207,9 @@ func TestMissingRanks(t *testing.T) {
 		present []int
 		want    string
 	}{
-		{2, nil, "rank 1 of 2 did not join within 30s"},
-		{4, []int{1}, "ranks 2, 3 of 4 did not join within 30s"},
-		{4, []int{2, 3}, "rank 1 of 4 did not join within 30s"},
+		{2, nil, "rank 1 (world size 2) did not join within 30s"},
+		{4, []int{1}, "ranks 2, 3 (world size 4) did not join within 30s"},
+		{4, []int{2, 3}, "rank 1 (world size 4) did not join within 30s"},
 	} {
 		world := worlds(t, c.size)
 		ctx := expiring{t.Context(), make(chan struct{})}
@@ -243,7 +243,7 @@ func TestMissingRanksToldByRank1(t *testing.T) {
 	go func() { first <- join(soon(t), world[0]) }()
 	l, _ := ask(t, world[1], hello(world[1]))
 	l.Send(wire.Message{Kind: "expired", Words: "within 30s"})
-	const want = "rank 2 of 3 did not join within 30s"
+	const want = "rank 2 (world size 3) did not join within 30s"
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("rank 0: %v", err)
 	}
@@ -288,7 +288,7 @@ func TestJoinCancelled(t *testing.T) {
 	go func() { first <- join(ctx, world[0]) }()
 	l, _ := ask(t, world[1], hello(world[1]))
 	cancel(errors.New("interrupt signal received"))
-	const want = "rank 2 of 3 did not join before rank 0 gave up: interrupt signal received"
+	const want = "rank 2 (world size 3) did not join before rank 0 gave up: interrupt signal received"
 	if m := expect(t, l); m.Kind != "failed" || m.Rank != 0 || m.Words != want {
 		t.Errorf("rank 1: %+v", m)
 	}
@@ -338,9 +338,9 @@ func TestAnotherProgram(t *testing.T) {
 		serve func(net.Conn)
 		want  string
 	}{
-		{"HTTP", func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }, "another program than rank 0 answers"},
-		{"silent", func(c net.Conn) {}, "it listens, but does not answer"},
-		{"hangs up, like a proxy for a rank 0 that starts late", func(c net.Conn) { c.Close() }, "it listens, but does not answer"},
+		{"HTTP", func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }, "a program other than rank 0 is listening"},
+		{"silent", func(c net.Conn) {}, "accepted the connection but did not respond"},
+		{"hangs up, like a proxy for a rank 0 that starts late", func(c net.Conn) { c.Close() }, "accepted the connection but did not respond"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -376,7 +376,7 @@ func TestOccupiedPort(t *testing.T) {
 	}
 	defer l.Close()
 	_, err = Join(soon(t), World{Size: 2, Addr: l.Addr().String()})
-	for _, want := range []string{l.Addr().String(), "address already in use", "a free MASTER_PORT", "shardfeed launch"} {
+	for _, want := range []string{l.Addr().String(), "address already in use", "a free port in MASTER_PORT", "shardfeed launch"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -388,11 +388,11 @@ func TestWrongWorld(t *testing.T) {
 		w    World
 		want string
 	}{
-		{World{}, "rank 0 in a world of 0"},
-		{World{Rank: 2, Size: 2, Addr: "localhost:1"}, "rank 2 in a world of 2"},
-		{World{Rank: -1, Size: 2, Addr: "localhost:1"}, "rank -1 in a world of 2"},
+		{World{}, "invalid rank 0 or world size 0"},
+		{World{Rank: 2, Size: 2, Addr: "localhost:1"}, "invalid rank 2 or world size 2"},
+		{World{Rank: -1, Size: 2, Addr: "localhost:1"}, "invalid rank -1 or world size 2"},
 		{World{Size: 1 << 40, Addr: "localhost:1"}, "at most 1048576"},
-		{World{Size: 2}, "doesn't know where rank 0 is: set MASTER_ADDR"},
+		{World{Size: 2}, "has no address for rank 0; on all ranks, set MASTER_ADDR"},
 		{World{Size: 2, Addr: "localhost"}, "localhost"},
 	} {
 		if _, err := Join(soon(t), c.w); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -152,7 +152,7 @@ func TestStoppedBeforeJoin(t *testing.T) {
 			world := place(t, 3)
 			start(t, world[1]).stop(t)
 			for i, j := range join(brief(t), world[0], world[2]) {
-				if j.err == nil || !strings.Contains(j.err.Error(), "rank 1 of 3 did not join within ") {
+				if j.err == nil || !strings.Contains(j.err.Error(), "rank 1 (world size 3) did not join within ") {
 					t.Errorf("rank %d: %v", 2*i, j.err)
 				}
 			}
@@ -169,7 +169,7 @@ func TestStoppedRank0(t *testing.T) {
 			world := place(t, 3)
 			zero := start(t, world[0])
 			zero.next()
-			want := "it listens, but does not answer"
+			want := "accepted the connection but did not respond"
 			if world[0].File != "" {
 				written(t, world[0])
 				want = "pid " + strconv.Itoa(zero.Process.Pid)
@@ -201,7 +201,7 @@ func TestStoppedRank0LetIn(t *testing.T) {
 	go s.receive(first)
 	began := time.Now()
 	err = s.wait(brief(t), "within 1s")
-	if want := fmt.Sprintf("rank 0 (%s, pid %d) at %s has stopped answering", hostname(), zero.Process.Pid, world[0].Addr); err == nil || !strings.Contains(err.Error(), want) {
+	if want := fmt.Sprintf("rank 0 (%s, pid %d) at %s has stopped responding", hostname(), zero.Process.Pid, world[0].Addr); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
 	}
 	if d := time.Since(began); d > 10*time.Second {
@@ -316,7 +316,7 @@ func TestStoppedInClose(t *testing.T) {
 				began := time.Now()
 				err := s.Close()
 				if s.world.Rank == 0 {
-					if err == nil || !strings.Contains(err.Error(), "rank 1 did not within 5s") {
+					if err == nil || !strings.Contains(err.Error(), "rank 1 did not disconnect within 5s") {
 						t.Errorf("rank 0: %v", err)
 					}
 				} else if err != nil {
@@ -344,7 +344,7 @@ func TestKilledRank0(t *testing.T) {
 		t.Fatal(left, err)
 	}
 	_, err := Join(brief(t), world[1])
-	for _, want := range []string{"the file is stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "by the file " + world[1].File + " within ", "start rank 0, which writes the file"} {
+	for _, want := range []string{"the rendezvous file is stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "through the rendezvous file " + world[1].File + " within ", "check that rank 0 is running"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

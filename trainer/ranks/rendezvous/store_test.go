@@ -162,8 +162,8 @@ func TestValues(t *testing.T) {
 		value []byte
 		want  string
 	}{
-		{t.Context(), "key", make([]byte, wire.MaxValue+1), `the value of key "key" has 1048577 bytes, the limit is 1048576`},
-		{t.Context(), strings.Repeat("k", wire.MaxKey+1), nil, "a key of 1025 bytes"},
+		{t.Context(), "key", make([]byte, wire.MaxValue+1), `the value for key "key" is too large (1048577 bytes, limit 1048576`},
+		{t.Context(), strings.Repeat("k", wire.MaxKey+1), nil, "invalid 1025-byte key"},
 		{t.Context(), "\xff", nil, "UTF-8"},
 		{over, "key", nil, "context canceled"},
 	} {
@@ -382,12 +382,12 @@ func TestRank0DoesNotWaitForEver(t *testing.T) {
 			t.Error(err)
 		}
 		began := time.Now()
-		if err := all[0].Close(); !strings.Contains(fmt.Sprint(err), "ranks 1, 3 did not within 5s") || time.Since(began) != wire.MessageTimeout {
+		if err := all[0].Close(); !strings.Contains(fmt.Sprint(err), "ranks 1, 3 did not disconnect within 5s") || time.Since(began) != wire.MessageTimeout {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 		for _, rank := range []int{1, 3} {
 			<-all[rank].Failed()
-			if err := all[rank].Close(); !strings.Contains(fmt.Sprint(err), "rank 0 (host, pid 1) failed: it closed the store before the others") {
+			if err := all[rank].Close(); !strings.Contains(fmt.Sprint(err), "rank 0 (host, pid 1) failed: rank 0 closed the rendezvous store while other ranks were still connected") {
 				t.Errorf("rank %d: %v", rank, err)
 			}
 		}
@@ -513,11 +513,11 @@ func TestConnect(t *testing.T) {
 		}
 		last = c
 	}
-	if _, _, err := all[1].Accept(soon(t)); err == nil || !strings.Contains(err.Error(), "only rank 0") {
+	if _, _, err := all[1].Accept(soon(t)); err == nil || !strings.Contains(err.Error(), "can only be called on rank 0") {
 		t.Error(err)
 	}
 	all[2].pass = "guessed"
-	if _, err := all[2].Connect(soon(t)); err == nil || !strings.Contains(err.Error(), "it is not the rank 2 that has joined") {
+	if _, err := all[2].Connect(soon(t)); err == nil || !strings.Contains(err.Error(), "does not come from the process that joined as rank 2") {
 		t.Errorf("without having joined: %v", err)
 	}
 	closeAll(t, all)

@@ -52,37 +52,37 @@ func TestFromURL(t *testing.T) {
 // The error contains the URL and everything that is wrong with it.
 func TestFromURLErrors(t *testing.T) {
 	for _, c := range []struct{ url, env, want string }{
-		{"node0:29500", "", "it has no scheme: give env://, tcp://host:port or file:///path"},
-		{"http://node0:1", "RANK=0 WORLD_SIZE=2", `the scheme is "http": give`},
-		{"env://node0", "", `env:// has no place, not "node0"; RANK is not set; WORLD_SIZE is not set`},
-		{"tcp://", "", `"" has no port; RANK is not set; WORLD_SIZE is not set: give`},
-		{"tcp://node0?rank=0", "", `"node0" has no port; WORLD_SIZE is not set: give`},
-		{"tcp://:1?rank=0&world_size=2", "", `":1" is not host:port: give`},
-		{"tcp://[::1]?rank=0&world_size=2", "", "address [::1]: missing port in address: give"},
-		{"tcp://::1?rank=0&world_size=2", "", "too many colons in address: give"},
-		{"tcp://node0:0?rank=0&world_size=2", "", `the port is "0", not a whole number from 1 to 65535`},
-		{"tcp://node0:65536?rank=0&world_size=2", "", `the port is "65536", not a whole number from 1 to 65535`},
-		{"tcp://node0:http?rank=2&world_size=2", "", `the port is "http", not a whole number from 1 to 65535; RANK is 2, but WORLD_SIZE is 2`},
-		{"tcp://node0:1/x?rank=0&world_size=2", "", `"node0:1/x" is not host:port`},
-		{"tcp://me@node0:1?rank=0&world_size=2", "", `"me@node0:1" is not host:port`},
-		{"tcp://node%zz:1?rank=x&world_size=0&size=3", "", `invalid URL escape "%zz"; its query has the key "size", not rank or world_size; RANK is "x", not a whole number; WORLD_SIZE is 0, not from 1 to 1048576: give`},
-		{"tcp://localhost:1?rank=0&rank=1&world_size=2", "", "its query has rank 2 times: give"},
-		{"tcp://localhost:1?rank=0&world_size=%zz", "", `its query: invalid URL escape "%zz"; WORLD_SIZE is not set: give`},
-		{"tcp://localhost:1?rank=0&world_size=2", "RANK=1 WORLD_SIZE=4", "rank=0 contradicts RANK=1; world_size=2 contradicts WORLD_SIZE=4: give"},
-		{"tcp://node0:1?rank=0&world_size=2", "", "LOCAL_RANK is not set; LOCAL_WORLD_SIZE is not set: give"},
-		{"tcp://localhost:1?rank=0&world_size=2#x", "", "it has a #, which is %23 in a name: give"},
-		{"file://", "", "it has no path; RANK is not set; WORLD_SIZE is not set: give"},
-		{"file://tmp/run?rank=0&world_size=2", "", `its path is not absolute: "tmp" stands for a host: give`},
-		{"file:///tmp/?rank=0&world_size=2", "", `its path "/tmp/" names no file: give`},
-		{"file:///tmp/%00?rank=0&world_size=2", "", "names no file: give"},
-		{"file:///tmp/%?rank=0&world_size=2", "", `invalid URL escape "%": give`},
-		{"file:///tmp/a#b?rank=0", "", "it has a #, which is %23 in a name: give"},
-		{"file:///tmp/run?rank=0&world_size=2", "LOCAL_RANK=1 LOCAL_WORLD_SIZE=1", "LOCAL_RANK is 1, but LOCAL_WORLD_SIZE is 1"},
-		{"file:///tmp/run", "RANK=1 WORLD_SIZE=1", "RANK is 1, but WORLD_SIZE is 1"},
+		{"node0:29500", "", "the URL has no scheme; use env://, tcp://host:port or file:///path"},
+		{"http://node0:1", "RANK=0 WORLD_SIZE=2", `unsupported URL scheme "http"; use`},
+		{"env://node0", "", `an env:// URL must not have a host or path, but got "node0"; RANK is not set; WORLD_SIZE is not set`},
+		{"tcp://", "", `"" has no port; RANK is not set; WORLD_SIZE is not set; use`},
+		{"tcp://node0?rank=0", "", `"node0" has no port; WORLD_SIZE is not set; use`},
+		{"tcp://:1?rank=0&world_size=2", "", `invalid address ":1": must be host:port; use`},
+		{"tcp://[::1]?rank=0&world_size=2", "", "address [::1]: missing port in address; use"},
+		{"tcp://::1?rank=0&world_size=2", "", "too many colons in address; use"},
+		{"tcp://node0:0?rank=0&world_size=2", "", `invalid port "0": must be an integer between 1 and 65535`},
+		{"tcp://node0:65536?rank=0&world_size=2", "", `invalid port "65536": must be an integer between 1 and 65535`},
+		{"tcp://node0:http?rank=2&world_size=2", "", `invalid port "http": must be an integer between 1 and 65535; RANK (2) must be less than WORLD_SIZE (2)`},
+		{"tcp://node0:1/x?rank=0&world_size=2", "", `invalid address "node0:1/x": must be host:port`},
+		{"tcp://me@node0:1?rank=0&world_size=2", "", `invalid address "me@node0:1": must be host:port`},
+		{"tcp://node%zz:1?rank=x&world_size=0&size=3", "", `invalid URL escape "%zz"; unknown query parameter "size": must be rank or world_size; invalid RANK "x": must be an integer; invalid WORLD_SIZE 0: must be between 1 and 1048576; use`},
+		{"tcp://localhost:1?rank=0&rank=1&world_size=2", "", "query parameter rank is specified 2 times; use"},
+		{"tcp://localhost:1?rank=0&world_size=%zz", "", `invalid URL query: invalid URL escape "%zz"; WORLD_SIZE is not set; use`},
+		{"tcp://localhost:1?rank=0&world_size=2", "RANK=1 WORLD_SIZE=4", "query parameter rank=0 does not match environment variable RANK=1; query parameter world_size=2 does not match environment variable WORLD_SIZE=4; use"},
+		{"tcp://node0:1?rank=0&world_size=2", "", "LOCAL_RANK is not set; LOCAL_WORLD_SIZE is not set; use"},
+		{"tcp://localhost:1?rank=0&world_size=2#x", "", "the URL must not contain '#' (escape it as %23); use"},
+		{"file://", "", "the file:// URL has no path; RANK is not set; WORLD_SIZE is not set; use"},
+		{"file://tmp/run?rank=0&world_size=2", "", `the URL path is not absolute, so "tmp" would be interpreted as a host name; use`},
+		{"file:///tmp/?rank=0&world_size=2", "", `URL path "/tmp/" is not a valid file name; use`},
+		{"file:///tmp/%00?rank=0&world_size=2", "", "is not a valid file name; use"},
+		{"file:///tmp/%?rank=0&world_size=2", "", `invalid URL escape "%"; use`},
+		{"file:///tmp/a#b?rank=0", "", "the URL must not contain '#' (escape it as %23); use"},
+		{"file:///tmp/run?rank=0&world_size=2", "LOCAL_RANK=1 LOCAL_WORLD_SIZE=1", "LOCAL_RANK (1) must be less than LOCAL_WORLD_SIZE (1)"},
+		{"file:///tmp/run", "RANK=1 WORLD_SIZE=1", "RANK (1) must be less than WORLD_SIZE (1)"},
 	} {
 		t.Run(c.url, func(t *testing.T) {
 			got, err := parseURL(c.url, vars(c.env), nil)
-			if err == nil || !strings.HasPrefix(err.Error(), `rendezvous: URL "`+c.url+`": `) || !strings.Contains(err.Error(), c.want) {
+			if err == nil || !strings.HasPrefix(err.Error(), `rendezvous: invalid URL "`+c.url+`": `) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("FromURL with %s = %v, want %q", c.env, err, c.want)
 			}
 			if got != (World{}) {
@@ -90,7 +90,7 @@ func TestFromURLErrors(t *testing.T) {
 			}
 		})
 	}
-	if _, err := parseURL("tcp://localhost:1?rank=1&world_size=2", vars("LOCAL_RANK=1"), []string{"--local-rank=0"}); err == nil || !strings.Contains(err.Error(), "--local-rank=0 contradicts") {
+	if _, err := parseURL("tcp://localhost:1?rank=1&world_size=2", vars("LOCAL_RANK=1"), []string{"--local-rank=0"}); err == nil || !strings.Contains(err.Error(), "--local-rank=0 does not match") {
 		t.Error(err)
 	}
 }
@@ -106,7 +106,7 @@ func FuzzFromURL(f *testing.F) {
 		env := map[string]string{"RANK": rank, "LOCAL_RANK": rank}
 		w, err := parseURL(url, func(name string) string { return env[name] }, nil)
 		if err != nil {
-			if url != "" && url != "env://" && !strings.HasPrefix(err.Error(), "rendezvous: URL ") {
+			if url != "" && url != "env://" && !strings.HasPrefix(err.Error(), "rendezvous: invalid URL ") {
 				t.Errorf("%q: %v", url, err)
 			}
 			return

@@ -113,11 +113,11 @@ func TestLaunchChecks(t *testing.T) {
 		n    int
 		want string
 	}{
-		{"no kernel", nil, 1, "there is no kernel"},
-		{"relu", []any{uintptr(0)}, 1, "relu takes 3 arguments, got 2"},
-		{"relu", []any{uintptr(0), 1.5}, 1, "argument 1 of relu is a float64, but the parameter is a .u64"},
+		{"no kernel", nil, 1, "unknown kernel"},
+		{"relu", []any{uintptr(0)}, 1, "relu expects 3 arguments, but got 2"},
+		{"relu", []any{uintptr(0), 1.5}, 1, "argument 1 of kernel relu has type float64, but expected PTX type .u64"},
 		{"relu", []any{uintptr(0), "x"}, 1, "argument 1 of relu is a string"},
-		{"relu", []any{uintptr(0), uintptr(0)}, math.MaxInt32 + 1, "it takes at most 2^31-1"},
+		{"relu", []any{uintptr(0), uintptr(0)}, math.MaxInt32 + 1, "exceeds the limit of 2^31-1"},
 	} {
 		err := e.Device.Do(func(t *cuda.Thread) error { return e.Kernels().Launch(t, t.Compute(), c.name, c.n, c.args...) })
 		if err == nil || !strings.Contains(err.Error(), c.want) {

@@ -73,9 +73,9 @@ func TestOpenErrors(t *testing.T) {
 	}{
 		{"no such process", func(w *ticket) { w.PID = 1 << 30 }, "no such file"},
 		{"no such file", func(w *ticket) { w.FD = 1 << 20 }, "no such file"},
-		{"another file", func(w *ticket) { w.FD = int(file.Fd()) }, "is not the shared memory"},
-		{"memory of another run", func(w *ticket) { w.FD = strange.ticket.FD }, "is not the shared memory"},
-		{"another size", func(w *ticket) { w.Size /= 2 }, "is not the shared memory"},
+		{"another file", func(w *ticket) { w.FD = int(file.Fd()) }, "is not this run's shared memory"},
+		{"memory of another run", func(w *ticket) { w.FD = strange.ticket.FD }, "is not this run's shared memory"},
+		{"another size", func(w *ticket) { w.Size /= 2 }, "is not this run's shared memory"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := m.ticket
@@ -122,7 +122,7 @@ func TestForgedTicket(t *testing.T) {
 	for name, fd := range map[string]int{"a file": int(file.Fd()), "a pipe": int(read.Fd()), "memory without seals": open} {
 		for _, check := range []string{"", "\x00", strings.Repeat("\x00", 26)} {
 			text, _ := json.Marshal(ticket{os.Getpid(), fd, size, check})
-			if m, err := Open(text); err == nil || !strings.Contains(err.Error(), "is not the shared memory") {
+			if m, err := Open(text); err == nil || !strings.Contains(err.Error(), "is not this run's shared memory") {
 				t.Errorf("Open of %s with Check %q returns %v", name, check, err)
 				if err == nil {
 					m.Close(0, 0)
@@ -140,7 +140,7 @@ func TestMemoryOfAnotherUser(t *testing.T) {
 	if err := m.file.Chown(65534, -1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(m.Ticket()); err == nil || !strings.Contains(err.Error(), "belongs to user 65534") {
+	if _, err := Open(m.Ticket()); err == nil || !strings.Contains(err.Error(), "owned by a different user (uid 65534)") {
 		t.Error(err)
 	}
 }

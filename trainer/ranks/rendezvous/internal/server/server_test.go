@@ -105,7 +105,7 @@ func TestMissingAndTurnedAway(t *testing.T) {
 		}
 		go first.Send(wire.Message{Kind: "expired", Words: "within 30s"})
 		m, err := wire.Read(first, wire.MaxMessage)
-		if err != nil || !strings.HasPrefix(m.Words, "ranks 1, 2 of 3 did not join within 30s; host, pid 2, tried to join as rank 1 and was rejected: its secret differs") {
+		if err != nil || !strings.HasPrefix(m.Words, "ranks 1, 2 (world size 3) did not join within 30s; a process on host (pid 2) tried to join as rank 1 and was rejected: the shared secret does not match") {
 			t.Errorf("%+v, %v", m, err)
 		}
 	})

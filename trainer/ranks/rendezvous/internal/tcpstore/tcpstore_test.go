@@ -44,9 +44,9 @@ func TestStore(t *testing.T) {
 // Other programs give errors, and too long values don't take memory.
 func TestOtherPrograms(t *testing.T) {
 	for answer, want := range map[string]string{
-		"":                                     "has closed the connection",
-		"HTTP/1.1 400":                         "the answer to a wait is 72, not 0",
-		"\x00\xff\xff\xff\xff\xff\xff\xff\xff": "a value of 18446744073709551615 bytes",
+		"":                                     "closed the connection",
+		"HTTP/1.1 400":                         "wait request: expected 0, but got 72",
+		"\x00\xff\xff\xff\xff\xff\xff\xff\xff": "too large (18446744073709551615 bytes)",
 		"\x00\x05\x00\x00\x00\x00\x00\x00\x00abc": "unexpected EOF",
 	} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
