@@ -27,14 +27,15 @@ func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
 	out := batch.Field{Name: f.Name, Type: cmp.Or(d.Type, f.Type), Shape: slices.Clone(f.Shape)}
 	switch {
 	case out.Type != f.Type && isFloat(f.Type) && f.Type.Size() == 2:
-		return f, fmt.Errorf("images: the masks of column %v can't be converted to %v: keep their type", f, out.Type)
+		return f, fmt.Errorf("images: cannot convert the masks in column %v to %v; keep their original type", f, out.Type)
 	case !d.keepsSize():
 		copy(out.Shape[d.heightAxis(f.Shape):], []int{d.Height, d.Width})
 	case f.Ragged() && len(f.Shape) == 2:
 		out.Shape = []int{-1}
 	}
 	if out.Ragged() && len(out.Shape) > 1 {
-		return f, fmt.Errorf("images: the masks of column %v have channels, and would differ in shape: set a size, or change them in a transform", f)
+		return f, fmt.Errorf("images: the masks in column %v have a channel dimension and differ in shape; "+
+			"set an output size, or resize them in a transform", f)
 	}
 	return out, nil
 }
@@ -50,14 +51,15 @@ func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point,
 			a, err = value.Array(lists)
 		}
 		if err == nil && len(a.Shape) != 2 {
-			err = fmt.Errorf("the mask has the shape %v: masks of different shapes must have only a height and a width", a.Shape)
+			err = fmt.Errorf("invalid mask shape %v: variable-size masks must have exactly two dimensions (height and width)",
+				a.Shape)
 		}
 	default:
 		size, err = d.Size(a.Data)
 		return batch.Column{}, size, err
 	}
 	if err == nil && len(a.Data) == 0 {
-		err = fmt.Errorf("the mask has the shape %v, and so no pixels", a.Shape)
+		err = fmt.Errorf("mask with shape %v is empty", a.Shape)
 	}
 	if err != nil {
 		return a, size, wrong(err)

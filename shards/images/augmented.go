@@ -23,21 +23,25 @@ func (d Decoder) validateAugment() error {
 	case len(d.Augment) == 0:
 		return nil
 	case d.Mode == Labels || d.Photo != "":
-		return errors.New("images: Decoder.Augment would change a mask: set it only for the photo")
+		return errors.New("images: Decoder.Augment cannot be applied to a mask; set it only for the image column")
 	case d.Mode == RGBA || d.Type == batch.Uint16:
-		return errors.New("images: Decoder.Augment works on 8 bits without alpha: use the mode rgb or gray, and uint8 or a floating-point type")
+		return errors.New("images: Decoder.Augment requires 8-bit images without alpha; " +
+			"use mode rgb or gray, with uint8 or a floating-point type")
 	case d.AugmentRand == nil:
-		return errors.New("images: Decoder.Augment needs random numbers: set Decoder.AugmentRand")
+		return errors.New("images: Decoder.Augment requires a random number generator; set Decoder.AugmentRand")
 	case d.Frame != image.Point{} && d.Augment.Geometric() != "":
-		return fmt.Errorf("images: Decoder.Augment has %s, and the other images with this Decoder.Frame wouldn't follow it: leave it out", d.Augment.Geometric())
+		return fmt.Errorf("images: Decoder.Augment cannot contain %s when Decoder.Frame is set, "+
+			"because paired images would no longer be aligned; remove that operation", d.Augment.Geometric())
 	}
 	for op := range d.Augment.All() {
 		switch op := op.(type) {
 		case augment.ToBytes, augment.ToFloats, augment.Normalize:
-			return fmt.Errorf("images: Decoder.Augment has %T: use Decoder.Type, Decoder.Mean and Decoder.Std instead", op)
+			return fmt.Errorf("images: Decoder.Augment cannot contain %T; "+
+				"use Decoder.Type, Decoder.Mean and Decoder.Std instead", op)
 		case augment.RandomErasing:
 			if op.Noise && !isFloat(d.valueType()) {
-				return errors.New("images: Decoder.Augment erases with noise, which uint8 can't hold: set Decoder.Type to float32, float16 or bfloat16")
+				return errors.New("images: erasing with noise in Decoder.Augment requires a floating-point type; " +
+					"set Decoder.Type to float32, float16 or bfloat16")
 			}
 		}
 	}
@@ -56,20 +60,23 @@ func (d Decoder) validateAugmentedShape() error {
 	before, conversion, after := d.augmentStages()
 	all := slices.Concat(plain, before, conversion, after)
 	if n, err := all.Supported(); n >= len(plain)+len(before) && err != nil {
-		return fmt.Errorf("images: Decoder.Augment converts the image to a tensor before RandomErasing, so put RandomErasing last: %w", err)
+		return fmt.Errorf("images: RandomErasing must be the last operation in Decoder.Augment, "+
+			"because the image is converted to a tensor before erasing: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("images: Decoder.Augment: %w", err)
 	}
 	switch shape := all.Shape(); {
 	case shape.Channels != d.Mode.channels():
-		return fmt.Errorf("images: Decoder.Augment gives %d channels, and Decoder.Mode has %d: set Grayscale.Channels to match", shape.Channels, d.Mode.channels())
+		return fmt.Errorf("images: Decoder.Augment produces %d channels, but Decoder.Mode requires %d; "+
+			"set Grayscale.Channels to match", shape.Channels, d.Mode.channels())
 	case shape.Height != d.Height || shape.Width != d.Width:
 		return errAugmentResizes
 	}
 	return nil
 }
 
-var errAugmentResizes = errors.New("images: Decoder.Augment changes the size of images: end it with a crop or a resize to Decoder.Height and Decoder.Width")
+var errAugmentResizes = errors.New("images: Decoder.Augment must not change the image size; " +
+	"add a final crop or resize to Decoder.Height and Decoder.Width")
 
 // augmentStages splits Augment at the first RandomErasing, and returns the conversion that stands
 // for Type there.
@@ -100,7 +107,7 @@ func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 // decodeAugmented decodes a part of a file to bytes, runs Augment, and stores the result in dst.
 func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to target, seed uint64) error {
 	if isFloat(to.typ) && isGray16(s) {
-		return errors.New("images: the image is gray with 16 bits, and Augment works on 8: convert the image, or leave out Augment")
+		return errors.New("images: Augment does not support 16-bit grayscale images; convert the image to 8 bits, or omit Augment")
 	}
 	w := recipeRuns.Get().(*recipeRun)
 	defer w.release()

@@ -83,13 +83,14 @@ type Decoder struct {
 // may be called by several goroutines.
 func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if d.Height < 1 || d.Width < 1 {
-		return fmt.Errorf("images: Width is %d and Height is %d: set both", d.Width, d.Height)
+		return fmt.Errorf("images: invalid Width %d or Height %d: both must be positive", d.Width, d.Height)
 	}
 	if err := d.validate(); err != nil {
 		return err
 	}
 	if pixel := d.Mode.channels() * d.valueType().Size(); len(dst)%(pixel*d.Width) != 0 || len(dst)/(pixel*d.Width) != d.Height {
-		return fmt.Errorf("images: dst has %d bytes, and the image %d×%d×%d", len(dst), d.Height, d.Width, pixel)
+		return fmt.Errorf("images: destination buffer has %d bytes, but the image requires %d×%d×%d bytes",
+			len(dst), d.Height, d.Width, pixel)
 	}
 	f, err := d.open(file)
 	if err != nil {
@@ -125,7 +126,8 @@ func (d Decoder) exactPart(size image.Point, epoch, sample int) (part image.Rect
 	} else if d.Resize > 0 {
 		part = scaled(Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height)), fine)
 	} else if size != image.Pt(d.Width, d.Height) {
-		err = fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
+		err = fmt.Errorf("images: image size is %d×%d, expected %d×%d; set Crop to resize images",
+			size.X, size.Y, d.Width, d.Height)
 	}
 	if err != nil {
 		return part, false, err
@@ -162,10 +164,11 @@ func wrong(err error) error {
 		return errors.New("images: the file is truncated")
 	}
 	if errors.Is(err, errWideTIFF) {
-		return fmt.Errorf("images: %w: read the column in a transform, which gets the exact values if the column has no mode, type or layout", err)
+		return fmt.Errorf("images: %w; to get the exact values, "+
+			"read the column in a transform and do not set its mode, type or layout", err)
 	}
 	if strings.Contains(err.Error(), "unsupported") {
-		return fmt.Errorf("images: %w: convert the image to PNG", err)
+		return fmt.Errorf("images: %w; convert the image to PNG", err)
 	}
 	return fmt.Errorf("images: %w", err)
 }
@@ -188,14 +191,15 @@ func (d Decoder) check(s source) error {
 	case pixels < 1:
 		return errors.New("images: the image has no pixels")
 	case pixels > limit:
-		return fmt.Errorf("images: the image has %d×%d pixels, more than the %d of MaxPixels", size.X, size.Y, limit)
+		return fmt.Errorf("images: image size %d×%d exceeds the limit of %d pixels (MaxPixels)", size.X, size.Y, limit)
 	case pixels/s.dense > len(s.file):
-		return fmt.Errorf("images: the file is truncated or corrupt: %d bytes cannot hold %d×%d pixels", len(s.file), size.X, size.Y)
+		return fmt.Errorf("images: the file is truncated or corrupt: %d bytes is too small for a %d×%d image",
+			len(s.file), size.X, size.Y)
 	case s.format != jpegFormat:
 		return nil
 	}
 	if n := scans(s.file); n > manyScans && n > scanned/pixels {
-		return fmt.Errorf("images: the image has %d scans of %d×%d pixels, which no encoder writes: encode it again", n, size.X, size.Y)
+		return fmt.Errorf("images: JPEG file has too many scans (%d) for a %d×%d image; re-encode the image", n, size.X, size.Y)
 	}
 	return nil
 }

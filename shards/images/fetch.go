@@ -51,7 +51,7 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
 		if frames != nil && len(frames) != len(in.Samples) {
-			return nil, fmt.Errorf("images: there are %d frames for %d rows: give one for each", len(frames), len(in.Samples))
+			return nil, fmt.Errorf("images: got %d frame sizes for %d rows, expected one per row", len(frames), len(in.Samples))
 		}
 		out, err := d.newBatch(in)
 		if err != nil {
@@ -125,7 +125,8 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 		}
 		if d.Photo != "" { // if the photo is damaged, its own decoder says so
 			if photo, err := d.Size(j.in.Column(d.Photo).Row(row).Data); err == nil && photo != size {
-				return fmt.Errorf("images: the mask has %d×%d pixels, and its photo in column %q has %d×%d: store both in the same size", size.X, size.Y, d.Photo, photo.X, photo.Y)
+				return fmt.Errorf("images: mask size %d×%d does not match the size of the image in column %q (%d×%d); "+
+					"store both at the same size", size.X, size.Y, d.Photo, photo.X, photo.Y)
 			}
 		}
 		if d.keepsSize() {

@@ -17,7 +17,8 @@ func (d Decoder) cropped(size image.Point, epoch, sample int) (image.Rectangle, 
 	}
 	part := d.Crop(epoch, sample, frame, image.Pt(d.Width, d.Height))
 	if part.Empty() || !part.In(image.Rectangle{Max: frame}) {
-		return scaled(part, fine), fmt.Errorf("images: Crop chose %v of an image of %d×%d pixels", part, frame.X, frame.Y)
+		return scaled(part, fine), fmt.Errorf("images: Crop returned rectangle %v, "+
+			"which is empty or out of bounds for a %d×%d image", part, frame.X, frame.Y)
 	}
 	size = size.Mul(fine)
 	return image.Rect(

@@ -65,7 +65,7 @@ func openGIF(file []byte) (f gifFrame, err error) {
 			f.data = file
 			return f, err
 		case ';':
-			return f, errors.New("gif: the file has no image")
+			return f, errors.New("gif: the file contains no image")
 		}
 	}
 	return f, err

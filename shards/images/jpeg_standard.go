@@ -32,7 +32,7 @@ func readingJPEG[T any](read func(io.Reader) (T, error)) func([]byte) (T, error)
 		}
 		if feature := featureForTurbo(file, err); feature != "" {
 			_, missing := findTurbo()
-			err = fmt.Errorf("%w: a JPEG file with %s needs libjpeg-turbo: %v", fault.ErrNoLibrary, feature, missing)
+			err = fmt.Errorf("%w: decoding a JPEG file with %s requires libjpeg-turbo: %v", fault.ErrNoLibrary, feature, missing)
 		}
 		return result, err
 	}

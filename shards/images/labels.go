@@ -67,7 +67,8 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 				p = deep(image.Pt(x, y))
 			}
 			if p[0] != p[1] || p[0] != p[2] {
-				return nil, fmt.Errorf("the mask has colors such as %v, which are no labels: store it with a palette or in gray, or read it in the mode rgb with nearest interpolation", p[:3])
+				return nil, fmt.Errorf("cannot read a color mask as labels (found color %v); "+
+					"save the mask as a palette or grayscale image, or use mode rgb with nearest interpolation", p[:3])
 			}
 			if most == 1 {
 				p[0] = min(p[0], 1)
@@ -118,7 +119,7 @@ func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type)
 			}
 		}
 		if stored != v {
-			return fmt.Errorf("the mask has the label %v, which %v can't hold: ask for another type", v, t)
+			return fmt.Errorf("mask label %v cannot be represented as %v; use a different output type", v, t)
 		}
 	}
 	return nil

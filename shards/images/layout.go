@@ -27,7 +27,7 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 	}
 	for _, name := range []string{d.Column, cmp.Or(d.Photo, d.Column)} {
 		if !slices.ContainsFunc(files.Fields(), func(f batch.Field) bool { return f.Name == name }) {
-			return batch.Layout{}, fmt.Errorf("images: no column is named %q: there are %v", name, files.Fields())
+			return batch.Layout{}, fmt.Errorf("images: column %q not found; available columns: %v", name, files.Fields())
 		}
 	}
 	var fields []batch.Field
@@ -57,7 +57,7 @@ func (d Decoder) field(f batch.Field) (batch.Field, error) {
 	case d.hasArrays(f):
 		return d.arrayField(f)
 	case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
-		return f, fmt.Errorf("images: column %v has no files, which would be %s uint8[-1]", f, f.Name)
+		return f, fmt.Errorf("images: column %v does not contain image files: expected a binary column (%s uint8[-1])", f, f.Name)
 	case d.keepsSize():
 	case d.Mode == Labels:
 		f.Shape = []int{d.Height, d.Width}

@@ -48,7 +48,7 @@ func (l library) load(wanted functions) (path string, err error) {
 		}
 		first = cmp.Or(first, err)
 	}
-	return "", fmt.Errorf("can't load %s: %w: install %s", l.name, first, l.install)
+	return "", fmt.Errorf("cannot load %s: %w; install %s", l.name, first, l.install)
 }
 
 // find loads a file and looks up the functions. It returns the path of the file.
@@ -62,7 +62,7 @@ func (f functions) find(name string) (path string, err error) {
 	var last uintptr
 	for function, address := range f {
 		if last, err = purego.Dlsym(lib, function); err != nil {
-			return "", fmt.Errorf("%s is too old: %w", name, err)
+			return "", fmt.Errorf("library %s is too old: %w", name, err)
 		}
 		*address = last
 	}

@@ -11,5 +11,6 @@ func loadDeflate() (*libdeflate, error) { return nil, cannotLoad("libdeflate") }
 func loadWebP() (*libwebp, error) { return nil, cannotLoad("libwebp") }
 
 func cannotLoad(name string) error {
-	return fmt.Errorf("only a program for Linux or macOS can load %s, built without the tag static or noopenblas", name)
+	return fmt.Errorf("cannot load %s: loading shared libraries requires a Linux or macOS build without the static and "+
+		"noopenblas build tags", name)
 }

@@ -55,7 +55,7 @@ func loadWebP() (*libwebp, error) {
 	}
 	// The function only clears the config, after it has checked the version.
 	if ok, _, _ := purego.SyscallN(initialize, uintptr(unsafe.Pointer(new(webpConfig))), webpABI); int32(ok) == 0 {
-		return nil, fmt.Errorf("can't use %s, which has another interface than version 1 of libwebp: install %s", name, webpLibrary.install)
+		return nil, fmt.Errorf("library %s is not compatible with libwebp version 1; install %s", name, webpLibrary.install)
 	}
 	decode := func(dst []byte, stride int, chunks []byte, part image.Rectangle) bool {
 		config := &webpConfig{

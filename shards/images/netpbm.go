@@ -31,7 +31,7 @@ func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
 	case most < 1 || rest[0] > ' ':
 		return numbers, nil, errors.New("netpbm: malformed header")
 	case most > 255:
-		return numbers, nil, fmt.Errorf("netpbm: unsupported values up to %d", most)
+		return numbers, nil, fmt.Errorf("netpbm: unsupported maximum pixel value %d", most)
 	}
 	return numbers, rest[1:], nil
 }

@@ -66,17 +66,20 @@ func (d Decoder) validate() error {
 	}
 	switch {
 	case !slices.Contains([]Mode{"", RGB, RGBA, Gray, Labels}, d.Mode):
-		return fmt.Errorf("images: Decoder.Mode is %q: use rgb, rgba, gray or labels", d.Mode)
+		return fmt.Errorf("images: invalid Decoder.Mode %q: must be rgb, rgba, gray or labels", d.Mode)
 	case !slices.Contains([]Interpolation{"", Bilinear, Bicubic, Nearest}, d.Interpolation):
-		return fmt.Errorf("images: Decoder.Interpolation is %q: use bilinear, bicubic or nearest", d.Interpolation)
+		return fmt.Errorf("images: invalid Decoder.Interpolation %q: must be bilinear, bicubic or nearest", d.Interpolation)
 	case d.Mode == Labels && cmp.Or(d.Interpolation, Nearest) != Nearest:
-		return fmt.Errorf("images: Decoder.Interpolation is %q, which would blend labels: leave it out", d.Interpolation)
+		return fmt.Errorf("images: Decoder.Interpolation %q cannot be used with label masks; omit it, or use nearest",
+			d.Interpolation)
 	case !slices.Contains(types, d.valueType()):
-		return fmt.Errorf("images: Decoder.Type is %v: for the mode %s, use one of %v", d.Type, cmp.Or(d.Mode, RGB), types)
+		return fmt.Errorf("images: invalid Decoder.Type %v for mode %s: must be one of %v", d.Type, cmp.Or(d.Mode, RGB), types)
 	case d.Resize != 0 && (d.Crop != nil || d.Height < 1):
-		return errors.New("images: Decoder.Resize comes before a center crop: set a size, and no other Decoder.Crop")
+		return errors.New("images: Decoder.Resize requires an output size and implies a center crop; " +
+			"set a size, and omit Decoder.Crop")
 	case d.Resize != 0 && (d.Resize < max(d.Height, d.Width) || d.Resize > 1<<16):
-		return fmt.Errorf("images: Decoder.Resize is %d: for a crop of %d×%d pixels, use %d to %d", d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)
+		return fmt.Errorf("images: invalid Decoder.Resize %d for a %d×%d crop: must be between %d and %d",
+			d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)
 	}
 	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std), d.validateAugment())
 }
@@ -87,15 +90,17 @@ func (d Decoder) validateNorm(name string, values []float64) error {
 	case values == nil:
 		return nil
 	case d.Mode == Labels:
-		return fmt.Errorf("images: Decoder.%s would change labels: leave it out", name)
+		return fmt.Errorf("images: Decoder.%s cannot be used with label masks", name)
 	case len(values) != channels && len(values) != 1:
-		return fmt.Errorf("images: Decoder.%s has %d values, and a pixel of the mode %s has %d: give one for each channel", name, len(values), cmp.Or(d.Mode, RGB), channels)
+		return fmt.Errorf("images: Decoder.%s has %d values, but mode %s has %d channels; specify one value per channel",
+			name, len(values), cmp.Or(d.Mode, RGB), channels)
 	case slices.ContainsFunc(values, func(v float64) bool { return !(math.Abs(v) <= math.MaxFloat32) }):
-		return fmt.Errorf("images: Decoder.%s is %v: use finite numbers", name, values)
+		return fmt.Errorf("images: invalid Decoder.%s %v: all values must be finite", name, values)
 	case name == "Std" && float32(slices.Min(values)) <= 0:
-		return fmt.Errorf("images: Decoder.Std is %v, and values are divided by it: use numbers above 0", values)
+		return fmt.Errorf("images: invalid Decoder.Std %v: all values must be positive", values)
 	case !isFloat(d.valueType()):
-		return fmt.Errorf("images: normalizing with Decoder.Mean and Decoder.Std gives fractions, which %v can't hold: set Decoder.Type to float32, float16 or bfloat16", d.valueType())
+		return fmt.Errorf("images: normalizing with Decoder.Mean and Decoder.Std requires a floating-point type, "+
+			"but got %v; set Decoder.Type to float32, float16 or bfloat16", d.valueType())
 	}
 	return nil
 }

@@ -38,20 +38,20 @@ type Recipe struct {
 // Run may be called by several goroutines.
 func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	if n, err := r.Ops.Supported(); err != nil {
-		return augment.Result{}, fmt.Errorf("images: operation %d of the recipe: %w", n, err)
+		return augment.Result{}, fmt.Errorf("images: invalid operation %d in the recipe: %w", n, err)
 	}
 	s, err := Decoder{Upright: r.Upright, MaxPixels: r.MaxPixels}.open(file)
 	if err != nil {
 		return augment.Result{}, err
 	}
 	if r.OnlyRGB && !s.isRGB() {
-		return augment.Result{}, errors.New("images: the file's mode isn't RGB, and it must keep its mode")
+		return augment.Result{}, errors.New("images: the image is not in RGB mode, and mode conversion is disabled")
 	}
 	if r.OnlyJPEG && (s.format != jpegFormat || s.cmyk) {
-		return augment.Result{}, errors.New("images: it is no gray or RGB JPEG file")
+		return augment.Result{}, errors.New("images: the file is not a grayscale or RGB JPEG image")
 	}
 	if r.Strict && r.Upright && !s.turnsAsPillow() {
-		return augment.Result{}, fmt.Errorf("images: its orientation is stored in an unusual way: %w", ErrNotAsPillow)
+		return augment.Result{}, fmt.Errorf("images: the image has nonstandard orientation metadata: %w", ErrNotAsPillow)
 	}
 	s.strict = r.Strict
 
@@ -75,7 +75,7 @@ func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (
 	shape := augment.Shape{Form: formOf(c), Channels: c.Channels, Height: m.Height, Width: m.Width}
 	dst := alloc(shape)
 	if len(dst) != shape.Len() {
-		return augment.Result{}, fmt.Errorf("images: alloc returned %d bytes, and the image has %d", len(dst), shape.Len())
+		return augment.Result{}, fmt.Errorf("images: alloc returned %d bytes, but the image requires %d", len(dst), shape.Len())
 	}
 	switch shape.Form {
 	case augment.Picture:

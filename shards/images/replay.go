@@ -189,7 +189,7 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 	w.doubtful = false
 	m, err := w.apply(w, size, b.common)
 	if err == nil && w.doubtful {
-		err = errors.New("a weight of a resize depends on the last bit of a sine")
+		err = errors.New("cannot reproduce Pillow's resize exactly: a filter weight depends on platform-specific rounding of sin")
 	}
 	if err != nil {
 		refuse(b.results, err)
@@ -275,7 +275,7 @@ type regionFinder struct {
 	pixels int // that all of them read together
 }
 
-var errRegionOnly = errors.New("images: a regionFinder has no pixels")
+var errRegionOnly = errors.New("images: regionFinder does not decode pixels")
 
 func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 	sources := sourcesOf(r)
@@ -304,7 +304,8 @@ func (w *replayWorker) decode(file []byte, size image.Point, part image.Rectangl
 		return nil, err
 	}
 	if s.size != size || s.turn > 1 {
-		return nil, fmt.Errorf("the file has %d×%d pixels in orientation %d, and Pillow found %d×%d", s.size.X, s.size.Y, s.turn, size.X, size.Y)
+		return nil, fmt.Errorf("image size %d×%d (orientation %d) does not match the size reported by Pillow (%d×%d)",
+			s.size.X, s.size.Y, s.turn, size.X, size.Y)
 	}
 	s.strict = true
 	if _, last.read, _, err = w.codec.pixels(s, part, 1, false); err != nil {

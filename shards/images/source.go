@@ -30,7 +30,8 @@ func open(file []byte) (s source, err error) {
 	}
 	i := slices.IndexFunc(formats, func(f *format) bool { return f.matches(file) })
 	if i < 0 {
-		return s, fmt.Errorf("the file is no image of a known format: it starts with %q: convert it to PNG, or decode it in a transform", file[:min(len(file), 12)])
+		return s, fmt.Errorf("unknown image format (the file starts with %q); "+
+			"convert the file to PNG, or decode it in a transform", file[:min(len(file), 12)])
 	}
 	if s.format = formats[i]; s.format == jpegFormat {
 		if s.turbo, _ = findTurbo(); s.turbo != nil {

@@ -6,11 +6,12 @@ import (
 )
 
 // ErrNotAsPillow means that Pillow may give other pixels for a file, or an error.
-var ErrNotAsPillow = errors.New("only Pillow can tell what it makes of this file")
+var ErrNotAsPillow = errors.New("cannot guarantee the same result as Pillow for this file")
 
 var (
-	errNotPlain     = errors.New("it is damaged, has several images or unusual metadata, or is no JPEG, PNG, WebP or PPM file")
-	errNeedsLibrary = errors.New("it is damaged, or needs libjpeg-turbo or libwebp")
+	errNotPlain = errors.New("the file is corrupt, contains multiple images or unusual metadata, or is not a JPEG, " +
+		"PNG, WebP or PPM file")
+	errNeedsLibrary = errors.New("the file is corrupt, or requires libjpeg-turbo or libwebp")
 )
 
 // pillowPixels is the default of Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.

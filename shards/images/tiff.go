@@ -78,7 +78,7 @@ var expansions = map[uint16]int{0: 1, 1: 1, 3: math.MaxInt, 4: math.MaxInt, 5: 4
 func isFax(file []byte) bool { return expansions[tiffTag(file, tagCompression)] == math.MaxInt }
 
 // errWideTIFF is the error for values that PNG files can't hold either.
-var errWideTIFF = errors.New("the TIFF file has floats, signed integers or more than 16 bits, which aren't supported")
+var errWideTIFF = errors.New("TIFF files with floats, signed integers or more than 16 bits per sample are not supported")
 
 func tiffHeader(file []byte) (image.Config, error) {
 	c, err := tiff.DecodeConfig(bytes.NewReader(file))

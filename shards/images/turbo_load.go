@@ -45,7 +45,7 @@ func loadTurbo() (*turbo, error) {
 	with := func(call func(handle uintptr) uintptr) (warned bool, err error) {
 		handle, _, _ := purego.SyscallN(create)
 		if handle == 0 {
-			return false, errors.New("libjpeg-turbo has no memory")
+			return false, errors.New("libjpeg-turbo failed to allocate memory")
 		}
 		defer purego.SyscallN(destroy, handle)
 		if int32(call(handle)) == 0 {

@@ -99,7 +99,7 @@ func openWebP(file []byte) (w webp, d *vp8.Decoder, err error) {
 		w.canvas = size
 	}
 	if !w.area.In(image.Rectangle{Max: w.canvas}) {
-		return w, nil, errors.New("webp: the image is larger than the header says")
+		return w, nil, errors.New("webp: the image exceeds the canvas size declared in the header")
 	}
 	return w, d, nil
 }

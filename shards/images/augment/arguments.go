@@ -21,7 +21,7 @@ func checkWithin[T int | float64](name string, value, low, high T) error {
 	if low <= value && value <= high {
 		return nil
 	}
-	return fmt.Errorf("its %s is %v: use %v to %v", name, value, low, high)
+	return fmt.Errorf("invalid %s value %v: must be between %v and %v", name, value, low, high)
 }
 
 func checkProbability(p *float64) error { return checkWithin("P", or(p, 0), 0, 1) }
@@ -45,7 +45,7 @@ func (r *Range) check(name string, low, high float64) error {
 	if r == nil || low <= r[0] && r[0] <= r[1] && r[1] <= high {
 		return nil
 	}
-	return fmt.Errorf("its %s is %v: use a minimum and a maximum from %v to %v", name, *r, low, high)
+	return fmt.Errorf("invalid %s range %v: must be a minimum followed by a maximum, both between %v and %v", name, *r, low, high)
 }
 
 // draw returns a uniform number.
@@ -58,10 +58,10 @@ type Color [3]int
 
 func (f Color) check(s *state) error {
 	if min(f[0], f[1], f[2]) < 0 || max(f[0], f[1], f[2]) > 255 {
-		return fmt.Errorf("its Fill is %v: use values from 0 to 255", f)
+		return fmt.Errorf("invalid Fill color %v: values must be between 0 and 255", f)
 	}
 	if s.Channels == 1 && f != (Color{f[0], f[0], f[0]}) {
-		return fmt.Errorf("its Fill is %v, and the image has one channel: use three equal values", f)
+		return fmt.Errorf("invalid Fill color %v: all three values must be equal for a single-channel image", f)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ const (
 
 func (i Interpolation) check() error {
 	if i != "" && i != Nearest && i != Bilinear && i != Bicubic {
-		return fmt.Errorf("its Interpolation is %q: use nearest, bilinear or bicubic", i)
+		return fmt.Errorf("invalid Interpolation %q: must be nearest, bilinear or bicubic", i)
 	}
 	return nil
 }
@@ -101,11 +101,12 @@ func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
 // checkChannels returns an error unless values has a finite float32 for each channel, or one for all.
 func checkChannels(name string, values []float64, channels int) error {
 	if len(values) != 1 && len(values) != channels {
-		return fmt.Errorf("its %s has %d values, and the image has %d channels: give one for each, or one for all", name, len(values), channels)
+		return fmt.Errorf("%s has %d values, but the image has %d channels; specify a single value or one per channel",
+			name, len(values), channels)
 	}
 	for _, v := range values {
 		if !(math.Abs(v) <= math.MaxFloat32) {
-			return fmt.Errorf("its %s is %v: use finite numbers", name, values)
+			return fmt.Errorf("invalid %s %v: all values must be finite", name, values)
 		}
 	}
 	return nil

@@ -207,7 +207,7 @@ func (p *policy) applyShear(c *canvas.Canvas, x, y float64) error {
 		onBoundary = math.Mod(slope*(1<<16), 1) == 0.5 || math.Mod(slope*(1<<15), 1) == 0.5
 	}
 	if onBoundary {
-		if err := c.Doubt("a shear depends on the last bit of tan"); err != nil {
+		if err := c.Doubt("the result of the shear depends on platform-specific rounding of tan"); err != nil {
 			return err
 		}
 	}

@@ -27,7 +27,7 @@ func drawSize(c *canvas.Canvas, scale, ratio Range, fits func(size image.Point) 
 		ok = fits(size)
 		for _, r := range possibleRatios(low, high, x) {
 			if other := sizeOf(area, r); other != size && (ok || fits(other)) {
-				err = c.Doubt("the size of a box depends on the last bit of exp or log")
+				err = c.Doubt("the size of the random box depends on platform-specific rounding of exp or log")
 			}
 		}
 		if ok || err != nil {

@@ -62,7 +62,7 @@ type Grayscale struct {
 func (o Grayscale) check(s *state) error {
 	s.Channels = or(o.Channels, 1)
 	if s.Channels != 1 && s.Channels != 3 {
-		return fmt.Errorf("its Channels is %d: use 1 or 3", s.Channels)
+		return fmt.Errorf("invalid Channels value %d: must be 1 or 3", s.Channels)
 	}
 	return s.needPicture()
 }
@@ -98,7 +98,7 @@ type RandomSolarize struct {
 
 func (o RandomSolarize) check(s *state) error {
 	if s.Form == Bytes && o.Threshold != float64(byte(o.Threshold)) {
-		return fmt.Errorf("its Threshold is %v: for a tensor, use a whole number from 0 to 255", o.Threshold)
+		return fmt.Errorf("invalid Threshold %v: must be an integer between 0 and 255 for a tensor", o.Threshold)
 	}
 	return cmp.Or(s.needBytes(), checkWithin("Threshold", o.Threshold, -huge, huge), checkProbability(o.P))
 }
@@ -125,7 +125,8 @@ type GaussianBlur struct {
 func (o GaussianBlur) check(s *state) error {
 	const maxKernel = 1023
 	if o.KernelWidth%2 != 1 || o.KernelHeight%2 != 1 || max(o.KernelWidth, o.KernelHeight) > maxKernel {
-		return fmt.Errorf("its KernelWidth is %d and KernelHeight is %d: use odd numbers from 1 to %d", o.KernelWidth, o.KernelHeight, maxKernel)
+		return fmt.Errorf("invalid KernelWidth %d or KernelHeight %d: both must be odd numbers between 1 and %d",
+			o.KernelWidth, o.KernelHeight, maxKernel)
 	}
 	return cmp.Or(s.needBytes(), o.Sigma.check("Sigma", tiny, huge))
 }
@@ -133,7 +134,8 @@ func (o GaussianBlur) check(s *state) error {
 func (o GaussianBlur) apply(c *canvas.Canvas) error {
 	sigma := or(o.Sigma, Range{0.1, 2}).draw(c)
 	if size := c.Size(); o.KernelWidth/2 >= size.X || o.KernelHeight/2 >= size.Y {
-		return fmt.Errorf("GaussianBlur: the image has %d×%d pixels, too few for a kernel of %d×%d: use a smaller kernel", size.X, size.Y, o.KernelWidth, o.KernelHeight)
+		return fmt.Errorf("GaussianBlur: image size %d×%d is too small for a %d×%d kernel; use a smaller kernel",
+			size.X, size.Y, o.KernelWidth, o.KernelHeight)
 	}
 	return c.Replace(func(dst, src *pixels.Image) { pixels.Blur(dst, src, o.KernelWidth, o.KernelHeight, sigma, sigma) })
 }

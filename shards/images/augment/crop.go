@@ -60,7 +60,7 @@ type RandomCrop struct {
 
 func (o RandomCrop) check(s *state) error {
 	if _, ok := paddings[o.PaddingMode]; !ok {
-		return fmt.Errorf("its PaddingMode is %q: use constant, edge, reflect or symmetric", o.PaddingMode)
+		return fmt.Errorf("invalid PaddingMode %q: must be constant, edge, reflect or symmetric", o.PaddingMode)
 	}
 	for _, n := range o.Padding {
 		if err := checkWithin("Padding", n, 0, maxSide); err != nil {
@@ -82,7 +82,8 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 	size := image.Pt(o.Width, o.Height)
 	room := c.Size().Sub(size)
 	if room.X < 0 || room.Y < 0 {
-		return fmt.Errorf("RandomCrop: the image has %d×%d pixels, less than the crop's %d×%d: set PadIfNeeded, or resize it first", c.Size().X, c.Size().Y, size.X, size.Y)
+		return fmt.Errorf("RandomCrop: image size %d×%d is smaller than crop size %d×%d; "+
+			"set PadIfNeeded, or resize the image first", c.Size().X, c.Size().Y, size.X, size.Y)
 	}
 	// v1 draws both coordinates or none. v2 draws only those that have a choice.
 	both := !o.V2 && room != image.Point{}
@@ -124,7 +125,8 @@ func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error 
 		return nil
 	}
 	if c.IsFloat() {
-		return errors.New("the image is smaller than the crop, and floats can't be padded: crop before the conversion to floats")
+		return errors.New("cannot pad a floating-point image that is smaller than the crop; " +
+			"crop the image before converting it to floats")
 	}
 	left, top, right, bottom := sides[0], sides[1], sides[2], sides[3]
 	size := c.Size()
@@ -133,7 +135,7 @@ func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error 
 	}
 	mirrors := mode == pixels.Reflect || mode == pixels.Symmetric
 	if c.Tensor && mirrors && (max(left, right) >= size.X || max(top, bottom) >= size.Y) {
-		if err := c.Doubt("a tensor can be mirrored only once for padding"); err != nil {
+		if err := c.Doubt("reflect or symmetric padding of a tensor must be smaller than the image"); err != nil {
 			return err
 		}
 	}

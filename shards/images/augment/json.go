@@ -51,7 +51,7 @@ const maxNesting = 64
 // [List.Supported] checks the values.
 func (l *List) UnmarshalJSON(data []byte) error {
 	if tooDeep(data) {
-		return fmt.Errorf("augment: the list has more than %d levels of nesting", maxNesting)
+		return fmt.Errorf("augment: operation list is nested more than %d levels deep", maxNesting)
 	}
 	var objects []map[string]json.RawMessage
 	if err := json.Unmarshal(data, &objects); err != nil {
@@ -89,11 +89,11 @@ func tooDeep(data []byte) bool {
 func unmarshalOp(fields map[string]json.RawMessage) (Op, error) {
 	var name string
 	if json.Unmarshal(fields["Op"], &name) != nil {
-		return nil, errors.New(`it has no name: set "Op" to a string such as "RandAugment"`)
+		return nil, errors.New(`missing operation name; set "Op" to a string such as "RandAugment"`)
 	}
 	t, ok := types[name]
 	if !ok {
-		return nil, fmt.Errorf("no operation is named %q", name)
+		return nil, fmt.Errorf("unknown operation %q", name)
 	}
 	delete(fields, "Op")
 	op := reflect.New(t).Elem()
@@ -123,7 +123,7 @@ func unmarshalField(data []byte, field reflect.Value) error {
 		return err
 	}
 	if items != nil && len(items) != array.Len() {
-		return fmt.Errorf("it has %d values: give %d", len(items), array.Len())
+		return fmt.Errorf("array has %d values, expected %d", len(items), array.Len())
 	}
 	return nil
 }

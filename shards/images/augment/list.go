@@ -79,7 +79,7 @@ type state struct {
 // setSize records a fixed size.
 func (s *state) setSize(height, width int) error {
 	if err := canvas.CheckSize(image.Pt(width, height)); err != nil {
-		return fmt.Errorf("its Height is %d and Width is %d: %w", height, width, err)
+		return fmt.Errorf("invalid Height %d or Width %d: %w", height, width, err)
 	}
 	s.Height = height
 	s.Width = width
@@ -89,7 +89,8 @@ func (s *state) setSize(height, width int) error {
 // needPicture returns an error if the image is a tensor. torchvision computes other values for tensors.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
-		return errors.New("it runs natively only on a picture, such as a Pillow image: put it before the conversion to a tensor")
+		return errors.New("the native implementation of this operation requires a Pillow image; " +
+			"move the operation before the conversion to a tensor")
 	}
 	return nil
 }
@@ -97,7 +98,7 @@ func (s *state) needPicture() error {
 // needBytes returns an error if the image has floats.
 func (s *state) needBytes() error {
 	if s.Form == Floats {
-		return errors.New("it doesn't run on floats: put it before the conversion to floats")
+		return errors.New("this operation does not support floating-point images; move it before the conversion to floats")
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func (s *state) needBytes() error {
 // needMovable returns an error if pixels can't move any more.
 func (s *state) needMovable() error {
 	if s.erased {
-		return errors.New("it doesn't run after RandomErasing of floats: put it before")
+		return errors.New("this operation cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
 	}
 	return nil
 }
@@ -146,7 +147,7 @@ func (l List) check(s state) (after state, n int, err error) {
 func nameOf(op Op) (string, error) {
 	t := reflect.TypeOf(op)
 	if t == nil || types[t.Name()] != t {
-		return "", fmt.Errorf("%T is no operation: use a value such as augment.RandAugment{}", op)
+		return "", fmt.Errorf("invalid operation type %T: expected a value such as augment.RandAugment{}", op)
 	}
 	return t.Name(), nil
 }
@@ -209,7 +210,8 @@ func (o RandomApply) check(s *state) error {
 		return err
 	}
 	if after.Form != s.Form || after.Channels != s.Channels {
-		return errors.New("its Then changes the form or the number of channels, so images would differ in them: move that operation out")
+		return errors.New("a randomly applied operation must not change the image type or the number of channels; " +
+			"move that operation out of RandomApply")
 	}
 	if after.Shape != s.Shape {
 		after.Height = 0

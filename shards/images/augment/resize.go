@@ -59,7 +59,8 @@ func (o RandomResizedCrop) draw(c *canvas.Canvas) (image.Rectangle, error) {
 		size.X = round(float64(whole.Y) * ratio[1])
 	}
 	if size.X == 0 || size.Y == 0 {
-		return image.Rectangle{}, fmt.Errorf("RandomResizedCrop: an image of %d×%d pixels has no box with a Ratio in %v", whole.X, whole.Y, ratio)
+		return image.Rectangle{}, fmt.Errorf("RandomResizedCrop: cannot crop a %d×%d image to an aspect ratio in the range %v",
+			whole.X, whole.Y, ratio)
 	}
 	return boxAt(whole.Sub(size).Div(2), size), nil
 }
@@ -84,9 +85,9 @@ func (o Resize) check(s *state) error {
 	case o.Shorter == 0 && o.MaxSize == 0:
 		return s.setSize(o.Height, o.Width)
 	case o.Height != 0 || o.Width != 0:
-		return errors.New("set either Shorter and MaxSize, or Height and Width")
+		return errors.New("cannot combine Shorter or MaxSize with Height or Width")
 	case o.MaxSize != 0 && o.MaxSize <= o.Shorter:
-		return fmt.Errorf("its MaxSize is %d: use more than the %d of Shorter", o.MaxSize, o.Shorter)
+		return fmt.Errorf("invalid MaxSize %d: must be greater than Shorter (%d)", o.MaxSize, o.Shorter)
 	}
 	if err := checkWithin("Shorter", o.Shorter, 1, maxSide); err != nil || s.Width == 0 {
 		return err
@@ -122,7 +123,8 @@ func (o Resize) size(from image.Point) image.Point {
 // values differ by little, but later operations such as solarizing can make that much.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i != Nearest && !v2 {
-		return errors.New("v1's interpolation runs natively only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
+		return errors.New("the native implementation of torchvision v1 interpolation requires a Pillow image; " +
+			"resize before converting to a tensor, or use transforms.v2")
 	}
 	return cmp.Or(s.needBytes(), i.check())
 }

@@ -33,7 +33,7 @@ type ToFloats struct {
 
 func (ToFloats) check(s *state) error {
 	if s.Form == Floats {
-		return errors.New("the image has floats already: leave it out")
+		return errors.New("the image has already been converted to floats; remove the second conversion")
 	}
 	s.Form = Floats
 	return nil
@@ -51,10 +51,10 @@ type Normalize struct {
 
 func (o Normalize) check(s *state) error {
 	if s.Form != Floats {
-		return errors.New("it runs only on floats: put ToFloats before it")
+		return errors.New("normalization requires a floating-point image; add ToFloats before Normalize")
 	}
 	if slices.ContainsFunc(o.Std, func(v float64) bool { return float32(v) == 0 }) {
-		return fmt.Errorf("its Std is %v, and values are divided by it: use numbers other than 0", o.Std)
+		return fmt.Errorf("invalid Std %v: values must not be zero", o.Std)
 	}
 	return cmp.Or(checkChannels("Mean", o.Mean, s.Channels), checkChannels("Std", o.Std, s.Channels))
 }
@@ -77,7 +77,7 @@ type RandomErasing struct {
 
 func (o RandomErasing) check(s *state) error {
 	if s.Form == Picture && !o.V2 {
-		return errors.New("it runs only on a tensor: put ToFloats or ToBytes before it")
+		return errors.New("erasing requires a tensor; add ToFloats or ToBytes before RandomErasing")
 	}
 	s.erased = s.Form == Floats
 	return cmp.Or(checkProbability(o.P), o.Scale.check("Scale", 0, 1), o.Ratio.check("Ratio", tiny, huge), o.checkValue(s))
@@ -88,7 +88,7 @@ func (o RandomErasing) checkValue(s *state) error {
 		return nil
 	}
 	if s.Form != Floats && (slices.Min(o.Value) < 0 || slices.Max(o.Value) > 255) {
-		return fmt.Errorf("its Value is %v, and the image has bytes: use 0 to 255", o.Value)
+		return fmt.Errorf("invalid Value %v: must be between 0 and 255 for a uint8 image", o.Value)
 	}
 	return checkChannels("Value", o.Value, s.Channels)
 }
@@ -118,7 +118,7 @@ func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, er
 	if o.Noise {
 		values := c.Values(c.Channels * size.X * size.Y)
 		if !normal.Fill(values, &c.Rand) {
-			return values, c.Doubt("torch's generator would keep a normal value for later")
+			return values, c.Doubt("PyTorch's random number generator would cache a normal sample for its next call")
 		}
 		return values, nil
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // errWider means that a row needs a wider type than the rows that were written.
-var errWider = errors.New("a column has a wider type")
+var errWider = errors.New("a column requires a wider type than the one used for earlier rows")
 
 // Decoder writes one chunk.
 type Decoder struct {
@@ -160,7 +160,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 	}
 	switch {
 	case d.fixed && len(types) > len(d.Types):
-		return fmt.Errorf("%s: only some rows have column %q", d.Name, types[len(d.Types)].Name)
+		return fmt.Errorf("%s: column %q is missing from some rows", d.Name, types[len(d.Types)].Name)
 	case d.fixed:
 		types = d.Types
 	case !SameTypes(types, d.Types):

@@ -118,7 +118,9 @@ func (s *Schemas) Warning() string {
 			continue
 		}
 		wide := widestFirst[0]
-		const text = "%s and %s seem to belong to different tables: only the first has the columns %q, and only the second %q. Rows aren't joined, so these are null in the rows of the other file: open only the directory or the files of one table"
+		const text = "files %s and %s seem to belong to different tables: columns %q appear only in the first file, " +
+			"and columns %q only in the second; tables are not joined, so missing columns are read as null; " +
+			"open only the directory or files of a single table"
 		return fmt.Sprintf(text, wide.file, narrow.file, wide.without(narrow, 10), narrow.without(wide, 10))
 	}
 	return ""

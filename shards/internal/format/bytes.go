@@ -54,7 +54,7 @@ func AppendJSON(to []byte, v any) ([]byte, error) {
 func LittleEndian(a batch.Column, data []byte) (batch.Column, error) {
 	a.Name = "array"
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, 1); err != nil || a.RowBytes() != len(data) {
-		return a, fmt.Errorf("an array with the type %v and the shape %v has %d bytes", a.Type, a.Shape, len(data))
+		return a, fmt.Errorf("array type %v and shape %v do not match the data size (%d bytes)", a.Type, a.Shape, len(data))
 	}
 	if BigEndian {
 		SwapBytes(data, a.Type.Size())

@@ -151,11 +151,12 @@ func Merge(a, b Column) (Column, error) {
 		to.Kind = ipcfile.JSON
 		return to, nil
 	case a.Kind != b.Kind || len(a.Shape) != len(b.Shape):
-		return a, fmt.Errorf("column %q has the types %v and %v: convert one of them", a.Name, a, b)
+		return a, fmt.Errorf("column %q has incompatible types %v and %v; convert the data to a single type", a.Name, a, b)
 	case (a.Unit == 0) != (b.Unit == 0):
-		return a, fmt.Errorf("column %q has times in some files, and numbers in others: convert one of them", a.Name)
+		return a, fmt.Errorf("column %q contains time values in some files, but numbers in others; "+
+			"convert the data to a single type", a.Name)
 	case !slices.Equal(a.Classes, b.Classes):
-		return a, fmt.Errorf("column %q has the classes %q and %q", a.Name, a.Classes, b.Classes)
+		return a, fmt.Errorf("column %q has conflicting class names: %q and %q", a.Name, a.Classes, b.Classes)
 	}
 	to := a.Empty()
 	to.Field.Type = wider(a.Field.Type, b.Field.Type)
@@ -164,7 +165,7 @@ func Merge(a, b Column) (Column, error) {
 	}
 	if !slices.Equal(a.Shape, b.Shape) {
 		if !slices.Equal(a.Shape[1:], b.Shape[1:]) {
-			return a, fmt.Errorf("column %q has the types %v and %v: lists in lists must have the same length", a.Name, a, b)
+			return a, fmt.Errorf("column %q has incompatible types %v and %v; nested lists must have the same length", a.Name, a, b)
 		}
 		to.Shape = append([]int{-1}, a.Shape[1:]...)
 	}

@@ -23,11 +23,12 @@ func (c Column) Names() (names []string, null []bool, err error) {
 	case c.Kind == ipcfile.Text || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Bytes && !c.Refs():
 		for i := range names {
 			if names[i], err = nameOf(c.Row(i).Data, c.Kind); err != nil {
-				return nil, nil, fault.Optionf("column %q can't be a category: %w (Options.Types)", c.Name, err)
+				return nil, nil, fault.Optionf("cannot convert column %q to a category: %w; check Options.Types", c.Name, err)
 			}
 		}
 	case len(c.Shape) > 0:
-		return nil, nil, fault.Optionf("column %q can't be a category: it is %v, not text or single numbers (Options.Types)", c.Name, c)
+		return nil, nil, fault.Optionf("cannot convert column %q to a category: expected text or scalar numbers, "+
+			"but got %v; check Options.Types", c.Name, c)
 	case c.Type >= batch.Float16:
 		for i, v := range numbersOf[float64](c) {
 			names[i], null[i] = strconv.FormatFloat(v, 'f', -1, max(32, 8*c.Type.Size())), null[i] || math.IsNaN(v)
@@ -54,7 +55,7 @@ func (c Column) Names() (names []string, null []bool, err error) {
 // nameOf returns text, bytes or JSON as the name of a category.
 func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
 	if !utf8.Valid(data) {
-		return "", errors.New("its bytes aren't UTF-8")
+		return "", errors.New("the value is not valid UTF-8")
 	}
 	if kind != ipcfile.JSON || len(data) == 0 || data[0] != '"' {
 		return string(data), nil

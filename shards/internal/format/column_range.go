@@ -75,7 +75,10 @@ func (c Column) Convert(to Column) (Column, error) {
 		up := int64(max(1, c.Unit/to.Unit))
 		down := int64(max(1, to.Unit/c.Unit))
 		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
-			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit, or too early: write all in one unit, and not as INT96", c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
+			return c, fmt.Errorf("column %q mixes time units %v and %v, "+
+				"and some values are out of range for the finer unit; "+
+				"write all files with the same unit, and avoid INT96 timestamps",
+				c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
 		}
 		for i, t := range times {
 			times[i] = t * up / down
@@ -84,9 +87,10 @@ func (c Column) Convert(to Column) (Column, error) {
 	}
 	if to.Type.Size() == 8 && !c.Fits(to.Type) {
 		if to.Type != batch.Float64 {
-			return c, fmt.Errorf("column %q has the types %v and %v: convert one of them", c.Name, to, c)
+			return c, fmt.Errorf("column %q has incompatible types %v and %v; convert the data to a single type", c.Name, to, c)
 		}
-		c.Note = fmt.Sprintf("column %q: integers beyond 2^53 are rounded, since the column is float64 in other rows or files: store all as one integer type, or as text", c.Name)
+		c.Note = fmt.Sprintf("column %q: integers beyond 2^53 are rounded because the column is float64 in other rows or "+
+			"files; store all values with the same integer type, or as text", c.Name)
 	}
 	return c.As(to), nil
 }

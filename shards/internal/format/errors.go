@@ -12,7 +12,7 @@ import (
 // Truncated returns a clearer error if a file ends early.
 func Truncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the file is truncated: copy it again")
+		return errors.New("the file is truncated; copy it again")
 	}
 	return err
 }
@@ -39,11 +39,11 @@ func (e *RowError) Unwrap() error { return e.Err }
 
 // ErrAgain is the error of Part.Read if it needs another type for a column than it has
 // guessed. The next call has the right one.
-var ErrAgain = errors.New("a column has another type than its first rows")
+var ErrAgain = errors.New("column type does not match the type inferred from the first rows")
 
 // ErrType marks the error for a value that needs another type than was guessed: see [Guess]. Its row is
 // good, and is never skipped.
-var ErrType = errors.New("a value has another type than the first ones")
+var ErrType = errors.New("value does not match the type inferred from the first rows")
 
 // TypeError is an ErrType that tells its column.
 type TypeError struct {
@@ -84,7 +84,7 @@ func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e
 func (e *lineError) Unwrap() error { return e.err }
 
 // ErrChecksum is the error for data that differs from its checksum.
-var ErrChecksum = errors.New("the checksum is wrong: copy the file again")
+var ErrChecksum = errors.New("checksum mismatch; copy the file again")
 
 // markingUnreadable returns the part with errors that unreadableFile has marked.
 func (p Part) markingUnreadable() Part {
@@ -106,9 +106,9 @@ func unreadableFile(err error) error {
 
 var (
 	// ErrWholeRow marks an error that spoils its whole row, and not just one column: see [Faults].
-	ErrWholeRow = errors.New("the row can't be read")
+	ErrWholeRow = errors.New("the row cannot be read")
 	// ErrUnstreamable marks the error for a good file that can't be read with Mode.Streamed.
-	ErrUnstreamable = errors.New("the file can't be streamed")
+	ErrUnstreamable = errors.New("the file cannot be streamed")
 	// ErrRest marks an error that spoils the rest of its file, so that skipping a row doesn't help.
-	ErrRest = errors.New("the rest of the file can't be read")
+	ErrRest = errors.New("the rest of the file cannot be read")
 )

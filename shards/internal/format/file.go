@@ -194,7 +194,7 @@ func (f *File) Beside(ctx context.Context, name string) (*File, error) {
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%s needs the file %s beside it: %w", f.Name, name, fs.ErrNotExist)
+	return nil, fmt.Errorf("%s requires the file %s in the same directory: %w", f.Name, name, fs.ErrNotExist)
 }
 
 // Err adds the name of the file to an error.

@@ -83,12 +83,13 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 		return g, nil, err
 	case !f.OneGroup && set.partsPerFile != nil:
 		if parts = splitByCounts(all, set.partsPerFile); parts == nil {
-			return g, nil, fmt.Errorf("format %s has added or removed parts after EachFile", f.Name)
+			return g, nil, fmt.Errorf("internal error: format %s changed the number of parts after calling EachFile", f.Name)
 		}
 	case f.Divide != nil:
 		g.Lists = f.Divide(set.Files)
 		if parts = splitAtStarts(all); len(parts) != len(g.Lists) {
-			return g, nil, fmt.Errorf("format %s has %d parts for %d groups of files", f.Name, len(parts), len(g.Lists))
+			return g, nil, fmt.Errorf("internal error: format %s returned parts for %d file groups, expected %d",
+				f.Name, len(parts), len(g.Lists))
 		}
 	default:
 		g.All = true

@@ -84,9 +84,10 @@ const (
 // WarnUnused warns of options for tokens or JSON that are set, and that the format doesn't read.
 func (f *Format) WarnUnused(ctx context.Context, o Options) {
 	if f.Takes&TakesJSON == 0 && o.Field+o.Orient != "" {
-		Warn(ctx, "Options.Field and Options.Orient: no effect on the format "+f.Name+", only on JSON files")
+		Warn(ctx, fmt.Sprintf("ignoring Options.Field and Options.Orient: these options apply only to JSON files, "+
+			"but the format is %s", f.Name))
 	}
 	if names := o.TokenOptions(); f.Takes&TakesTokens == 0 && names != "" {
-		Warn(ctx, fmt.Sprintf("%s: no effect on the format %s, only on files of tokens", names, f.Name))
+		Warn(ctx, fmt.Sprintf("ignoring %s: token options apply only to token files, but the format is %s", names, f.Name))
 	}
 }

@@ -21,9 +21,9 @@ type Plan struct {
 
 var (
 	// ErrIrregular marks the errors that a Plan avoids.
-	ErrIrregular = errors.New("the JSON is irregular")
+	ErrIrregular = errors.New("the JSON rows have an irregular structure")
 	// ErrInColumn marks the errors that a Plan for other columns avoids.
-	ErrInColumn = errors.New("a column can't be read")
+	ErrInColumn = errors.New("a column cannot be read")
 )
 
 // Hides reports whether a column is in a member that stays JSON.

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNoValue says that no row had a value.
-var ErrNoValue = Mark(errors.New("no row has a value: add one, or leave out the file"), ErrIrregular)
+var ErrNoValue = Mark(errors.New("all rows are empty; add data to the file, or exclude it"), ErrIrregular)
 
 // Rows makes columns of single rows, for formats that have one row after the other.
 // Call Set for each value of a row, then End. Call Flush after the last row.
@@ -73,7 +73,7 @@ func NewRows(file string, write func([]Column) error) *Rows {
 func (r *Rows) Set(name string, value any) error {
 	b := r.Column(name)
 	if b.Rows > r.rows {
-		return r.Err(fmt.Errorf("it has two values for column %q", name))
+		return r.Err(fmt.Errorf("the row has two values for column %q", name))
 	}
 	b.AddNulls(r.rows - b.Rows)
 	var data []byte
@@ -119,11 +119,11 @@ func (r *Rows) Set(name string, value any) error {
 		field.Shape = v.Shape
 		data = v.Data
 	default:
-		panic("format: a value of the type " + reflect.TypeOf(value).String()) // with %T, each value would be allocated
+		panic("format: unsupported value type " + reflect.TypeOf(value).String()) // with %T, each value would be allocated
 	}
 	r.bytes += len(data)
 	if r.bytes > MaxBlockBytes {
-		return r.Err(fmt.Errorf("it has more than %d bytes", MaxBlockBytes))
+		return r.Err(fmt.Errorf("the row exceeds the size limit of %d bytes", MaxBlockBytes))
 	}
 	return r.Err(Mark(b.add(kind, field, data), ErrIrregular))
 }

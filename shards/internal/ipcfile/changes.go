@@ -15,12 +15,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-const rewritten = "the file was cut short or replaced after it was opened, or was touched: open the data again, and "
+const rewritten = "the file was truncated, replaced or touched after it was opened; open the dataset again, and "
 
 var (
-	errRewrittenOnDisk  = errors.New(rewritten + "write new files under another name and rename them")
-	errRewrittenOnMount = errors.New(rewritten + "leave it alone: files on a mount must stay until the run ends. " +
-		"If it was replaced before the run, with its old size and time, touch it")
+	errRewrittenOnDisk  = errors.New(rewritten + "update files by writing to a temporary name and then renaming")
+	errRewrittenOnMount = errors.New(rewritten + "do not modify files on a mounted file system until the run ends; " +
+		"if the file was replaced before the run and kept its size and modification time, run touch on it")
 )
 
 // errRewritten returns the error for a file that has changed. A server may drop a replaced file although it is open.
@@ -94,7 +94,7 @@ func (s *File) WhyUnreadable(addr uintptr) error {
 	if err == io.EOF {
 		err = s.errRewritten()
 	} else if !fault.IsPassing(err) {
-		err = fmt.Errorf("its storage has failed, or %w", s.errRewritten())
+		err = fmt.Errorf("cannot read the memory-mapped file: either the storage failed, or %w", s.errRewritten())
 	}
 	return fault.MarkPassing(err)
 }

@@ -195,18 +195,18 @@ func (e *NullError) Error() string {
 	if e.Nulls == 1 {
 		plural = ""
 	}
-	cure := "remove these rows, or set one value for all nulls, or one for each column (Options.Fill)"
+	cure := "remove these rows, or set Options.Fill to a single fill value or to one value per column"
 	if e.Image {
-		cure = "remove these rows, or, if the images lie in files of their own, call save_to_disk, which copies them"
+		cure = "remove these rows, or if the images are stored as separate files, call save_to_disk to embed them"
 	}
 	if e.Archive {
-		cure = "to skip the samples that lack a file, set Options.SkipBad, or drop them in a stream's transform"
+		cure = "to skip samples with a missing file, set Options.SkipBad, or drop them in a stream's transform"
 		if !e.Image {
 			cure += "; to keep them, set Options.Fill"
 		}
 	}
 	if e.Misfit != nil {
-		cure = e.Misfit.Error() + ": give it a value of its own"
+		cure = e.Misfit.Error() + "; set a separate fill value for this column"
 	}
 	if len(e.All) > 1 || len(e.All) == 1 && !e.Image {
 		const most = 100
@@ -214,9 +214,9 @@ func (e *NullError) Error() string {
 		if len(e.All) > most {
 			columns += fmt.Sprintf(" and %d more", len(e.All)-most)
 		}
-		cure = "values are missing in " + columns + ": " + cure
+		cure = "values are missing in " + columns + "; " + cure
 	}
-	return fmt.Sprintf("it has %d null%s%s: %s", e.Nulls, plural, where, cure)
+	return fmt.Sprintf("found %d null%s%s; %s", e.Nulls, plural, where, cure)
 }
 
 // Unwrap returns ErrUnsupported.
@@ -234,7 +234,7 @@ func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) 
 		return m, &NullError{Row: -1, Nulls: missing, Image: c.Kind == Image}
 	}
 	if first+n > 8*int64(len(bits)) {
-		return m, fmt.Errorf("malformed: %d bytes of validity for %d values", len(bits), first+n)
+		return m, fmt.Errorf("malformed record batch: a validity bitmap of %d bytes is too small for %d values", len(bits), first+n)
 	}
 	m = mask{bits: bits, first: int(first), size: 1}
 	if c.Fill != nil {
@@ -280,7 +280,8 @@ func (l *level) measure(offsets []byte, width int, first, n int64) error {
 			l.size = int(size)
 		}
 		if size != int64(l.size) || size == 0 {
-			return fault.Optionf("%w: lists in lists must have the same length: pad them, or name other columns (Options.Columns)", ErrEncoding)
+			return fault.Optionf("%w: nested lists must have the same length; "+
+				"pad them, or select other columns with Options.Columns", ErrEncoding)
 		}
 	}
 	return nil
@@ -295,7 +296,7 @@ func tensors(offsets []byte, width int, first, n, size int64) (int64, error) {
 	at := offsetsOf(offsets, width)
 	begin, end := at(first), at(first+n)
 	if begin < 0 || end < begin || (end-begin)/size != n || (end-begin)%size != 0 {
-		return 0, errors.New("malformed: its rows differ in shape, or some are null: write tensors of one shape")
+		return 0, errors.New("malformed tensor column: rows differ in shape or are null; write all tensors with the same shape")
 	}
 	return begin, nil
 }
@@ -304,7 +305,7 @@ func tensors(offsets []byte, width int, first, n, size int64) (int64, error) {
 // row begins at bit first.
 func (v *Values) setBits(first, length int64) error {
 	if length > 8*int64(len(v.Data)) {
-		return fmt.Errorf("malformed: %d bytes for %d booleans", len(v.Data), length)
+		return fmt.Errorf("malformed record batch: a buffer of %d bytes is too small for %d booleans", len(v.Data), length)
 	}
 	c := v.convert()
 	c.bits, c.first = true, int(first)

@@ -85,7 +85,7 @@ func Describe[Feature any](features map[string]Feature) (map[string]string, erro
 	}
 	text, err := json.Marshal(map[string]any{"info": map[string]any{"features": features}})
 	if len(text) > maxFeatures {
-		return nil, fmt.Errorf("shards: the names of the classes have %d bytes, more than %d", len(text), maxFeatures)
+		return nil, fmt.Errorf("shards: class name metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatures)
 	}
 	return map[string]string{"huggingface": string(text)}, err
 }
@@ -105,13 +105,14 @@ const maxFeatures = 4 << 20
 func (f *features) find(column string) (found feature, err error) {
 	if f.all == nil && len(f.text) > 0 {
 		if len(f.text) > maxFeatures {
-			return found, fmt.Errorf("its metadata for datasets has %d bytes, more than %d", len(f.text), maxFeatures)
+			return found, fmt.Errorf("the Hugging Face metadata has %d bytes, which exceeds the limit of %d",
+				len(f.text), maxFeatures)
 		}
 		var all struct {
 			Info struct{ Features json.RawMessage }
 		}
 		if err := json.Unmarshal(f.text, &all); err != nil {
-			return found, fmt.Errorf("its metadata for datasets: %w", err)
+			return found, fmt.Errorf("invalid Hugging Face metadata: %w", err)
 		}
 		f.all = &parsedFeatures{all.Info.Features, map[*byte]map[string]json.RawMessage{}}
 	} else if f.all == nil {
@@ -135,7 +136,7 @@ func (f *features) find(column string) (found feature, err error) {
 			found.text = at
 			err := json.Unmarshal(at, &found)
 			if err != nil {
-				err = fmt.Errorf("its metadata for datasets: column %q: %w", column, err)
+				err = fmt.Errorf("invalid Hugging Face metadata for column %q: %w", column, err)
 			}
 			return found, err
 		}
@@ -240,7 +241,7 @@ func Message(message []byte, views *Views) (rows, size int64, dictionary bool, e
 		}
 		for ; len(counts) > 0; counts = counts[8:] {
 			if n := binary.LittleEndian.Uint64(counts); n > uint64(len(buffers)/16) {
-				return fmt.Errorf("malformed: a view of %d buffers", n)
+				return fmt.Errorf("malformed record batch: invalid buffer count %d for a view array", n)
 			}
 		}
 		return nil
@@ -286,7 +287,7 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 		}
 		m := rootOf(meta)
 		if kind := m.byte(6); kind != headerSchema {
-			return fmt.Errorf("malformed: a message of kind %d, expected a schema", kind)
+			return fmt.Errorf("malformed Arrow stream: expected a schema, but got message type %d", kind)
 		}
 		left := 4 * len(meta)
 		if err := checkFields(m.table(8), 6, schemaMeta, 64, &left); err != nil {
@@ -300,7 +301,7 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 // their metadata have more bytes than left. Tables can share the same bytes, and Arrow's
 // reader copies them for each.
 func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *int) error {
-	wrong := errors.New("malformed schema: its fields are nested too deep, or have more bytes than it")
+	wrong := errors.New("malformed schema: fields are nested too deeply or exceed the size of the schema")
 	n, field := t.tables(fields)
 	pairs, pair := t.tables(values)
 	if *left -= 16 * (n + pairs); *left < 0 || depth == 0 {

@@ -33,7 +33,7 @@ var ErrUnsupported = errors.New("unsupported")
 // ErrEncoding is an ErrUnsupported about data that can be decoded, but not read in place.
 var ErrEncoding = fmt.Errorf("%w", ErrUnsupported)
 
-var errShrunk = fault.MarkPassing(errors.New("truncated while it was read, or its storage has failed"))
+var errShrunk = fault.MarkPassing(errors.New("the file was truncated while it was being read, or the storage failed"))
 
 // File is a memory-mapped file. If the file is truncated, reading Data faults:
 // see Guard.
@@ -178,7 +178,7 @@ func Guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("malformed: %v", p)
+			err = fmt.Errorf("malformed data: %v", p)
 			if _, ok := p.(interface{ Addr() uintptr }); ok {
 				err = errShrunk
 			}

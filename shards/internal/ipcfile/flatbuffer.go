@@ -53,7 +53,7 @@ func (t table) vector(slot flatbuffers.VOffsetT, size int) []byte {
 	}
 	start, n := int64(t.Vector(o)), int64(t.VectorLen(o))
 	if n > (int64(len(t.Bytes))-start)/int64(size) {
-		panic(fmt.Sprintf("a vector of %d elements in %d bytes of metadata", n, len(t.Bytes)))
+		panic(fmt.Sprintf("flatbuffer vector length %d is out of range for %d bytes of metadata", n, len(t.Bytes)))
 	}
 	return t.Bytes[start : start+n*int64(size)]
 }

@@ -68,7 +68,7 @@ func openRegular(name string) (*os.File, fs.FileInfo, error) {
 		return nil, nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, nil, fmt.Errorf("%s is not a file", name)
+		return nil, nil, fmt.Errorf("%s is not a regular file", name)
 	}
 	f, err := os.Open(name)
 	return f, info, err

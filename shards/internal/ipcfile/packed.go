@@ -147,13 +147,14 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	var in packed
 	if s.namesLeft -= len(text); s.namesLeft < 0 || len(text) > 1000 {
-		p.fail(errors.New("malformed: its metadata is too long"))
+		p.fail(errors.New("malformed packed column: metadata is too long"))
 	} else if err := json.Unmarshal(text, &in); err != nil {
-		p.fail(fmt.Errorf("malformed: its metadata: %w", err))
+		p.fail(fmt.Errorf("malformed packed column: invalid metadata: %w", err))
 	} else if in.Kind != Number && in.Kind != Bool {
-		p.fail(fmt.Errorf("malformed: it is packed, and of kind %q", in.Kind))
+		p.fail(fmt.Errorf("malformed packed column: expected numbers or booleans, but got %q", in.Kind))
 	} else if !slices.Equal(in.Shape, p.shape) {
-		p.fail(fmt.Errorf("malformed: it is packed, and has the shapes %v and %v", in.Shape, p.shape))
+		p.fail(fmt.Errorf("malformed packed column: shape %v in the metadata does not match shape %v in the schema",
+			in.Shape, p.shape))
 	}
 	s.append(p, Column{Field: in.field(), Kind: in.Kind, levels: append(slices.Clip(p.levels), last), offset: in.Offset}, nil)
 }
@@ -185,9 +186,9 @@ func (f *File) findRows(last table) {
 		c.column.rows = rows
 		size, offset := c.column.Field.RowBytes(), c.column.offset
 		if rows == nil {
-			c.err = errors.New("malformed: it is packed, and the file has no packed rows")
+			c.err = errors.New("malformed schema: the column is marked as packed, but the file contains no packed data")
 		} else if all := rows.Field.RowBytes(); size < 1 || offset < 0 || size > all || offset > all-size || offset%c.column.Field.Type.Size() != 0 || all%packedUnit != 0 {
-			c.err = fmt.Errorf("malformed: it has %d bytes at byte %d of packed rows of %d", size, offset, all)
+			c.err = fmt.Errorf("malformed packed column: invalid size %d or offset %d for a row of %d bytes", size, offset, all)
 		}
 	}
 }
@@ -196,7 +197,7 @@ func (f *File) findRows(last table) {
 // none.
 func (c Column) unpack(r record, nulls []mask) (v Values, err error) {
 	if v, err = c.rows.values(r); err != nil {
-		return v, fmt.Errorf("packed rows: %w", err)
+		return v, fmt.Errorf("failed to read packed rows: %w", err)
 	}
 	v.Converted = &Converted{stride: c.rows.Field.RowBytes(), offset: c.offset, nulls: nulls, fill: c.Fill}
 	return v, nil

@@ -56,27 +56,29 @@ func (s *File) parseStream(load loader) error {
 		case string(rest) == endOfStream && at > 0:
 			return nil
 		case len(rest) < len(endOfStream):
-			return fmt.Errorf("truncated: the stream has %d bytes and does not end with its end marker: copy or write it again", len(s.Data))
+			return fmt.Errorf("truncated Arrow stream: no end marker after %d bytes; copy or write the file again", len(s.Data))
 		case string(rest[:len(endOfStream)]) == endOfStream:
-			return fmt.Errorf("malformed: %d bytes follow the end of the stream", len(rest)-len(endOfStream))
+			return fmt.Errorf("malformed Arrow stream: %d unexpected bytes after the end marker", len(rest)-len(endOfStream))
 		case string(rest[:len(marker)]) != marker:
-			return fmt.Errorf("malformed: no message at byte %d: copy or write it again", at)
+			return fmt.Errorf("malformed Arrow stream: expected a message at byte %d; copy or write the file again", at)
 		}
 		if length := int(int32(binary.LittleEndian.Uint32(rest[len(marker):]))); length > len(rest)-len(endOfStream) {
-			return fmt.Errorf("truncated: the message at byte %d has %d bytes of metadata, but only %d bytes follow; copy or write the file again", at, length, len(rest)-len(endOfStream))
+			return fmt.Errorf("truncated Arrow stream: the message at byte %d declares %d bytes of metadata, "+
+				"but only %d bytes follow; copy or write the file again", at, length, len(rest)-len(endOfStream))
 		}
 		meta, err := metadata(rest)
 		if err != nil {
-			return fmt.Errorf("at byte %d: %w", at, err)
+			return fmt.Errorf("failed to read the Arrow message at byte %d: %w", at, err)
 		}
 		m := rootOf(meta)
 		kind, length, body := m.byte(6), len(endOfStream)+len(meta), m.int64(10)
 		if body < 0 || body > int64(len(rest)-length) {
-			return fmt.Errorf("truncated: a message at byte %d has %d bytes of data, and the stream %d: copy or write it again", at, body, len(s.Data))
+			return fmt.Errorf("truncated Arrow stream: the message at byte %d declares %d bytes of data, "+
+				"but the stream ends at byte %d; copy or write the file again", at, body, len(s.Data))
 		}
 		switch {
 		case at == 0 && kind != headerSchema:
-			return fmt.Errorf("malformed: the stream begins with a message of kind %d, expected a schema", kind)
+			return fmt.Errorf("malformed Arrow stream: expected a schema, but got message type %d", kind)
 		case at == 0:
 			if err := s.setSchema(meta, schemaOfMessage); err != nil {
 				return err
@@ -84,7 +86,8 @@ func (s *File) parseStream(load loader) error {
 		case kind == headerRecordBatch:
 			s.batches = append(s.batches, batchLocation{at, rest[:length], int(body)})
 		case kind != headerDictionary:
-			return fmt.Errorf("malformed: a message of kind %d at byte %d: copy or write it again", kind, at)
+			return fmt.Errorf("malformed Arrow stream: unexpected message type %d at byte %d; copy or write the file again",
+				kind, at)
 		}
 		at += length + int(body)
 	}
@@ -96,20 +99,20 @@ func (s *File) parseFile() error {
 	n := len(s.Data)
 	switch begin := min(n, len(magic)); {
 	case n == 0:
-		return errors.New("the file is empty: copy or write it again")
+		return errors.New("the file is empty; copy or write it again")
 	case string(s.Data[:begin]) != magic[:begin]:
-		return errors.New("not an Arrow IPC file: it begins neither with ARROW1 nor as a stream does")
+		return errors.New("not an Arrow IPC file: expected ARROW1 or a stream header at the start of the file")
 	case n < len(magic)+2+tail || string(s.Data[n-len(magic):]) != magic:
-		return fmt.Errorf("truncated: it has %d bytes and does not end with a footer and ARROW1: copy or write it again", n)
+		return fmt.Errorf("truncated Arrow file: no footer at the end of the file (%d bytes); copy or write it again", n)
 	}
 	length := int(int32(binary.LittleEndian.Uint32(s.Data[n-tail:])))
 	if length < 4 || length > n-tail-len(magic)-2 {
-		return fmt.Errorf("malformed: a footer of %d bytes in a file of %d", length, n)
+		return fmt.Errorf("malformed footer: length %d is out of range for a file of %d bytes", length, n)
 	}
 	end := n - tail - length
 	footer := rootOf(s.Data[end : n-tail])
 	if !footer.has(schemaOfFooter) {
-		return errors.New("malformed footer: it has no schema")
+		return errors.New("malformed footer: missing schema")
 	}
 	if err := s.setSchema(s.Data[end:n-tail], schemaOfFooter); err != nil {
 		return err
@@ -144,7 +147,8 @@ func (s *File) readBlocks(footer table, end int64) error {
 	for i := 0; len(blocks) > 0; i, blocks = i+1, blocks[24:] {
 		offset, meta, body := int64(binary.LittleEndian.Uint64(blocks)), int64(int32(binary.LittleEndian.Uint32(blocks[8:]))), int64(binary.LittleEndian.Uint64(blocks[16:]))
 		if offset < 8 || meta < 8 || body < 0 || offset > end || meta > end-offset || body > end-offset-meta {
-			return fmt.Errorf("malformed footer: record batch %d at byte %d, with %d bytes of metadata and %d of data, in a file of %d bytes", i, offset, meta, body, len(s.Data))
+			return fmt.Errorf("malformed footer: record batch %d (offset %d, metadata size %d, "+
+				"body size %d) is out of range for a file of %d bytes", i, offset, meta, body, len(s.Data))
 		}
 		if left -= meta + body; left < 0 {
 			return fmt.Errorf("malformed footer: record batches 0 to %d overlap", i)

@@ -157,7 +157,8 @@ func compact(buffers []byte, old int64) (spans []source.Span, size int64, err er
 		if order.PutUint64(b, 0); n == 0 {
 			continue
 		} else if begin < 0 || n < 0 || n > old-begin {
-			return nil, 0, fmt.Errorf("malformed: a buffer of %d bytes at %d, in a body of %d", n, begin, old)
+			return nil, 0, fmt.Errorf("malformed record batch: a buffer of %d bytes at offset %d is out of range for a "+
+				"body of %d bytes", n, begin, old)
 		}
 		if len(spans) == 0 || uint64(begin-spans[len(spans)-1].End) > maxPadding {
 			spans = append(spans, source.Span{Begin: begin, End: begin})

@@ -57,7 +57,7 @@ func (v *Values) Offset(i int) []byte {
 // RowErr returns the error for a row with wrong offsets.
 func (v *Values) RowErr(i int) error {
 	begin, end, _ := v.Row(i)
-	return fmt.Errorf("malformed: row %d has items %d to %d of %d", i, uint(begin), uint(end), v.items)
+	return fmt.Errorf("malformed row %d: offsets %d to %d are out of range for %d items", i, uint(begin), uint(end), v.items)
 }
 
 // CheckRows checks the offsets of all rows of a ragged column.
@@ -136,25 +136,26 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	}
 	m := rootOf(meta)
 	if h := m.byte(6); h != headerRecordBatch || !m.has(8) {
-		return r, fmt.Errorf("malformed: a message of kind %d, expected a record batch", h)
+		return r, fmt.Errorf("malformed Arrow file: expected a record batch, but got message type %d", h)
 	}
 	if n := m.int64(10); n != int64(b.Body) {
-		return r, fmt.Errorf("malformed: a body of %d bytes, but %d in the footer", n, b.Body)
+		return r, fmt.Errorf("malformed record batch: the body has %d bytes, but the footer declares %d", n, b.Body)
 	}
 	r.file, r.body = s, s.Data[b.Offset+len(b.Header):][:b.Body]
 	header := m.table(8)
 	if compression := header.has(10); compression {
-		return r, fmt.Errorf("%w: its buffers are compressed: write them uncompressed", ErrEncoding)
+		return r, fmt.Errorf("%w: the record batch is compressed; write the file without compression", ErrEncoding)
 	}
 	r.rows, r.version = header.int64(4), m.int16(4)
 	if r.rows < 0 || r.rows > math.MaxInt {
-		return r, fmt.Errorf("malformed: %d rows", r.rows)
+		return r, fmt.Errorf("malformed record batch: invalid row count %d", r.rows)
 	}
 	r.nodes, r.buffers, r.variadic = header.vector(6, 16), header.vector(8, 16), header.vector(12, 8)
 	// If the counts are wrong, columns would be read from the buffers of others.
 	buffers, err := r.buffersOf(s.total)
 	if err == nil && s.unknown == nil && (len(r.nodes)/16 != s.total.nodes || len(r.buffers)/16 != buffers) {
-		err = fmt.Errorf("malformed: %d nodes and %d buffers, expected %d and %d", len(r.nodes)/16, len(r.buffers)/16, s.total.nodes, buffers)
+		err = fmt.Errorf("malformed record batch: found %d nodes and %d buffers, expected %d and %d",
+			len(r.nodes)/16, len(r.buffers)/16, s.total.nodes, buffers)
 	}
 	return r, err
 }
@@ -162,7 +163,8 @@ func (s *File) record(b batchLocation) (r record, err error) {
 // buffersOf returns how many buffers some columns have in this record batch.
 func (r record) buffersOf(columns counts) (buffers int, err error) {
 	if columns.views > len(r.variadic)/8 {
-		return 0, fmt.Errorf("malformed: buffer counts for %d views, expected %d", len(r.variadic)/8, columns.views)
+		return 0, fmt.Errorf("malformed record batch: found buffer counts for %d view arrays, expected %d",
+			len(r.variadic)/8, columns.views)
 	}
 	if buffers = columns.buffers; r.version < 4 { // the footer may have another version
 		buffers += columns.unions // they had a validity bitmap before V5
@@ -170,7 +172,7 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 	for i := range columns.views {
 		n := binary.LittleEndian.Uint64(r.variadic[8*i:])
 		if n > uint64(len(r.buffers)) {
-			return 0, fmt.Errorf("malformed: a view of %d buffers", n)
+			return 0, fmt.Errorf("malformed record batch: invalid buffer count %d for a view array", n)
 		}
 		buffers += int(n)
 	}
@@ -240,7 +242,7 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 		w.found.items = uint64(length)
 		w.counted = true
 	case length < w.first || length-w.first < w.n:
-		return 0, fmt.Errorf("malformed: %d values, expected %d", length, w.first+w.n)
+		return 0, fmt.Errorf("malformed record batch: found %d values, expected %d", length, w.first+w.n)
 	}
 	w.length = length
 	if missing == 0 {
@@ -252,7 +254,7 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 		m.inner = i > 0
 		m.ofRows = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != structOf })
 		if !m.ofRows && c.levels[i].isList() && w.hasOwnNulls(m) {
-			return 0, fmt.Errorf("%w: it has null lists within lists, which a tensor can't hold", ErrEncoding)
+			return 0, fmt.Errorf("%w: nested lists that contain null lists cannot be represented as a tensor", ErrEncoding)
 		}
 		if m.ofRows && w.nulls != nil {
 			w.found.Nulls -= w.countedBefore(m)
@@ -291,7 +293,7 @@ func (w *levelWalk) countedBefore(field mask) (n int) {
 func (w *levelWalk) fixedSizeLists(l *level) error {
 	size := int64(l.size)
 	if w.length > math.MaxInt64/size {
-		return fmt.Errorf("malformed: %d lists of %d values", w.length, l.size)
+		return fmt.Errorf("malformed record batch: the total size of %d lists of %d values overflows int64", w.length, l.size)
 	}
 	w.first *= size
 	w.length *= size
@@ -320,7 +322,8 @@ func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool
 		return false, err
 	}
 	if w.length > 0 && w.length >= int64(len(offsets)/width) {
-		return false, fmt.Errorf("malformed: %d bytes for %d offsets of %d bytes", len(offsets), uint64(w.length)+1, width)
+		return false, fmt.Errorf("malformed record batch: a buffer of %d bytes is too small for %d offsets of %d bytes each",
+			len(offsets), uint64(w.length)+1, width)
 	}
 	w.length = unknownLength
 	if l.size > 0 || l.measured {
@@ -377,7 +380,8 @@ func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error)
 		size = refSize / 2
 	}
 	if w.length > int64(len(v.Data))/size {
-		return fmt.Errorf("malformed: %d bytes for %d values of %d bytes", len(v.Data), w.length, size)
+		return fmt.Errorf("malformed record batch: a buffer of %d bytes is too small for %d values of %d bytes each",
+			len(v.Data), w.length, size)
 	}
 	end := (w.first + w.n) * size
 	v.Data = v.Data[w.first*size : end : end]
@@ -392,11 +396,12 @@ func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error)
 func (r record) node(i int, want int64) (length, nulls int64, err error) {
 	at := 16 * i
 	if at+16 > len(r.nodes) {
-		return 0, 0, errors.New("malformed: the record batch has no node for it")
+		return 0, 0, errors.New("malformed record batch: missing field node for the column")
 	}
 	length, nulls = int64(binary.LittleEndian.Uint64(r.nodes[at:])), int64(binary.LittleEndian.Uint64(r.nodes[at+8:]))
 	if length < 0 || want >= 0 && length != want || nulls < 0 {
-		return 0, 0, fmt.Errorf("malformed: %d values and %d nulls, expected %d values", length, nulls, max(want, 0))
+		return 0, 0, fmt.Errorf("malformed record batch: found %d values and %d nulls, expected %d values",
+			length, nulls, max(want, 0))
 	}
 	return length, nulls, nil
 }
@@ -405,11 +410,12 @@ func (r record) node(i int, want int64) (length, nulls int64, err error) {
 func (r record) buffer(i int, what string) ([]byte, error) {
 	at := 16 * i
 	if at+16 > len(r.buffers) {
-		return nil, errors.New("malformed: the record batch has no buffer for it")
+		return nil, errors.New("malformed record batch: missing buffer for the column")
 	}
 	offset, length := int64(binary.LittleEndian.Uint64(r.buffers[at:])), int64(binary.LittleEndian.Uint64(r.buffers[at+8:]))
 	if offset < 0 || length < 0 || offset > int64(len(r.body)) || length > int64(len(r.body))-offset {
-		return nil, fmt.Errorf("malformed: %d bytes of %s at byte %d of %d", length, what, offset, len(r.body))
+		return nil, fmt.Errorf("malformed record batch: the %d-byte %s buffer at offset %d is out of range for a "+
+			"body of %d bytes", length, what, offset, len(r.body))
 	}
 	return r.body[offset : offset+length : offset+length], nil
 }
@@ -430,7 +436,7 @@ func metadata(b []byte) ([]byte, error) {
 	}
 	n := int(int32(binary.LittleEndian.Uint32(b[prefix-4:])))
 	if n < 8 || n > len(b)-prefix {
-		return nil, fmt.Errorf("malformed: a message with %d bytes of metadata, in %d bytes", n, len(b)-prefix)
+		return nil, fmt.Errorf("malformed Arrow message: invalid metadata size %d (%d bytes available)", n, len(b)-prefix)
 	}
 	return b[prefix : prefix+n], nil
 }

@@ -32,7 +32,8 @@ func (c Column) Refs() bool { return c.refs }
 // SetOriginal maps the file that references refer to. Call it before Values.
 func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
-		return s.Err(errors.New("it has references to another file, which only the cache knows: open the data that was decoded"))
+		return s.Err(errors.New("cannot open this cache file directly because it refers to data in a different file; " +
+			"open the original dataset instead"))
 	}
 	s.from, s.Referred = &from, from.Size
 	if err := s.CheckOriginal(); err != nil {
@@ -56,7 +57,7 @@ func (s *File) CheckOriginal() error {
 		return nil
 	}
 	if err := source.Check(*s.from); err != nil {
-		return fmt.Errorf("shards: the cache refers to this file, so keep it: %w", err)
+		return fmt.Errorf("shards: the cache depends on the original data file, which must not be modified or removed: %w", err)
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ type schema struct {
 // checkOrder fails if the values have another byte order than this machine.
 func checkOrder(schema table) error {
 	if big := schema.int16(4) != 0; big != (binary.NativeEndian.Uint16([]byte{0, 1}) == 1) {
-		return fmt.Errorf("%w: the byte order is not this machine's", ErrEncoding)
+		return fmt.Errorf("%w: the file's byte order does not match this machine's byte order", ErrEncoding)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (f *File) readSchema(t table) error {
 	s := schema{File: f, fieldsLeft: size / 24, levelsLeft: size / 4, namesLeft: 4 * size}
 	n, fieldAt := t.tables(6)
 	if n > s.fieldsLeft {
-		return fmt.Errorf("malformed schema: %d columns in a schema of %d bytes", n, size)
+		return fmt.Errorf("malformed schema: column count %d is too large for a schema of %d bytes", n, size)
 	}
 	f.fields = make([]field, 0, n)
 	if text := valueOf(t, schemaMeta, "huggingface"); text != nil {
@@ -146,7 +146,7 @@ func (s *schema) add(t table, p partialColumn) error {
 	name := t.bytes(nameOf)
 	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != structOf
 	if s.namesLeft -= len(p.name) + len(name); s.namesLeft < 0 {
-		return errors.New("the names of columns overlap")
+		return errors.New("the total length of the column names exceeds the size of the schema")
 	}
 	switch {
 	case len(p.levels) == 0:
@@ -159,20 +159,20 @@ func (s *schema) add(t table, p partialColumn) error {
 	p.path = append(slices.Clip(p.path), string(name))
 	s.fieldsLeft--
 	if s.levelsLeft -= len(p.levels); s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
-		return fmt.Errorf("column %q: its type is nested too deeply", p.name)
+		return fmt.Errorf("column %q: the type is nested too deeply", p.name)
 	}
 	meaning := value.ParseMeaning(string(valueOf(t, metaOf, MeaningKey)))
 	p.extra = p.extra || meaning.Hidden
 	p.typed = p.typed || meaning.Typed
 	if meaning.AsJSON {
-		s.append(p, Column{}, fmt.Errorf("%w: it becomes JSON", ErrEncoding))
+		s.append(p, Column{}, fmt.Errorf("%w: the column must be converted to JSON and cannot be read in place", ErrEncoding))
 		return s.skip(t, len(p.levels))
 	}
 	kind, before := t.byte(kindOf), s.counts
 	if err := s.count(t); err != nil {
 		s.append(p, Column{}, err)
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("it follows column %q: %w", p.name, err)
+			s.unknown = fmt.Errorf("cannot locate columns that follow column %q: %w", p.name, err)
 		}
 		return nil
 	}
@@ -200,7 +200,7 @@ func (s *schema) add(t table, p partialColumn) error {
 			s.oneLength = append(s.oneLength, p.name)
 		}
 		if n != 1 {
-			p.fail(fmt.Errorf("malformed: lists of %d types", n))
+			p.fail(fmt.Errorf("malformed schema: list type has %d child fields, expected 1", n))
 			break
 		}
 		if kind == fixedSizeList {
@@ -346,7 +346,7 @@ func (f *File) Columns(names []string) ([]Column, error) {
 		names = all
 	}
 	if len(names) == 0 {
-		return nil, f.Err(errors.New("it has no columns"))
+		return nil, f.Err(errors.New("the file has no columns"))
 	}
 	var columns []Column
 	chosen := map[string]bool{}
@@ -357,17 +357,20 @@ func (f *File) Columns(names []string) ([]Column, error) {
 		}
 		switch {
 		case !ok && slices.ContainsFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") }):
-			return nil, f.Err(fmt.Errorf("column %q: %w: it is a struct: name its fields, such as %q", name, ErrUnsupported, all[slices.IndexFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") })]))
+			return nil, f.Err(fmt.Errorf("column %q: %w: cannot read a struct as one column; "+
+				"select its fields instead, such as %q",
+				name, ErrUnsupported, all[slices.IndexFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") })]))
 		case !ok && len(all) > 20:
-			return nil, f.Err(fmt.Errorf("it has no column %q, but %q and %d more", name, all[:20], len(all)-20))
+			return nil, f.Err(fmt.Errorf("the file has no column %q; available columns: %q and %d more",
+				name, all[:20], len(all)-20))
 		case !ok:
-			return nil, f.Err(fmt.Errorf("it has no column %q, but %q", name, all))
+			return nil, f.Err(fmt.Errorf("the file has no column %q; available columns: %q", name, all))
 		case ambiguous[name]:
-			return nil, f.Err(fmt.Errorf("column %q: %w: two columns have that name", name, ErrUnsupported))
+			return nil, f.Err(fmt.Errorf("column %q: %w: duplicate column name", name, ErrUnsupported))
 		case chosen[name]:
-			return nil, fmt.Errorf("shards: column %q is chosen twice", name)
+			return nil, fmt.Errorf("shards: column %q is selected more than once", name)
 		case c.err != nil && everything && len(good) > 0:
-			return nil, f.Err(fmt.Errorf("column %q: %w, such as %q", name, c.err, good[:min(len(good), 20)]))
+			return nil, f.Err(fmt.Errorf("column %q: %w; readable columns include %q", name, c.err, good[:min(len(good), 20)]))
 		case c.err != nil:
 			return nil, f.Err(fmt.Errorf("column %q: %w", name, c.err))
 		}
@@ -444,9 +447,9 @@ func (f *File) measure(c *Column) error {
 // wrongSize returns the error for lists of a fixed size that isn't positive.
 func wrongSize(size int) error {
 	if size < 0 {
-		return fmt.Errorf("malformed: lists of %d values", size)
+		return fmt.Errorf("malformed schema: invalid fixed list size %d", size)
 	}
-	return fmt.Errorf("its type is %w: lists without values", ErrUnsupported)
+	return fmt.Errorf("fixed-size lists of length 0 are %w", ErrUnsupported)
 }
 
 // unsupported returns the error for a type within the levels.
@@ -468,7 +471,9 @@ func unsupported(levels []level, name string) error {
 			fmt.Fprintf(&b, "fixed_size_list%v of ", sizes)
 		}
 	}
-	return fault.Optionf("type %s%s is %w: columns are numbers, booleans, times, text, binary, lists of numbers, and tensors: convert it, or name other columns (Options.Columns)", b.String(), name, ErrEncoding)
+	return fault.Optionf("type %s%s is %w: columns must contain numbers, booleans, times, text, binary data, "+
+		"lists of numbers or tensors; convert the column, or select other columns with Options.Columns",
+		b.String(), name, ErrEncoding)
 }
 
 // numberOf returns a field's type and its name. The type is 0 if it isn't a number.
@@ -591,7 +596,7 @@ func (s *schema) count(f table) error {
 		s.buffers += 2
 		return nil
 	case kind == 0 || int(kind) >= len(kinds):
-		return fmt.Errorf("type number %d is %w, and its size unknown", kind, ErrUnsupported)
+		return fmt.Errorf("%w: unknown Arrow type number %d", ErrUnsupported, kind)
 	case kind == union:
 		s.buffers += int(f.table(typeOf).int16(4)) & 1 // the offsets of a dense union
 		s.unions++
@@ -605,11 +610,11 @@ func (s *schema) count(f table) error {
 // skip counts a field and its children, of a column that can't be read.
 func (s *schema) skip(f table, depth int) error {
 	if s.fieldsLeft--; s.fieldsLeft < 0 || depth > maxDepth {
-		return errors.New("its type is nested too deeply")
+		return errors.New("the column type is nested too deeply")
 	}
 	if err := s.count(f); err != nil {
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("it follows a column of an unknown type: %w", err)
+			s.unknown = fmt.Errorf("cannot locate columns that follow a column of unknown type: %w", err)
 		}
 		return nil
 	}

@@ -68,7 +68,7 @@ func (t flatTensor) warning() string {
 		advice += fmt.Sprintf(".permute(%s), or with transpose instead of permute in NumPy", commaSeparated(axes))
 	}
 	if t.isRagged {
-		advice = "name the column in Options.Pad to get one array for each batch, and " + advice
+		advice = "add the column to Options.Pad to get one array per batch, and " + advice
 	}
 	return fmt.Sprintf("column %q declares tensors of shape (%s), but each is delivered as a flat list; %s", t.column, commaSeparated(shape), advice)
 }

@@ -53,7 +53,7 @@ type Tree struct {
 // isn't nil. In a batch, their rows are empty: Values.AddWhole reads them.
 func (f *File) SetTrees(trees []Tree) error {
 	if len(trees) != len(f.tops) || f.unknown != nil {
-		return fmt.Errorf("%w: its schema can't be read in place", ErrEncoding)
+		return fmt.Errorf("%w: a file with this schema cannot be read in place", ErrEncoding)
 	}
 	end := len(f.fields)
 	for i, t := range slices.Backward(trees) {
@@ -108,7 +108,7 @@ func (s *Nodes) Next(n int) (length, nulls int, buffers [][]byte, err error) {
 		buffers[i], err = s.record.buffer(s.at.buffers+i, "values")
 	}
 	if err == nil && missing > 0 && 8*int64(len(buffers[0])) < all {
-		err = fmt.Errorf("malformed: %d bytes of validity for %d values", len(buffers[0]), all)
+		err = fmt.Errorf("malformed record batch: a validity bitmap of %d bytes is too small for %d values", len(buffers[0]), all)
 	}
 	s.at.nodes, s.at.buffers = s.at.nodes+1, s.at.buffers+n
 	s.buffers = append(s.buffers, buffers...)

@@ -122,7 +122,7 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 func checkTypes(fields []batch.Field) error {
 	for _, f := range fields {
 		if f.Type == batch.BFloat16 {
-			return fmt.Errorf("shards: column %v can't be stored, since Arrow has no bfloat16: use float16 or float32", f)
+			return fmt.Errorf("shards: cannot write column %v because Arrow does not support bfloat16; use float16 or float32", f)
 		}
 	}
 	return nil

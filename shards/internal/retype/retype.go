@@ -27,7 +27,8 @@ func (r Options) Any() bool { return len(r.Categories)+len(r.Floats) > 0 }
 // New returns a Retyper. categories replaces r.Categories, and has all names that the data has.
 func New(r Options, categories map[string][]string) Retyper {
 	r.Categories = categories
-	t := Retyper{Options: r, Advice: "its file was changed", codes: map[string]map[string]int64{}}
+	t := Retyper{Options: r, Advice: "the data file has changed since its categories were collected",
+		codes: map[string]map[string]int64{}}
 	for column, names := range r.Categories {
 		t.codes[column] = map[string]int64{}
 		for code, name := range slices.Backward(names) {
@@ -115,7 +116,7 @@ func (t Retyper) encode(c format.Column) (format.Column, error) {
 	codes, of := make([]int64, c.Rows), t.codes[c.Name]
 	for i, name := range names {
 		if code, ok := of[name]; !null[i] && !ok {
-			return c, fmt.Errorf("column %q has the new category %q: %s", c.Name, name, t.Advice)
+			return c, fmt.Errorf("column %q contains unknown category %q; %s", c.Name, name, t.Advice)
 		} else if !null[i] {
 			codes[i] = code
 		}

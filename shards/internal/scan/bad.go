@@ -55,9 +55,10 @@ func (b *badRows) add(at badRow, why error, warning string) error {
 	case b.seen[at]:
 		return nil
 	case b.limit <= 0:
-		return fmt.Errorf("%w; to leave out bad rows and files, set %s", why, skipBad)
+		return fmt.Errorf("%w; to skip bad rows and files, set %s", why, skipBad)
 	case len(b.seen) >= b.limit:
-		return format.Mark(fmt.Errorf("more than %d rows can't be read, the limit of %s: %w", b.limit, skipBad, why), errTooMany)
+		return format.Mark(fmt.Errorf("the number of bad rows exceeds the limit of %d set by %s: %w",
+			b.limit, skipBad, why), errTooMany)
 	}
 	b.seen[at] = true
 	if b.report != nil {
@@ -113,7 +114,7 @@ func (s *Stream) countRest(path string, why error) error {
 	if missing, ok := source.Missing(why); ok { // the same text, however the loss was noticed
 		cause = missing.Name + " is missing"
 	}
-	warning := cause + "; the rest of the file is left out, and counts as one bad row"
+	warning := cause + "; the rest of the file is skipped and counts as one bad row"
 	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
@@ -121,7 +122,8 @@ func (s *Stream) countRest(path string, why error) error {
 }
 
 // useIndex is the advice for data whose first rows don't tell its types.
-const useIndex = "a stream knows only the types of its first rows: run shardfeed index, and stream the index"
+const useIndex = "a stream infers column types from its first rows only; " +
+	"to infer them from all rows, run shardfeed index and stream the index"
 
 // needsAllRows reports whether a good row has failed because the types come from the first rows.
 func needsAllRows(err error) bool {
@@ -169,7 +171,7 @@ func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool 
 	return err == nil && source.ConfirmLost(ctx, missing, witnesses) == nil
 }
 
-var errUnlisted = errors.New("the listing doesn't have this file")
+var errUnlisted = errors.New("the file is not in the dataset's file list")
 
 // storeError says that a disk or server hasn't delivered a file as it was listed.
 type storeError struct{ error }

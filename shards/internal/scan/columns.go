@@ -89,7 +89,9 @@ func (h *columns) choose(b *block) ([]format.Column, error) {
 		if !h.required[i] || slices.Contains(b.opening, t.Name) {
 			continue
 		}
-		lacks := fault.Optionf("shards: %s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
+		lacks := fault.Optionf("shards: file %s is missing column %q, which is present in %s; "+
+			"list only the columns common to all files in Options.Columns, "+
+			"or make the column optional by specifying its type in Options.Types", b.path, t.Name, h.first)
 		switch {
 		case mayDiffer && h.omitsOdd():
 			chosen[i].Fault = lacks.Error()
@@ -113,7 +115,7 @@ func faultIn(c format.Column, path string) error {
 }
 
 // splitAdvice is for lists of numbers, which Options.Types can't declare.
-const splitAdvice = "make one stream of the data with it and one of the rest, and mix them"
+const splitAdvice = "open the files with and without this column as separate streams, and mix the streams"
 
 // checkNew handles a column that the head doesn't have. If files may differ, it leaves the column
 // out with a warning, since an unused column must not end a long run. With Options.Whole, it does
@@ -124,19 +126,22 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 		return nil
 	}
 	if _, isNeeded := h.needed.Load(c.Name); isNeeded {
-		return fault.Optionf("shards: %s has the column %q, which a stream can't read, since the first rows of %s lack it: "+splitAdvice, b.path, c.Name, h.first)
+		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+splitAdvice, b.path, c.Name, h.first)
 	}
 	if mayDiffer || h.whole && h.mixes && !h.exact && (b.row > 0 || slices.Contains(c.Null, true)) {
 		h.leftOut.Do(c.Name, func() {
-			advice := fmt.Sprintf("give its type in Options.Types (%s)", h.typeNames())
+			advice := fmt.Sprintf("specify the column type in Options.Types (%s)", h.typeNames())
 			if slices.Contains(h.reading.Optional, c.Name) {
 				advice = splitAdvice
 			}
-			h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, %s; to read only some columns, name them in Options.Columns", b.path, c.Name, advice))
+			h.warn(fmt.Sprintf("%s: column %q is ignored because it is missing from the first rows of the stream; "+
+				"to read it, %s; to read only some columns, list them in Options.Columns", b.path, c.Name, advice))
 		})
 		return nil
 	}
-	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types (%s)", b.path, c.Name, h.first, h.typeNames())
+	return fault.Optionf("shards: file %s has column %q, which is missing from the first rows of %s; "+
+		"list the columns to read in Options.Columns, or specify the column type in Options.Types (%s)",
+		b.path, c.Name, h.first, h.typeNames())
 }
 
 // conform returns the rows of the chosen columns from b.from to end-1, converted to the types of
@@ -198,11 +203,14 @@ func convert(c, to format.Column) (format.Column, bool) {
 func (h *columns) mismatch(c, to format.Column, b block) error {
 	switch {
 	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
-		return fault.Optionf("shards: %s: column %q has the classes %q, and %q in %s: give the column a list of all names in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
+		return fault.Optionf("shards: %s: column %q has classes %q, but has classes %q in %s; "+
+			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
 	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
-		return fault.Optionf("shards: %s: column %q is %v, and %v in the first rows of %s: give it a type that holds all values in Options.Types", b.path, c.Name, c, to, h.first)
+		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
+			"specify a type that can represent all values in Options.Types", b.path, c.Name, c, to, h.first)
 	}
-	return fault.Optionf("shards: %s: column %q is %v, and %v in the first rows of %s: leave it out with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
+	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
+		"exclude the column with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.

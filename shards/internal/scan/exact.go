@@ -58,7 +58,8 @@ func (h *columns) widens(c, head format.Column, b block) error {
 	if c.Kind == head.Kind && !slices.Equal(c.Classes, head.Classes) {
 		return h.mismatch(c, head, b)
 	}
-	const text = "shards: %s: column %q is %v, and %s in the first rows of %s: give it a type that holds all values in Options.Types (%s), or name the columns that you need in Options.Columns"
+	const text = "shards: %s: column %q has type %v, but was %s in the first rows of %s; " +
+		"specify a type that can represent all values in Options.Types (%s), or list only the columns you need in Options.Columns"
 	before := "always null"
 	if head.Kind != "" {
 		before = head.String()

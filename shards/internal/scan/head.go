@@ -32,7 +32,7 @@ type survey struct {
 	bytes        int
 }
 
-var errEnough = errors.New("the head is complete")
+var errEnough = errors.New("enough rows have been read to infer the column types")
 
 func (v *survey) add(b block) error {
 	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })
@@ -75,7 +75,7 @@ func (s *Stream) readHead() (*Window, error) {
 		s.columns.reading.Warn = nil // other windows would repeat the head's warnings
 		return head, err
 	}
-	return nil, fmt.Errorf("shards: %s has no rows: a stream needs at least one", s.Path)
+	return nil, fmt.Errorf("shards: %s has no rows; a stream requires at least one row", s.Path)
 }
 
 // surveyRegular calls survey until the blocks agree. If they disagree about the type of a member of
@@ -222,11 +222,14 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 	for _, name := range h.reading.Columns {
 		within := func(column string) bool { return strings.HasPrefix(column+".", name+".") }
 		if _, matrix := h.reading.Matrices[name]; !matrix && !slices.ContainsFunc(h.all, within) {
-			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q, but %q; if only later rows have it, give its type in Options.Types (%s)", u.path, name, h.all[:min(len(h.all), 50)], h.typeNames())
+			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q (available "+
+				"columns: %q); if the column appears only in later rows, specify its type in Options.Types (%s)",
+				u.path, name, h.all[:min(len(h.all), 50)], h.typeNames())
 		}
 	}
 	if len(h.types) == 0 {
-		return nil, fault.Optionf("shards: Options.Matrices: the first rows of %s have none of the columns %v, but %q", u.path, h.wanted, h.all[:min(len(h.all), 50)])
+		return nil, fault.Optionf("shards: Options.Matrices: the first rows of %s have none of the columns %v "+
+			"(available columns: %q)", u.path, h.wanted, h.all[:min(len(h.all), 50)])
 	}
 	return h, nil
 }
@@ -254,7 +257,8 @@ func (s *Stream) checkDeclared() error {
 	for _, column := range slices.Sorted(maps.Keys(s.Declared)) {
 		name := s.Declared[column]
 		if _, ok := declarable[name]; !ok && name != "category" {
-			return fault.Optionf("shards: Options.Types: column %q has the unknown type %q: use bool, int64, uint64, float64, string, category, or json for objects and lists in JSON", column, name)
+			return fault.Optionf("shards: Options.Types: column %q has unknown type %q; "+
+				"use bool, int64, uint64, float64, string, category, or json for JSON objects and lists", column, name)
 		}
 	}
 	return nil

@@ -37,12 +37,14 @@ func tellsItsType(c format.Column) bool { return c.Unit == 0 && len(c.Classes) =
 
 // warnOfLack warns of the first file that lacks a column.
 func (h *columns) warnOfLack(path, column string) {
-	result := "it is null in the rows of such a file"
+	result := "the column is null in rows from such files"
 	if h.whole {
-		result = "the rows of such a file don't have that key"
+		result = "rows from such files do not have that key"
 	}
 	h.lacking.Do(column, func() {
-		h.warn(fmt.Sprintf("%s lacks the column %q, which %s has, so %s: name the columns that you need in Options.Columns, or make it optional by giving its type in Options.Types", path, column, h.first, result))
+		h.warn(fmt.Sprintf("file %s is missing column %q, which is present in %s, so %s; "+
+			"list the columns you need in Options.Columns, or make the column optional by specifying its type in Options.Types",
+			path, column, h.first, result))
 	})
 }
 
@@ -105,7 +107,9 @@ func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, ty
 		}
 		if h := s.columns; h.whole {
 			h.leftOut.Do(odd.Column, func() {
-				h.warn(fmt.Sprintf("%s: column %q has a value of another type than the first rows of the stream, so the rest of such a file has it as text, or in TFRecord as lists: if you use the column, give it a type in Options.Types", r.path, odd.Column))
+				h.warn(fmt.Sprintf("%s: a value in column %q does not match the type inferred from the first rows of the "+
+					"stream, so the column is read as text (or as lists, for TFRecord) for the rest of the file; "+
+					"if you use the column, specify its type in Options.Types", r.path, odd.Column))
 			})
 		}
 		types = slices.Delete(slices.Clone(types), i, i+1)

@@ -50,7 +50,8 @@ func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []fo
 	case r.stopped != nil:
 		return stop{r.stopped}
 	case err == nil && r.row < skip:
-		return stop{fmt.Errorf("shards: %s has %d rows, and a saved position is at row %d: %w", u.path, r.row, skip, fault.ErrShortened)}
+		return stop{fmt.Errorf("shards: file %s has only %d rows, but the saved state resumes at row %d: %w",
+			u.path, r.row, skip, fault.ErrShortened)}
 	}
 	return err
 }

@@ -112,14 +112,15 @@ func (s *Stream) setCategories() error {
 	for _, column := range slices.Sorted(maps.Keys(all)) {
 		names := all[column]
 		if len(names) == 0 {
-			return fault.Optionf("shards: %s: a stream can't find the categories of column %q: list their names in Options.Categories", s.Path, column)
+			return fault.Optionf("shards: %s: cannot infer the categories of column %q when streaming; "+
+				"list them in Options.Categories", s.Path, column)
 		}
 		if missing, ok := r.Missing[column]; ok && !slices.Contains(names, missing) {
 			all[column] = append(slices.Clip(names), missing)
 		}
 	}
 	s.retyper = retype.New(r, all)
-	s.retyper.Advice = "add it to Options.Categories"
+	s.retyper.Advice = "add the category to Options.Categories"
 	return nil
 }
 

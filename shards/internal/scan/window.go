@@ -185,10 +185,11 @@ func (w *Window) explain(err error) error {
 		at.File, null.Row = w.locate(null.Row)
 	}
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		return fault.Optionf("%w; the stream's first rows have no such nulls: give the columns %q the type float64 in Options.Types", err, need.Columns)
+		return fault.Optionf("%w; the types were inferred from the stream's first rows, which have no such nulls; "+
+			"set columns %q to float64 in Options.Types", err, need.Columns)
 	}
 	if isNull {
-		return fault.Optionf("%w; if you don't need a column, name the others in Options.Columns", err)
+		return fault.Optionf("%w; to exclude a column, list only the columns you need in Options.Columns", err)
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
 	if hasText && !isText {
-		return f, fault.Optionf("shards: Options.Fill has text for column %q, whose rows aren't text: use a number", c.Name)
+		return f, fault.Optionf("shards: Options.Fill specifies a string for non-text column %q; use a number", c.Name)
 	}
 	if !named && c.Kind != "image" {
 		v, hasNumber = o.Fill[Others]
@@ -47,14 +47,15 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 		return Filling{Value: []byte{0}}, nil
 	}
 	if f.Value = value.Of(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
-		err := fault.Optionf("Options.Fill: column %s can't have the value %v: its type is %v", c.Name, v, c.Type)
+		err := fault.Optionf("Options.Fill: cannot fill column %s with %v: the value is not valid for type %v", c.Name, v, c.Type)
 		if named && !o.LooseFill {
 			return f, fmt.Errorf("shards: %w", err)
 		}
 		return Filling{Misfit: err}, nil
 	}
 	if f.Warning = rounded("Fill", c, v); !isNumber && v != 0 {
-		f.Warning = fmt.Sprintf("Options.Fill: the nulls of column %q become empty, not %v, since it has no numbers", c.Name, v)
+		f.Warning = fmt.Sprintf("Options.Fill: column %q is not numeric, "+
+			"so its nulls are replaced with empty values instead of %v", c.Name, v)
 	}
 	return f, nil
 }
@@ -70,5 +71,6 @@ func rounded(option string, c Column, v float64) string {
 	if got == v || printed == v || math.IsNaN(v) || v != math.Trunc(v) && math.Abs(got/v-1) < 1e-7 {
 		return ""
 	}
-	return fmt.Sprintf("Options.%s: column %q is %v, which rounds %v to %v: use another value", option, c.Name, c.Type, v, got)
+	return fmt.Sprintf("Options.%s: column %q has type %v, which rounds %v to %v; "+
+		"use a value that the type can represent exactly", option, c.Name, c.Type, v, got)
 }

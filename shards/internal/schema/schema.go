@@ -47,7 +47,7 @@ func SameFields(first string, want []batch.Field, name string, got []batch.Field
 			b = got[i].String()
 		}
 		if a != b {
-			return fmt.Errorf("shards: the columns differ: column %d is %s in %s, and %s in %s", i, a, first, b, name)
+			return fmt.Errorf("shards: schema mismatch: column %d is %s in file %s, but %s in file %s", i, a, first, b, name)
 		}
 	}
 	return nil
@@ -57,7 +57,7 @@ func SameFields(first string, want []batch.Field, name string, got []batch.Field
 func Ragged(fields []batch.Field, column string) (int, error) {
 	i := slices.IndexFunc(fields, func(f batch.Field) bool { return f.Name == column && f.Ragged() })
 	if i < 0 {
-		return 0, fmt.Errorf("shards: there is no column %q with rows of different lengths: the columns are %v", column, fields)
+		return 0, fmt.Errorf("shards: variable-length column %q not found; available columns: %v", column, fields)
 	}
 	return i, nil
 }

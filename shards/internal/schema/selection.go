@@ -89,13 +89,15 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 	}
 	for _, name := range sorted {
 		if isOpen(name) {
-			return nil, nil, fault.Optionf("shards: Options.Matrices: no columns are left for %q: name its columns", name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: no unused columns remain for matrix %q; "+
+				"list its columns explicitly", name)
 		}
 		if !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
 		}
 		if n := len(slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s != name })); n != 1 {
-			return nil, nil, fault.Optionf("shards: Options.Matrices: batches have %d columns %q: name it once in Options.Columns, and give it a name that no other column has", n, name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: batches would have %d columns named %q; "+
+				"use a unique name for the matrix, and list it only once in Options.Columns", n, name)
 		}
 	}
 	return names, matrices, nil
@@ -107,7 +109,8 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 	for _, i := range members {
 		c := columns[i]
 		if c.Ragged() {
-			return f, fault.Optionf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has, or give text the type category (Options.Types)", name, c)
+			return f, fault.Optionf("shards: Options.Matrices: matrix %q cannot include variable-length column %v; "+
+				"list the matrix columns explicitly, or set text columns to type category (Options.Types)", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32
@@ -137,18 +140,21 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		some = some || o.Nested(c.Kind)
 	}
 	if o.MaxLength > 0 && !some && !o.partial {
-		return nil, fault.Optionf("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or store arrays so that only their first axis differs, or choose other columns")
+		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists; " +
+			"omit the option, select such a column, or store arrays so that only their first dimension varies")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
 		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 		switch {
 		case i < 0:
-			return nil, fault.Optionf("shards: Options.Pad names column %q, which the batches don't have", name)
+			return nil, fault.Optionf("shards: Options.Pad specifies column %q, but the batches have no such column", name)
 		case !columns[i].isList():
-			return nil, fault.Optionf("shards: Options.Pad names column %q, whose rows are not lists of different lengths: leave it out", name)
+			return nil, fault.Optionf("shards: Options.Pad cannot be applied to column %q, "+
+				"which does not contain variable-length lists", name)
 		}
 		if lists[i].Pad = value.Of(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
-			return nil, fault.Optionf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
+			return nil, fault.Optionf("shards: Options.Pad: cannot pad column %q with %v: the value is not valid for type %v",
+				name, o.Pad[name], columns[i].Type)
 		}
 		lists[i].Multiple = o.PadMultiple
 		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])

@@ -87,7 +87,7 @@ func (c *Canvas) Capacity() int { return max(cap(c.current.Pix), cap(c.spare.Pix
 // CheckSize returns an error if an operation must not make an image of this size.
 func CheckSize(size image.Point) error {
 	if size.X < 1 || size.Y < 1 || size.X > MaxPixels/size.Y {
-		return fmt.Errorf("the image would have %d×%d pixels: use a size with 1 to %d pixels", size.X, size.Y, MaxPixels)
+		return fmt.Errorf("invalid output image size %d×%d: must have between 1 and %d pixels", size.X, size.Y, MaxPixels)
 	}
 	return nil
 }

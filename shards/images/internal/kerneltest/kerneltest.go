@@ -43,9 +43,9 @@ func (m *Memory) Compare(call Call, format string, args ...any) {
 		problem := ""
 		switch frame, faulted := faultOf(func() { got = call() }); {
 		case faulted:
-			problem = fmt.Sprintf("%s:%d reaches outside a slice", frame.File, frame.Line)
+			problem = fmt.Sprintf("%s:%d accessed memory outside a slice", frame.File, frame.Line)
 		case !m.canariesIntact():
-			problem = "it writes outside a slice"
+			problem = "the kernel wrote outside a slice"
 		case !bytes.Equal(got, want):
 			problem = fmt.Sprintf("got %v, want %v", got, want)
 		default:
@@ -66,7 +66,7 @@ func (m *Memory) RequireKernel(call Call, name string) {
 	m.reset(inGuard)
 	frame, _ := faultOf(func() { call() })
 	if !strings.HasSuffix(frame.File, ".s") || !strings.Contains(frame.Function, "/shards/images") {
-		m.t.Fatalf("%s runs no kernel: the first function to use its slices is %q", name, frame.Function)
+		m.t.Fatalf("%s did not run an assembly kernel: the first function to access its slices was %q", name, frame.Function)
 	}
 }
 

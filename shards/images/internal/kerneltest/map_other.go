@@ -5,6 +5,6 @@ package kerneltest
 import "testing"
 
 func mapArea(t *testing.T) []byte {
-	t.Skip("protected pages need Unix")
+	t.Skip("guard pages require Unix")
 	return nil
 }

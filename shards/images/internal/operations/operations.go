@@ -16,7 +16,7 @@ import (
 // maxSide limits the width and the height of images, and coordinates.
 const maxSide = 1 << 16
 
-var errArguments = errors.New("its arguments are invalid or too large")
+var errArguments = errors.New("the operation's arguments are invalid or too large")
 
 // An argument is the range of a number.
 type argument struct {
@@ -60,7 +60,7 @@ func colorOf(a []float64) pixels.Color { return pixels.Color{byte(a[0]), byte(a[
 // CheckSize returns an error if an image is empty or too large.
 func CheckSize(size image.Point) error {
 	if max(size.X, size.Y) > maxSide {
-		return fmt.Errorf("the image would have %d×%d pixels, and a side may have %d", size.X, size.Y, maxSide)
+		return fmt.Errorf("output image size %d×%d exceeds the limit of %d pixels per side", size.X, size.Y, maxSide)
 	}
 	return canvas.CheckSize(size)
 }
@@ -143,7 +143,7 @@ func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area
 		return errArguments
 	}
 	if widthFirst && from.Y > 100*from.X {
-		return errors.New("some versions of Pillow 12 scale the height of a very narrow image first")
+		return errors.New("cannot reproduce Pillow's resize of a very narrow image: the result depends on the Pillow version")
 	}
 	// This also limits the image between the two passes.
 	if err := CheckSize(image.Pt(max(size.X, from.X), max(size.Y, from.Y))); err != nil {

@@ -29,7 +29,8 @@ func Store(r *deferred.Result, m *pixels.Image) error {
 		depth = 4
 	}
 	if len(r.Output) != depth*m.Width*m.Height {
-		return fmt.Errorf("the output has %d bytes for %d×%d pixels of %d bytes", len(r.Output), m.Width, m.Height, depth)
+		return fmt.Errorf("output buffer size (%d bytes) does not match a %d×%d image with %d bytes per pixel",
+			len(r.Output), m.Width, m.Height, depth)
 	}
 	if r.Prepare != nil {
 		r.Prepare()
@@ -65,7 +66,7 @@ func storeStrided(r *deferred.Result, m *pixels.Image) error {
 // checkAxes returns an error unless the loops of a result stay within the channels of an image of
 // size bytes, and end with the output.
 func checkAxes(r *deferred.Result, size int) error {
-	errOutside := errors.New("the axes leave the image or the output")
+	errOutside := errors.New("the array's shape and strides are out of bounds for the image or the output buffer")
 	values := len(r.Output) / r.ValueSize()
 	if len(r.Axes) > maxAxes || len(r.Output)%r.ValueSize() != 0 || r.Origin < 0 || r.Origin >= size {
 		return errOutside

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrUnknown is the error of Find and Choose if no format fits.
-var ErrUnknown = errors.New("no known format")
+var ErrUnknown = errors.New("unknown file format")
 
 // Find returns the one of Formats that some files have, and the files to read. It looks into the
 // first files of each extension. If named is true, the user has named the files, so that none is

@@ -14,10 +14,12 @@ func mixedFormats(a *format.Format, filesA []source.File, b *format.Format, file
 	if !a.Folder && outweighs(filesA, filesB) {
 		likely = filesA
 	}
-	err := fmt.Errorf("%s (%s) and %s (%s) can't be read together: name the files to read, as in '%s'", filesA[0].Name, a.Name, filesB[0].Name, b.Name, format.PatternOf(likely))
+	err := fmt.Errorf("cannot read files of different formats together: %s (%s) and %s (%s); "+
+		"select the files with a pattern such as '%s'", filesA[0].Name, a.Name, filesB[0].Name, b.Name, format.PatternOf(likely))
 	table := "metadata" + path.Ext(filesB[0].Name)
 	if a.ImageFolder && isSidecar(a, table) {
-		err = fmt.Errorf("%w; if it has a row for each image, call it %s, with the names of the images in a column file_name", err, table)
+		err = fmt.Errorf("%w; if the table has one row per image, "+
+			"rename it to %s and list the image names in a file_name column", err, table)
 	}
 	return err
 }

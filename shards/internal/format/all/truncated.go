@@ -26,14 +26,15 @@ func FindTruncated(ctx context.Context, files []source.File) error {
 		}
 		file := &format.File{File: own[0]}
 		if file.EndsWithinCompression(ctx) {
-			return fmt.Errorf("%s: its compressed data ends early, so the file is truncated; copy it again", file.Name)
+			return fmt.Errorf("%s: the file is truncated: unexpected end of compressed data; copy it again", file.Name)
 		}
 		header := shortestHeader
 		if f.Archive {
 			header = tarHeader
 		}
 		if head, err := format.Head(ctx, file.File); err == nil && len(head) < header {
-			return fmt.Errorf("%s: the file has only %d bytes, too few for the format %s, so it is probably truncated; copy it again", file.Name, len(head), f.Name)
+			return fmt.Errorf("%s: the file is too short (%d bytes) for the %s format and is probably truncated; copy it again",
+				file.Name, len(head), f.Name)
 		}
 	}
 	return nil

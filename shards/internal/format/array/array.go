@@ -102,10 +102,12 @@ func sideBySide(arrays []array) (format.Part, error) {
 	p := format.Part{Name: first.file, Rows: first.rows}
 	for _, a := range arrays {
 		if a.rows != first.rows {
-			return p, fmt.Errorf("%s has %d rows, and %s has %d: they belong together, so they must have as many: store arrays of another length, such as those for testing, in files of their own", first.file, first.rows, a.file, a.rows)
+			return p, fmt.Errorf("array %s has %d rows, but array %s has %d; "+
+				"arrays that are read as columns must have the same length, "+
+				"so store unrelated arrays (such as a test split) in separate files", first.file, first.rows, a.file, a.rows)
 		}
 		if a.RowBytes() == 0 || a.RowBytes() > format.MaxBlockBytes {
-			return p, fmt.Errorf("%s: a row has the shape %v: it must have 1 byte to 1 GiB", a.file, a.Shape)
+			return p, fmt.Errorf("%s: invalid row shape %v: the size of a row must be between 1 byte and 1 GiB", a.file, a.Shape)
 		}
 		p.Bytes += int64(a.rows) * int64(a.RowBytes())
 		p.Skipped += int64(a.rows) * int64(a.RowBytes()-a.readBytes())
@@ -150,7 +152,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 		}
 		for i, a := range arrays {
 			if n, err := io.ReadFull(readers[i], make([]byte, 1)); n > 0 {
-				return fmt.Errorf("%s: there is more data after the last of %d rows", a.file, a.rows)
+				return fmt.Errorf("%s: unexpected data after the end of the array (%d rows)", a.file, a.rows)
 			} else if err != io.EOF { // gzip returns io.EOF only if the checksum is right
 				return fmt.Errorf("%s: %w", a.file, format.Truncated(err))
 			}

@@ -73,7 +73,8 @@ func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err err
 				return nil, err
 			}
 			if len(values.Shape) == 0 || len(label.Shape) > 0 {
-				return nil, fmt.Errorf("%s must have images, and %s one label for each: their rows have the shapes %v and %v", file.Name, f.Name, values.Shape, label.Shape)
+				return nil, fmt.Errorf("expected images in %s and one label per image in %s, but got row shapes %v and %v",
+					file.Name, f.Name, values.Shape, label.Shape)
 			}
 			columns = append(columns, label)
 		}
@@ -93,7 +94,8 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 		return a, err
 	}
 	if endsWithinIDXHeader(head) {
-		return a, fmt.Errorf("%s is not an IDX file, or is truncated: it ends after %d bytes, within the header; copy it again", f.Name, len(head))
+		return a, fmt.Errorf("%s is truncated or is not an IDX file: the header is incomplete (%d bytes); copy the file again",
+			f.Name, len(head))
 	}
 	if !isIDX(head) {
 		return a, fmt.Errorf("%s is not an IDX file: it starts with the bytes %x", f.Name, head[:min(len(head), 8)])

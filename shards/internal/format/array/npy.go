@@ -75,7 +75,8 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		}
 	}
 	if names := set.TokenOptions(); names != "" {
-		format.Warn(ctx, names+": no effect: .npy files are read as tokens only if they have one dimension and one integer type, and Options.Tokens is set")
+		format.Warn(ctx, fmt.Sprintf("ignoring %s: .npy files are read as tokens only if Options.Tokens is set and all "+
+			"arrays are one-dimensional with the same integer type", names))
 	}
 	columns := map[string][]array{}
 	for i, key := range keys {
@@ -95,7 +96,9 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		if !ok {
 			firstIn[dir] = some[0]
 		} else if !shareColumn(first, some[0]) {
-			return nil, fmt.Errorf("%s and %s have neither the same number nor a column in common: number the files of the same rows alike, as in image_0.npy and label_0.npy, or name only some files, as in image_*.npy", first.Name, some[0].Name)
+			return nil, fmt.Errorf("cannot combine %s and %s: the files have different numbers in their names and no "+
+				"column in common; number matching files identically (image_0.npy and label_0.npy), "+
+				"or select files with a pattern such as image_*.npy", first.Name, some[0].Name)
 		}
 		parts = append(parts, some...)
 		columns[key] = nil
@@ -118,17 +121,19 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 	var read []array
 	var faulty []format.Column
 	refuse := func(a array, column, why string) {
-		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: %s, or name other columns (Options.Columns)", a.file, why)))
+		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: %s, or select other columns with Options.Columns",
+			a.file, why)))
 	}
 	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
 	for _, a := range all {
 		switch {
 		case a.unread == singleValue && largest.unread == "":
-			format.Warn(ctx, fmt.Sprintf("%s is not read: %s", a.file, a.unread))
+			format.Warn(ctx, fmt.Sprintf("skipping %s: %s", a.file, a.unread))
 		case a.unread != "":
 			refuse(a, a.Name, a.unread)
 		case a.rows != largest.rows:
-			refuse(a, a.Name, fmt.Sprintf("it has %d rows, and %s has %d: store arrays of another length, such as those for testing, in files of their own", a.rows, largest.file, largest.rows))
+			refuse(a, a.Name, fmt.Sprintf("the array has %d rows, but %s has %d; "+
+				"store arrays of a different length (such as a test split) in separate files", a.rows, largest.file, largest.rows))
 		case a.fields == nil:
 			read = append(read, a)
 		default:
@@ -138,7 +143,8 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
 				c := f.column(dotted(a.Name, f.name), nil)
 				if c.Kind == "" {
-					refuse(a, c.Name, fmt.Sprintf("no column holds the dtype %c%d of %q: convert it", f.code, f.size, c.Name))
+					refuse(a, c.Name, fmt.Sprintf("unsupported dtype %c%d in column %q; convert the column",
+						f.code, f.size, c.Name))
 				}
 				return c.Kind == ""
 			})
@@ -163,7 +169,7 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 	named := map[string]bool{}
 	for _, c := range parts[0].Columns {
 		if named[c.Name] {
-			return nil, fmt.Errorf("%s: two arrays or fields are called %q: rename one", parts[0].Name, c.Name)
+			return nil, fmt.Errorf("%s: duplicate array or field name %q; rename one of them", parts[0].Name, c.Name)
 		}
 		named[c.Name] = true
 	}
@@ -185,7 +191,7 @@ func byKey(files []source.File) (lists [][]int) {
 
 func oldNPYRows(opts format.Options, _ []source.File) string {
 	if opts.Tokens != 0 || opts.Documents {
-		return "leave out Options.Tokens and Options.Documents"
+		return "omit Options.Tokens and Options.Documents"
 	}
 	return ""
 }

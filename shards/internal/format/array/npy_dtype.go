@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-var errNPYHeader = errors.New("its header is malformed: save the array again")
+var errNPYHeader = errors.New("the .npy header is malformed; save the array again")
 
 // literal is the rest of the text of a Python value.
 type literal string

@@ -54,7 +54,7 @@ func headerOfNPY(head []byte) (begin, size int, err error) {
 		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
 	}
 	if string(head[:6]) != npyMagic || size < 2 || size > 1<<18 {
-		return 0, 0, fmt.Errorf("%w: it starts with the bytes %x", errNotNPY, head[:12])
+		return 0, 0, fmt.Errorf("%w: the file starts with the bytes %x", errNotNPY, head[:12])
 	}
 	return begin, size, nil
 }
@@ -108,18 +108,18 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	return a, nil
 }
 
-const singleValue = "it is a single value: arrays have a row for each sample"
+const singleValue = "the array is a scalar; save an array with one row per sample"
 
 // array describes the array as a column, or as a column for each field.
 func (h npyHeader) array(file, name string) array {
 	a := array{file: file, Field: batch.Field{Name: name, Type: batch.Uint8}}
 	switch {
 	case h.pickled():
-		a.unread = "it has Python objects, which need pickle: save numbers, or text as x.astype(str)"
+		a.unread = "arrays of pickled Python objects are not supported; save numbers, or save text with x.astype(str)"
 	case len(h.shape) == 0:
 		a.unread = singleValue
 	case product(h.size, h.shape[1:]) == 0:
-		a.unread = "its rows have no values: leave it out"
+		a.unread = "the rows of the array are empty; remove the array"
 	case h.plain():
 		c := h.fields[0].column(name, h.shape[1:])
 		a.rows = h.shape[0]

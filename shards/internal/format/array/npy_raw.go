@@ -14,7 +14,7 @@ import (
 // Some tokenizers, such as Dolma's, write through numpy.memmap, and name their files .npy. These have no
 // header. The format Tokens reads them.
 
-var errNotNPY = errors.New("it is not a file of numpy.save")
+var errNotNPY = errors.New("not a valid .npy file")
 
 // checkHeadless returns an error if a file that is about to be read as raw tokens has a header of
 // numpy.save, or the remains of one. typed says whether the user has given the type of the tokens.
@@ -22,18 +22,20 @@ func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) 
 	named := NPY.HasSuffix(f.Name)
 	switch {
 	case NPY.Sniff(head) && named:
-		return errors.New("it has a header of numpy.save, and other files have none: open them separately")
+		return errors.New("the file has a .npy header, but other files in the dataset do not; open them separately")
 	case NPY.Sniff(head):
-		format.Warn(ctx, f.Name+" has a header of numpy.save, which is read as tokens: rename the file to .npy")
+		format.Warn(ctx, f.Name+" has a .npy header, which will be misread as tokens; change the file extension to .npy")
 	case bytes.HasPrefix(head, []byte("LITPKDS")):
-		format.Warn(ctx, f.Name+": it begins with LitGPT's header of 24 bytes, which is read as tokens: remove that with tail -c +25")
+		format.Warn(ctx, f.Name+": the file starts with a 24-byte LitGPT header, which will be misread as tokens; "+
+			"remove the header with tail -c +25")
 	case !named:
 	case !typed && len(head) > 0 && bytes.HasPrefix([]byte("\x93NUMPY"), head):
 		return format.Truncated(io.EOF)
 	case hasRemainsOfHeader(head):
-		return errors.New("its header of numpy.save is damaged: copy it again")
+		return errors.New("the .npy header is corrupt; copy the file again")
 	case !typed:
-		return fault.Optionf("it has no header of numpy.save: if it has raw tokens, say of which type (Options.TokenType); otherwise copy it again")
+		return fault.Optionf("the file has no .npy header; if it contains raw tokens, set Options.TokenType; " +
+			"otherwise copy it again")
 	}
 	return nil
 }
@@ -55,5 +57,6 @@ func adviseOnHeadless(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err
 	}
-	return fmt.Errorf("%w: copy it again; if it has raw tokens, open it apart from the files that have a header", err)
+	return fmt.Errorf("%w; copy the file again, or if it contains raw tokens, "+
+		"open it separately from the files that have a .npy header", err)
 }

@@ -31,7 +31,8 @@ func NPYValue(text []byte) (any, error) {
 		return text, nil
 	}
 	if product(h.size, h.shape) != len(data) {
-		return nil, fmt.Errorf("an array with the shape %v and items of %d bytes has %d bytes", h.shape, h.size, len(data))
+		return nil, fmt.Errorf("array shape %v with item size %d does not match the data size (%d bytes)",
+			h.shape, h.size, len(data))
 	}
 	if h.fortran && len(h.shape) > 1 && len(data) > 0 {
 		if data, err = io.ReadAll(newTransposed(bytes.NewReader(data), nil, h.size, h.shape)); err != nil {

@@ -68,7 +68,8 @@ func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Pa
 	for _, entry := range z.File {
 		name, ok := strings.CutSuffix(entry.Name, ".npy")
 		if !ok {
-			return nil, in.Err(fmt.Errorf("it has the file %q: unzip it first, since only arrays, images, audio and video are read from a zip file", entry.Name))
+			return nil, in.Err(fmt.Errorf("cannot read zip entry %q: only arrays, images, "+
+				"audio and video can be read from a zip file; unzip the archive first", entry.Name))
 		}
 		begin, err := entry.DataOffset()
 		if err != nil {
@@ -91,7 +92,7 @@ func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Pa
 		columns = append(columns, a)
 	}
 	if len(columns) == 0 {
-		return nil, in.Err(errors.New("it has no arrays"))
+		return nil, in.Err(errors.New("the archive contains no arrays"))
 	}
 	return npyParts(ctx, &format.Set{Options: set.Options}, columns)
 }

@@ -88,7 +88,8 @@ func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byt
 		}
 	}
 	if !found {
-		return f.Err(fault.Optionf("it has no token %d, with which documents end: name another one (Options.EndOfText)", mark.token))
+		return f.Err(fault.Optionf("end-of-text token %d not found in the file; "+
+			"set Options.EndOfText to the token that separates documents", mark.token))
 	}
 	if len(row) > 0 {
 		return use(row)
@@ -137,7 +138,7 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 	}
 	sequences, documents := int64(binary.LittleEndian.Uint64(head[18:])), int64(binary.LittleEndian.Uint64(head[26:]))
 	if sequences < 0 || sequences > 1<<40 {
-		return f.index.Err(fmt.Errorf("it has %d sequences", sequences))
+		return f.index.Err(fmt.Errorf("invalid sequence count %d in the Megatron index", sequences))
 	}
 	sizes, first, err := open(megatronHeader)
 	if err != nil {
@@ -158,7 +159,8 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 		length := 0
 		for ; at < int64(binary.LittleEndian.Uint64(end[:])); at++ {
 			if _, err := io.ReadFull(sizes, tokens[:4]); err != nil || at == sequences {
-				return f.index.Err(errors.New("a document ends after the last sequence: write the index again"))
+				return f.index.Err(errors.New("the Megatron index is corrupt: a document ends after the last sequence; " +
+					"regenerate the index"))
 			}
 			length += int(binary.LittleEndian.Uint32(tokens[:4]))
 		}
@@ -171,10 +173,11 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 		}
 	}
 	if total > f.count {
-		return f.Err(fmt.Errorf("it has %d tokens, but %s lists more, so it may be truncated; copy both again", f.count, f.index.Name))
+		return f.Err(fmt.Errorf("the file may be truncated: it has %d tokens, but index %s lists more; copy both files again",
+			f.count, f.index.Name))
 	}
 	if total != f.count {
-		return f.Err(fmt.Errorf("it has %d tokens, and another number by %s: copy both again", f.count, f.index.Name))
+		return f.Err(fmt.Errorf("the file has %d tokens, but index %s lists fewer; copy both files again", f.count, f.index.Name))
 	}
 	return nil
 }

@@ -16,17 +16,19 @@ import (
 func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
-		return fault.Optionf("the token that ends documents matters only if rows end with them: set Options.Documents as well")
+		return fault.Optionf("setting the end-of-text token or its position requires Options.Documents")
 	case o.Tokens < 0 || o.Tokens > format.MaxBlockBytes/8:
-		return fmt.Errorf("%d tokens in a row: give a number from 1 to %d", o.Tokens, format.MaxBlockBytes/8)
+		return fmt.Errorf("invalid number of tokens per row %d: must be between 1 and %d", o.Tokens, format.MaxBlockBytes/8)
 	case o.Marker != "" && o.Marker != "first" && o.Marker != "last":
-		return fault.Optionf("the place of the marker (Options.Marker) is %q: use first or last", o.Marker)
+		return fault.Optionf("invalid Options.Marker %q: must be first or last", o.Marker)
 	}
 	if i := slices.IndexFunc(files, func(f *tokenFile) bool { return o.TokenType != 0 && f.typ != o.TokenType }); i >= 0 {
-		format.Warn(ctx, fmt.Sprintf("%s has tokens of type %v by its header or index: Options.TokenType has no effect", files[i].Name, files[i].typ))
+		format.Warn(ctx, fmt.Sprintf("the header or index of %s specifies token type %v, so Options.TokenType has no effect",
+			files[i].Name, files[i].typ))
 	}
 	if len(files) > 0 && files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
-		format.Warn(ctx, files[0].index.Name+" says where documents end: Options.EndOfText and Options.Marker have no effect")
+		format.Warn(ctx, files[0].index.Name+" defines the document boundaries, "+
+			"so Options.EndOfText and Options.Marker have no effect")
 	}
 	for _, f := range files {
 		sign := 0 // the bits that the type spends on it
@@ -34,7 +36,8 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 			sign = 1
 		}
 		if high := o.EndOfText >> (8*f.typ.Size() - sign); f.index == nil && high != 0 && high != -sign {
-			return f.Err(fault.Optionf("tokens of type %v can't be %d: correct Options.EndOfText or Options.TokenType", f.typ, o.EndOfText))
+			return f.Err(fault.Optionf("token type %v cannot represent end-of-text token %d; "+
+				"check Options.EndOfText and Options.TokenType", f.typ, o.EndOfText))
 		}
 	}
 	return nil
@@ -72,7 +75,8 @@ func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (mark
 	}
 	ends, err := m.isAt(ctx, last, last.count-1)
 	if m.first = !ends; m.first && err == nil {
-		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so rows begin with it: set Options.Marker to "first" to confirm that, or to "last" to end rows with it`, first.Name, m.token))
+		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so it is placed at the start of rows; `+
+			`set Options.Marker to "first" to confirm, or to "last" to place it at the end`, first.Name, m.token))
 	}
 	return m, err
 }

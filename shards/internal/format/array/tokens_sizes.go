@@ -51,7 +51,8 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 		described = int64(f.count * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
 	}
 	if f.index == nil && size > 0 && (size == 2*described || described == 2*size) { // datatrove doesn't store the type
-		format.Warn(ctx, fmt.Sprintf("%s: by its index, its tokens may not have the type %v: check Options.TokenType first", f.Name, f.typ))
+		format.Warn(ctx, fmt.Sprintf("%s: the index file suggests that the token type is not %v; check Options.TokenType",
+			f.Name, f.typ))
 	}
 	format.CompareSize(ctx, f.Name, size, index.Name, described)
 	return nil

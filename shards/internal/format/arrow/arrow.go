@@ -146,7 +146,7 @@ func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) err
 		row += rows
 	}
 	if row != n.Rows[0] {
-		return n.Err(fmt.Errorf("it has %d rows, expected %d: copy or write it again", row, n.Rows[0]))
+		return n.Err(fmt.Errorf("the file has %d rows, expected %d; copy or write it again", row, n.Rows[0]))
 	}
 	return nil
 }

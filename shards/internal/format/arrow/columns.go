@@ -50,10 +50,12 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		c.shapeWarning = hints.ShapeWarning(c.Name)
 		c.Unsure = c.Unsure || c.Unit != 0 && n.Int96
 		if name := n.unsupported[top]; name != "" {
-			c.Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
+			c.Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported; "+
+				"convert the column, or select other columns with Options.Columns", c.Name, name)))
 		}
 		if i, ok := names[c.Name]; ok {
-			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("two columns have the name %q: rename one of them, or name other columns (Options.Columns)", c.Name)))
+			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("duplicate column name %q; rename one of the "+
+				"columns, or select other columns with Options.Columns", c.Name)))
 		} else {
 			names[c.Name], columns = len(columns), append(columns, c)
 		}
@@ -132,7 +134,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		}
 	}
 	if len(columns) == 0 {
-		return nil, errors.New("it has no columns")
+		return nil, errors.New("the schema has no columns")
 	}
 	return columns, nil
 }
@@ -433,7 +435,8 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 			}
 			end = begin
 		case begin < 0 || begin > end || end > int64(values.Len()):
-			return nil, &format.RowError{Row: i, Err: fmt.Errorf("malformed: its items are %d to %d of %d", begin, end, values.Len())}
+			return nil, &format.RowError{Row: i, Err: fmt.Errorf("malformed list: offsets %d to %d are out of "+
+				"range for %d items", begin, end, values.Len())}
 		case size > 0 && end-begin != int64(size):
 			return nil, nil
 		case begin == end:

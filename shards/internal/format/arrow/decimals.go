@@ -57,7 +57,8 @@ func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) form
 	case unsigned:
 		c.Type, c.Data = batch.Uint64, batch.Values("", integers).Data
 	default:
-		c.Note = fmt.Sprintf("column %q: its decimals are rounded to float64, which has fewer digits: store them as text, or read them as rows in Python", c.Name)
+		c.Note = fmt.Sprintf("column %q: decimals are rounded to float64 and lose precision; "+
+			"to keep all digits, store them as text, or read individual rows in Python", c.Name)
 	}
 	return c
 }

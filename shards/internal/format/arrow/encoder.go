@@ -153,9 +153,9 @@ func unitOf(t arrow.DataType) time.Duration {
 // add adds item i of an array. It panics if the array is malformed: see ipcfile.Guard.
 func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	if i < 0 || i >= a.Len() {
-		panic(fmt.Sprintf("item %d of %d", i, a.Len()))
+		panic(fmt.Sprintf("index %d is out of range for an array of length %d", i, a.Len()))
 	} else if len(*to) > format.MaxBlockBytes { // a small file can have lists of a billion nulls
-		panic(fmt.Sprintf("some rows have more than %d bytes", format.MaxBlockBytes))
+		panic(fmt.Sprintf("a block of rows exceeds the size limit of %d bytes", format.MaxBlockBytes))
 	}
 	if e.tag == value.Null || a.IsNull(i) {
 		e.addNull(to)
@@ -281,7 +281,7 @@ func (e *encoder) addList(to *value.Buffer, a arrays.ListLike, i int) {
 	of, items := e.below[0], a.ListValues()
 	begin, end := a.ValueOffsets(i)
 	if begin < 0 || begin > end || end > int64(items.Len()) {
-		panic(fmt.Sprintf("a list has items %d to %d of %d", begin, end, items.Len()))
+		panic(fmt.Sprintf("list offsets %d to %d are out of range for %d items", begin, end, items.Len()))
 	}
 	if of.tag == value.Number && numbers[items.DataType().ID()] != 0 && items.NullN() == 0 {
 		to.Typed(value.Numbers, of.number, of.numbersIn(items, int(begin), int(end)))

@@ -192,7 +192,8 @@ func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, as
 			c.Data = append(c.Data, after...)
 		}
 		if len(c.Data) > format.MaxBlockBytes {
-			return c, fmt.Errorf("column %q: as JSON, some rows have more than %d bytes", c.Name, format.MaxBlockBytes)
+			return c, fmt.Errorf("column %q: a block of rows exceeds the size limit of %d bytes when encoded as JSON",
+				c.Name, format.MaxBlockBytes)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))
 	}

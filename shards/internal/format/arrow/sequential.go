@@ -21,7 +21,7 @@ func PartOfStream(ctx context.Context, name string, in io.Reader) (format.Part, 
 	stream := &checkedStream{in: in, seen: messages{views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}}
 	message, err := stream.nextMetadata()
 	if err == nil && message == nil {
-		err = errors.New("the stream ends before its schema; pass an Arrow IPC stream from its start")
+		err = errors.New("the stream has no schema; pass a complete Arrow IPC stream")
 	}
 	if err != nil {
 		return format.Part{}, err
@@ -80,7 +80,7 @@ func (s *checkedStream) records(ctx context.Context) (all []arrow.Record, err er
 	case s.err != nil && s.err != io.EOF:
 		return nil, s.err
 	case s.err == nil && err == nil:
-		return nil, errors.New("malformed: the records end before the stream's end marker")
+		return nil, errors.New("malformed Arrow stream: expected the end marker after the last record batch")
 	}
 	return all, err
 }
@@ -122,7 +122,7 @@ func (s *checkedStream) nextMessage() error {
 		return err
 	}
 	if body < 0 || rows < 0 || rows > math.MaxInt32 {
-		return fmt.Errorf("malformed: a message has %d rows and %d bytes", rows, body)
+		return fmt.Errorf("malformed Arrow message: invalid row count %d or body size %d", rows, body)
 	}
 	if isDictionary {
 		s.seen.dictionaries = append(s.seen.dictionaries, message{})
@@ -153,7 +153,8 @@ func (s *checkedStream) nextMetadata() ([]byte, error) {
 		return nil, nil
 	}
 	if length > format.MaxBlockBytes {
-		return nil, fmt.Errorf("a message claims %d bytes of metadata, more than %d; check that the input is an Arrow IPC stream", length, format.MaxBlockBytes)
+		return nil, fmt.Errorf("message metadata size %d exceeds the limit of %d bytes; "+
+			"check that the input is an Arrow IPC stream", length, format.MaxBlockBytes)
 	}
 	metadata, err := format.ReadMost(s.in, prefix, int(length))
 	return metadata, explainEOF(err)
@@ -162,7 +163,8 @@ func (s *checkedStream) nextMetadata() ([]byte, error) {
 // explainEOF replaces the error for input that ends too early.
 func explainEOF(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		return fmt.Errorf("%w: the input has no end marker, so it is truncated or isn't an Arrow IPC stream; check that its writer is closed", io.ErrUnexpectedEOF)
+		return fmt.Errorf("%w: the input has no end marker, so it is truncated or is not an Arrow IPC stream; "+
+			"check that the writer was closed", io.ErrUnexpectedEOF)
 	}
 	return err
 }

@@ -31,12 +31,14 @@ func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, e
 	}
 	if string(first[:6]) != magic {
 		if string(last[2:]) != endMarker {
-			return nil, 0, 0, errors.New("the stream has no end marker, so it is truncated or its writer wasn't closed; copy or write it again")
+			return nil, 0, 0, errors.New("the Arrow stream has no end marker, " +
+				"so it is truncated or its writer was not closed; copy or write it again")
 		}
 		return nil, 0, size, nil
 	}
 	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
-		return nil, 0, 0, errors.New("the file has no footer, so it is truncated or its writer wasn't closed; copy or write it again")
+		return nil, 0, 0, errors.New("the file has no footer, so it is truncated or its writer was not closed; " +
+			"copy or write it again")
 	}
 	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
 		return nil, 8, end, nil
@@ -143,11 +145,12 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 		}
 		n, body, dictionary, err := ipcfile.Message(metadata, &m.views)
 		if err != nil {
-			return m, fmt.Errorf("at byte %d: %w", at, err)
+			return m, fmt.Errorf("failed to read the Arrow message at byte %d: %w", at, err)
 		}
 		at += int64(len(metadata))
 		if body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
-			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(metadata)), n, body, in.Size()-at)
+			return m, fmt.Errorf("the Arrow message at byte %d has an invalid row count (%d) or body size (%d bytes, "+
+				"with %d left in the file); copy or write the file again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
 		location := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
 		if keep {
@@ -172,9 +175,11 @@ func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
 	need := viewsIn(all)
 	if need.Records > m.views.Records {
-		return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", m.views.Records, need.Records)
+		return fmt.Errorf("malformed record batch: found buffer counts for %d view arrays, but the schema has %d",
+			m.views.Records, need.Records)
 	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
-		return errors.New("it has a dictionary of views, and not all their buffers: write their values instead")
+		return errors.New("a dictionary-encoded string or binary view column is missing buffers; " +
+			"write the column without dictionary encoding")
 	}
 	return nil
 }
@@ -213,14 +218,14 @@ type limitedAllocator struct{ memory.GoAllocator }
 
 func (a *limitedAllocator) Allocate(size int) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
-		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
+		panic(fmt.Sprintf("cannot allocate %d bytes: the limit is %d", size, format.MaxBlockBytes))
 	}
 	return a.GoAllocator.Allocate(size)
 }
 
 func (a *limitedAllocator) Reallocate(size int, b []byte) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
-		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
+		panic(fmt.Sprintf("cannot allocate %d bytes: the limit is %d", size, format.MaxBlockBytes))
 	}
 	return a.GoAllocator.Reallocate(size, b)
 }

@@ -86,7 +86,7 @@ func firstMessage(in io.Reader) ([]byte, error) {
 		_, err = io.CopyN(&message, in, int64(binary.LittleEndian.Uint32(message.Bytes()[4:])))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("its schema: %w", err)
+		return nil, fmt.Errorf("failed to read the Arrow schema: %w", err)
 	}
 	return message.Bytes(), nil
 }

@@ -83,7 +83,7 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error 
 	err := ipcfile.Guard(func() error {
 		stream := bytes.TrimLeft(bytes.TrimPrefix(file.Data, []byte("ARROW1")), "\x00")
 		if _, err := ipcfile.ReadSchema(stream, nil); err != nil { // Polars leaves out its length
-			return fmt.Errorf("%w: its first message: %v", ipcfile.ErrEncoding, err)
+			return fmt.Errorf("%w: cannot read the Arrow schema message: %v", ipcfile.ErrEncoding, err)
 		}
 		schema, err := Schema(stream)
 		if err != nil { // see ipcfile.WithOldTypes
@@ -133,7 +133,7 @@ func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.Arra
 		return arrays.NewData(t, length, []*memory.Buffer{nil}, nil, length, 0), err
 	}
 	if slices.Contains(notInPlace, t.ID()) {
-		return nil, fmt.Errorf("%w: type %v can't be read in place", ipcfile.ErrEncoding, t)
+		return nil, fmt.Errorf("%w: type %v cannot be read in place", ipcfile.ErrEncoding, t)
 	}
 	length, nulls, stored, err := nodes.Next(len(t.Layout().Buffers))
 	if err != nil {

@@ -49,7 +49,8 @@ var Unnamed = &format.Format{
 }
 
 func oldRows(format.Options, []source.File) string {
-	return "give the csv option header=0 for a title or Spark's files, skip_blank_lines=false for rows of separators, or quoting=0 for bare quotes"
+	return "set the csv option header=0 for files with a title line or written by Spark, " +
+		"skip_blank_lines=false to keep rows that contain only separators, or quoting=0 for unescaped quotes"
 }
 
 // unlessProse implements Format.Select. It refuses the files if most of the first ones are text, and
@@ -127,7 +128,8 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypes, name))
 		if t < 0 {
-			return nil, fault.Optionf("column %q can't have the type %q: use one of %s (Options.Types), or uint64 or category", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+			return nil, fault.Optionf("column %q has unknown type %q; Options.Types accepts %s, uint64 or category",
+				column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
 		}
 		s.types[column] = columnType{typ: t, holds: t.holds()}
 	}
@@ -214,7 +216,7 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		if _, ok := types[name]; !ok && !f.set.mode.Streamed { // a stream declares the columns of later files so
-			return nil, f.Err(fault.Optionf("it has no column %q, which has a type (Options.Types)", name))
+			return nil, f.Err(fault.Optionf("Options.Types specifies column %q, but the file has no such column", name))
 		}
 	}
 	maps.Copy(types, f.set.types)

@@ -19,7 +19,7 @@ import (
 // separatorLine is a first line that tells Excel the separator.
 var separatorLine = lazy.Regexp(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
-var errEncoding = badOption("%w, or name its encoding in the csv option, as in encoding=cp1252", text.ErrEncoding)
+var errEncoding = badOption("%w, or specify the encoding in the csv option, such as encoding=cp1252", text.ErrEncoding)
 
 // head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
 // the file ends with them.
@@ -78,7 +78,10 @@ func (t *table) findHeader(ctx context.Context) error {
 		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
 		t.drop(l.at)
 		if t.separator != ' ' {
-			t.notes.add(line, "", "%.40q is skipped as a title or metadata, and the table starts in line %d: confirm that with skiprows=%d in the csv option, or keep all lines with header=0", title, t.Lines.NextLine, t.Lines.NextLine-1)
+			t.notes.add(line, "", "skipping %.40q, which looks like a title or metadata, "+
+				"and reading the table from line %d; "+
+				"set skiprows=%d in the csv option to confirm, or header=0 to keep all lines",
+				title, t.Lines.NextLine, t.Lines.NextLine-1)
 		}
 	}
 	t.notation = t.opts.notation
@@ -159,11 +162,12 @@ func (t *table) readHeader(ctx context.Context) error {
 	switch err = s.row(text); {
 	case err != nil:
 	case len(s.fields) > maxFields:
-		err = fmt.Errorf("it has more than %d columns: store wide rows as lists in Parquet, or as a .npy file", maxFields)
+		err = fmt.Errorf("the file has more than %d columns; store wide rows as lists in Parquet, or as a .npy file", maxFields)
 	case bytes.HasPrefix(text, []byte("PK\x03\x04")):
-		err = errors.New("it is a zip file, such as an Excel workbook: unpack it, or save it as CSV")
+		err = errors.New("the file is a zip archive, possibly an Excel workbook; extract it, or save it as CSV")
 	case bytes.IndexByte(text, 0) >= 0:
-		err = badOption("it has zero bytes: if the file is text, name its encoding in the csv option, as in encoding=utf-16le")
+		err = badOption("the file contains NUL bytes; " +
+			"if it is a text file, specify its encoding in the csv option, such as encoding=utf-16le")
 	case !utf8.Valid(text):
 		err = errEncoding
 	}
@@ -194,7 +198,7 @@ func (t *table) readHeader(ctx context.Context) error {
 
 // isHeader reports whether the first row has the names of the columns.
 func (t *table) isHeader(fields [][]byte) bool {
-	const doubt = "it is read as the header, but looks like a row of data: set header=none or header=0 in the csv option"
+	const doubt = "the first row is read as the header, but looks like a row of data; set header=none or header=0 in the csv option"
 	switch set := t.csv.set; {
 	case t.opts.has("header"):
 		return t.opts.header >= 0

@@ -56,7 +56,7 @@ func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
 		case len(said) < maxSimilar:
 			s.said[note.kind] = append(said, message)
 		default:
-			message = "more CSV files or columns have the same warnings"
+			message = "suppressing similar warnings for other CSV files or columns"
 		}
 		format.Warn(ctx, message)
 	}
@@ -68,16 +68,17 @@ var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| g
 // noteRows adds the warnings that are known after the last row.
 func (t *table) noteRows() {
 	if m := totalRow().FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
-		t.notes.add(t.last.line, "", "the last row starts with %q, and may be a total: leave it out with skipfooter=1 in the csv option, or keep it with skipfooter=0", m[1])
+		t.notes.add(t.last.line, "", "the last row starts with %q and may be a total; "+
+			"set skipfooter=1 in the csv option to skip it, or skipfooter=0 to keep it", m[1])
 	}
 	if t.opts.has("skip_blank_lines") {
 		return
 	}
-	const advice = "confirm that with skip_blank_lines=true in the csv option, or read them as nulls with skip_blank_lines=false"
+	const advice = "set skip_blank_lines=true in the csv option to confirm, or skip_blank_lines=false to read the lines as nulls"
 	if t.empty > 0 {
-		t.notes.add(t.emptyAt, "", "rows that have only separators are skipped (%d): "+advice, t.empty)
+		t.notes.add(t.emptyAt, "", "rows that contain only separators are skipped (%d found); "+advice, t.empty)
 	} else if len(t.names) == 1 && t.blank > 0 {
-		t.notes.add(t.blank, "", "blank lines are skipped: "+advice)
+		t.notes.add(t.blank, "", "blank lines are skipped; "+advice)
 	}
 }
 
@@ -110,9 +111,10 @@ func thousandsOf(field []byte) string {
 	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
 }
 
-const plainDigits = "write numbers with plain digits, a leading minus and no unit"
+const plainDigits = "write numbers as plain digits with an optional leading minus sign and no unit"
 
-const twoReadings = "%q is read as a fraction, but may have a thousands separator: set decimal=%q or thousands=%[2]q in the csv option"
+const twoReadings = "value %q is read as a decimal fraction, but may contain a thousands separator; " +
+	"set decimal=%q or thousands=%[2]q in the csv option"
 
 // noteColumns warns of columns that look like numbers and are text, and of numbers with two
 // readings. first is the line of the first row.
@@ -128,31 +130,33 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 		if _, given := t.csv.set.types[name]; given {
 			continue
 		}
-		const keep = ", or give the column the type string (Options.Types)"
+		const keep = ", or set the column type to string (Options.Types)"
 		word := func(format string, args ...any) {
-			t.notes.add(c.word.line, name, "%.40q makes it text: "+format+keep, append([]any{c.word.text}, args...)...)
+			t.notes.add(c.word.line, name, "value %.40q causes the column to be read as text; "+format+keep, append([]any{c.word.text}, args...)...)
 		}
 		switch {
 		case typ == isFloat && !c.fractions && c.facts&marks == 0 && c.marked.line > 0:
 			t.notes.add(c.marked.line, name, twoReadings, c.marked.text, thousandsOf(c.marked.text))
 		case typ != isText || c.facts&hasBool != 0:
 		case c.words == 0 && c.large.line > 0:
-			t.notes.add(c.large.line, name, "it is text, since no type of number holds %s and the other values exactly: choose string, or float64 to round them (Options.Types)", c.large.text)
+			t.notes.add(c.large.line, name, "the column is read as text because no numeric type can represent both %s and "+
+				"the other values exactly; set its type to string, or to float64 to round the values (Options.Types)", c.large.text)
 		case c.words == 0:
-			t.notes.add(c.marked.line, name, "it is text, since its numbers have both points and commas: set decimal and thousands in the csv option"+keep)
+			t.notes.add(c.marked.line, name, "the column is read as text because its numbers contain both periods and "+
+				"commas; set decimal and thousands in the csv option"+keep)
 		case c.prose == 0 && thousandsOf(c.word.text) != "":
-			word("if it has a thousands separator, set thousands=%q in the csv option", thousandsOf(c.word.text))
+			word("if the value contains a thousands separator, set thousands=%q in the csv option", thousandsOf(c.word.text))
 		case c.prose == 0 && factsOf(c.word.text)&hasComma != 0:
-			word(`if it has a decimal comma, set decimal="," in the csv option`)
+			word(`if the value contains a decimal comma, set decimal="," in the csv option`)
 		case c.prose == 0:
 			word(plainDigits)
 		case c.words == 1 && c.numbers > 0 && c.word.line == first:
-			word("if the line is a second header row or has units, set skiprows=[%d] in the csv option", first-1)
+			word("if the line is a second header row or contains units, set skiprows=[%d] in the csv option", first-1)
 		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // see noteRows
 		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
-			word("most values are numbers; if this one is missing, add it to na_values in the csv option")
+			word("most values are numbers, so if this value marks missing data, add it to na_values in the csv option")
 		case c.prose <= maxProse && c.words-c.prose > c.prose: // such as "free" among prices
-			t.notes.add(c.formatted.line, name, "%.40q makes it text: "+plainDigits+keep, c.formatted.text)
+			t.notes.add(c.formatted.line, name, "value %.40q causes the column to be read as text; "+plainDigits+keep, c.formatted.text)
 		}
 	}
 }
@@ -169,7 +173,9 @@ func (f *file) noteFindings(t *table, columns []columnType) {
 	}
 	for i, typ := range own.types {
 		if _, given := f.set.types[t.names[i]]; !given && columns[i].typ == isText && typ != isText && typ != isNull {
-			t.notes.add(t.Line, t.names[i], "it is %s in this file, but only text holds the values of all files exactly: choose a type (Options.Types)", fieldTypes[typ])
+			t.notes.add(t.Line, t.names[i], "the column has type %s in this file, "+
+				"but is read as text to preserve the values in other files; set its type explicitly with Options.Types",
+				fieldTypes[typ])
 		}
 	}
 }

@@ -40,12 +40,12 @@ func parseOptions(given map[string]string) (*options, error) {
 	o := &options{given: given, skipLines: map[int]bool{}}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		if err := o.set(key, given[key]); err != nil {
-			return nil, badOption("the csv option has %s=%q: %w", key, given[key], err)
+			return nil, badOption("invalid csv option %s=%q: %w", key, given[key], err)
 		}
 	}
 	if n := &o.notation; n.thousands == "." || n.thousands == "," {
 		if n.decimal == n.thousands[0] {
-			return nil, badOption("the csv option has the same character for decimal and thousands: change one")
+			return nil, badOption("invalid csv option: decimal and thousands must be different characters")
 		}
 		n.decimal = '.'
 		if n.thousands == "." {
@@ -60,17 +60,17 @@ func (o *options) set(key, value string) (err error) {
 	case "sep":
 		value = strings.NewReplacer(`\t`, "\t", `\s+`, " ").Replace(value)
 		if len(value) != 1 || strings.ContainsAny(value, "\"\r\n\x00") {
-			return errors.New("use one ASCII character")
+			return errors.New("the separator must be a single ASCII character other than a double quote, line break or NUL")
 		}
 		o.separator = value[0]
 	case "decimal":
 		if value != "." && value != "," {
-			return errors.New("use a point or a comma")
+			return errors.New("the decimal separator must be a period or a comma")
 		}
 		o.notation.decimal = value[0]
 	case "thousands":
 		if utf8.RuneCountInString(value) != 1 || strings.ContainsAny(value, "0123456789+-") {
-			return errors.New("use one character, such as a comma")
+			return errors.New("the thousands separator must be a single non-numeric character, such as a comma")
 		}
 		o.notation.thousands = value
 	case "na_values":
@@ -101,7 +101,7 @@ func (o *options) set(key, value string) (err error) {
 	case "skipinitialspace", "skip_blank_lines":
 		on, err := strconv.ParseBool(value)
 		if err != nil {
-			return errors.New("use true or false")
+			return errors.New("the value must be true or false")
 		} else if key == "skipinitialspace" {
 			o.skipSpace = on
 		} else {
@@ -109,7 +109,7 @@ func (o *options) set(key, value string) (err error) {
 		}
 	case "escapechar":
 		if value != `\` {
-			return errors.New("use a backslash")
+			return errors.New("the escape character must be a backslash")
 		}
 		o.quoting = backslashQuotes
 	case "quoting":
@@ -119,12 +119,13 @@ func (o *options) set(key, value string) (err error) {
 		case "0", "1", "minimal":
 			o.quoting = max(o.quoting, doubledQuotes)
 		default:
-			return errors.New("use minimal or none")
+			return errors.New("quoting must be minimal or none")
 		}
 	case "encoding":
 		o.encoding, err = encodingOf(value)
 	default:
-		return errors.New("use sep, header, skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values, quoting, escapechar or encoding")
+		return errors.New("unknown setting; valid settings are sep, header, skiprows, skipfooter, skip_blank_lines, " +
+			"skipinitialspace, decimal, thousands, na_values, quoting, escapechar and encoding")
 	}
 	return err
 }
@@ -132,7 +133,7 @@ func (o *options) set(key, value string) (err error) {
 func countSetting(value string) (int, error) {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 0 {
-		return 0, errors.New("use a number of rows, 0 or more")
+		return 0, errors.New("the number of rows must be a non-negative integer")
 	}
 	return n, nil
 }
@@ -159,7 +160,7 @@ func encodingOf(name string) (encoding.Encoding, error) {
 	}
 	e, err := htmlindex.Get(name)
 	if err != nil {
-		return nil, errors.New("use an encoding such as cp1252, shift_jis or utf-16le")
+		return nil, errors.New("unknown encoding; use an encoding such as cp1252, shift_jis or utf-16le")
 	}
 	return e, nil
 }

@@ -184,13 +184,15 @@ func (d *decoder) number(i int, field []byte, line int) error {
 	case t&^c.holds != 0 && c.guessed:
 		return format.ErrType
 	case t&^c.holds != 0:
-		return fmt.Errorf("column %q: %.40q is not a value of type %s", d.t.names[i], field, fieldTypes[c.typ])
+		return fmt.Errorf("column %q: cannot parse %.40q as %s", d.t.names[i], field, fieldTypes[c.typ])
 	case t&c.warn&hasInexact != 0:
 		c.warn &^= hasInexact
-		d.t.notes.add(line, d.t.names[i], "%.40s is rounded, since other files make the column float64: choose string, uint64 or float64 (Options.Types)", field)
+		d.t.notes.add(line, d.t.names[i], "value %.40s is rounded because the column is float64 in other files; "+
+			"set its type to string, uint64 or float64 (Options.Types)", field)
 	case t&c.warn != 0:
 		c.warn &^= hasZeros
-		d.t.notes.add(line, d.t.names[i], "%.40q is read as a number, without its leading zeros: choose string or %s (Options.Types)", field, fieldTypes[c.typ])
+		d.t.notes.add(line, d.t.names[i], "value %.40q is read as a number and loses its leading zeros; "+
+			"set the column type to string or %s (Options.Types)", field, fieldTypes[c.typ])
 	}
 	if c.typ == isFloat {
 		bits = math.Float64bits(float)

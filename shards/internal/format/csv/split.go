@@ -42,7 +42,8 @@ type splitter struct {
 
 // errRest says that the rest of the file can't be read. It may have many rows, so it isn't
 // one that may be skipped.
-var errRest = format.Mark(badOption("a quote isn't closed, and all lines behind it belong to it: add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
+var errRest = format.Mark(badOption("unterminated quoted field extends to the end of the file; "+
+	"add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
 
 // ended returns a row with its line end, which the last one of a file may lack.
 func ended(row []byte) []byte {
@@ -62,7 +63,7 @@ func (s *splitter) row(text []byte) error {
 	} else if multiline(text) {
 		return errRest
 	}
-	return errors.New("a quote isn't closed")
+	return errors.New("unterminated quoted field")
 }
 
 // split sets the fields to those of the first row, and returns its length, or -1.

@@ -46,6 +46,7 @@ func (d *decoder) widen(i int, t facts, field []byte, line int) {
 
 // misguessed returns the error for a value that lacks the type of the first rows of a stream.
 func misguessed(column string, field []byte, typ fieldType) error {
-	const text = "column %q: %.40q doesn't fit the type %s of the stream's earlier rows: give the column a type in Options.Types"
+	const text = "column %q: value %.40q does not match type %s, which was inferred from earlier rows of the stream; " +
+		"specify the column type in Options.Types"
 	return &format.TypeError{Column: column, Err: fault.Optionf(text, column, field, fieldTypes[typ])}
 }

@@ -102,7 +102,8 @@ func (t *table) nextRow(ctx context.Context) ([]byte, error) {
 		}
 		switch {
 		case t.opts.encoding != nil && bytes.Contains(row, []byte("\ufffd")):
-			return nil, t.File.Err(badOption("line %d: the text isn't %s: name another encoding in the csv option", t.Line, t.opts.given["encoding"]))
+			return nil, t.File.Err(badOption("line %d: the text is not valid %s; specify a different encoding in the csv option",
+				t.Line, t.opts.given["encoding"]))
 		case !t.isEmpty(row):
 			return row, nil
 		case isBlankLine(row):
@@ -153,7 +154,8 @@ func (t *table) checkQuotes(text []byte) error {
 	switch {
 	case t.names == nil || t.opts.quoting != unknownQuotes:
 	case t.quoting == bareQuotes:
-		t.notes.add(t.Line, "", "quotes are read as text, since they don't enclose the fields of this file: confirm that with quoting=none in the csv option, or set quoting=minimal")
+		t.notes.add(t.Line, "", "quotes are read as text because this file does not appear to use quoted fields; "+
+			"set quoting=none in the csv option to confirm, or quoting=minimal to parse them")
 	default:
 		shown := t.quotingOf(text, t.closed, len(t.names))
 		if t.quoting == unknownQuotes {
@@ -164,7 +166,8 @@ func (t *table) checkQuotes(text []byte) error {
 			}
 		}
 		if t.closed && (t.stray || shown == bareQuotes) && multiline(text) {
-			t.notes.add(t.Line, "", "a quote joins the lines up to %d into one row: if quotes are text, set quoting=none in the csv option, or else quoting=minimal", t.Lines.NextLine-1)
+			t.notes.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
+				"set quoting=none in the csv option to read quotes as text, or quoting=minimal to confirm", t.Lines.NextLine-1)
 		}
 	}
 	return nil
@@ -175,7 +178,7 @@ func (t *table) suspectTruncation(err error, line int) error {
 	if int64(line) != t.unfinished.Load() {
 		return err
 	}
-	return fmt.Errorf("%w; the file ends within this row, so it may be truncated; if so, copy it again", err)
+	return fmt.Errorf("%w; the file ends in the middle of this row and may be truncated; if so, copy it again", err)
 }
 
 // misfit returns the error for a row that has another number of fields than the header.
@@ -183,19 +186,19 @@ func (t *table) misfit(fields int, text []byte, first bool) error {
 	var cause string
 	switch {
 	case fields > maxFields:
-		return fmt.Errorf("it has more than %d fields, and the first line has %d", maxFields, len(t.names))
+		return fmt.Errorf("the row has more than %d fields, but the first line has %d", maxFields, len(t.names))
 	case bytes.HasPrefix(text, []byte("```")):
-		return errors.New("it is a code fence of Markdown: remove it")
+		return errors.New("the line is a Markdown code fence; remove it")
 	case multiline(text):
-		cause = "a quote joins several lines; if quotes are text, set quoting=none"
+		cause = "a quoted field spans several lines; to read quotes as text, set quoting=none"
 	case first && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
-		cause = "it ends with a separator; add one to the header, or set skiprows=1 and header=none"
+		cause = "the row ends with a separator; add one to the header, or set skiprows=1 and header=none"
 	case first:
-		cause = "if the first line is a title, or the separator is another one, set skiprows or sep"
+		cause = "if the first line is a title or the file uses a different separator, set skiprows or sep"
 	case fields > len(t.names):
-		cause = "quote the values that have a separator, or set sep"
+		cause = "quote values that contain the separator, or set sep"
 	default:
-		cause = "if it is a comment, a total or a footer, set skiprows or skipfooter"
+		cause = "if the row is a comment, a total or a footer, set skiprows or skipfooter"
 	}
-	return badOption("it has %d fields, and the first line has %d: %s in the csv option", fields, len(t.names), cause)
+	return badOption("the row has %d fields, but the first line has %d; %s in the csv option", fields, len(t.names), cause)
 }

@@ -33,7 +33,7 @@ func readWhole(ctx context.Context, f source.File, memory []byte) ([]byte, error
 	}
 	content, err = io.ReadAll(io.LimitReader(z, format.MaxBlockBytes+1)) // Rows.Set refuses more
 	if err != nil {
-		return nil, fmt.Errorf("%s: its gzip encoding is damaged: %w", f.Name, format.Truncated(err))
+		return nil, fmt.Errorf("%s: gzip data is corrupt: %w", f.Name, format.Truncated(err))
 	}
 	return content, nil
 }

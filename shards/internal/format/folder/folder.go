@@ -79,7 +79,8 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	if len(captions) > 0 {
 		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))
 		if without := format.FilesWith(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
-			format.Warn(ctx, fmt.Sprintf(`%s: no caption in a .txt file of the same name, so column "text" is empty there`, format.FirstAndMore(without[0].Name, len(without))))
+			format.Warn(ctx, fmt.Sprintf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
+				format.FirstAndMore(without[0].Name, len(without))))
 		}
 	}
 	if d.FileNames {
@@ -187,6 +188,8 @@ func warnOfMasks(ctx context.Context, classes []string) {
 	masks := slices.IndexFunc(classes, maskFolder().MatchString)
 	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })
 	if masks >= 0 && photos >= 0 && len(classes) <= 8 {
-		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with a row for each file: to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name", classes[photos], classes[masks]))
+		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with one row per file; "+
+			"to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name",
+			classes[photos], classes[masks]))
 	}
 }

@@ -71,7 +71,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 				link{format.ImageMedium, "", paths}.replace(c.Value(row), func(name string) []byte {
 					if i, ok := l.find(m, name); !ok && missing[c.Name] == nil {
 						what := cmp.Or(format.MediumOf(name), format.MainMedium(files), format.ImageMedium).Column
-						missing[c.Name] = &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("there is no %s %q beside it", what, name)}
+						missing[c.Name] = &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("cannot find %s %q relative to the metadata file", what, name)}
 					} else if ok && l.columns[c.Name].Medium == nil {
 						of := format.MediumOf(files[i].Name)
 						l.columns[c.Name] = link{of, fileColumn(of, c.Name), paths}
@@ -87,10 +87,11 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		to := l.columns[name]
 		if missing[name] != nil {
-			format.Warn(ctx, fmt.Sprintf("%v, so column %q has paths instead of files", missing[name], name))
+			format.Warn(ctx, fmt.Sprintf("%v, so column %q contains paths instead of file contents", missing[name], name))
 			delete(l.columns, name)
 		} else if to.paths && names[to.name] {
-			format.Warn(ctx, fmt.Sprintf("%s: column %q has paths instead of files, since there is a column %q already: rename that", all[0].file.Name, name, to.name))
+			format.Warn(ctx, fmt.Sprintf("%s: column %q contains paths instead of file contents because a column named %q "+
+				"already exists; rename the existing column", all[0].file.Name, name, to.name))
 			delete(l.columns, name)
 		}
 	}

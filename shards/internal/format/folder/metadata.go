@@ -55,9 +55,10 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	if len(links.columns) == 0 && len(all) > 0 {
 		table := metadataFiles()[path.Base(tables[0].Name)]
 		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
-			return nil, fmt.Errorf("%s has no column file_name with the paths of the files beside it", tables[0].Name)
+			return nil, fmt.Errorf("metadata file %s must have a file_name column with the relative paths of the data files",
+				tables[0].Name)
 		}
-		warnUnread(ctx, d.Files, tables, "put their paths into a column file_name of "+tables[0].Name)
+		warnUnread(ctx, d.Files, tables, "to read these files, list their paths in a file_name column of "+tables[0].Name)
 		plain := *d.Set
 		plain.Files = tables
 		return table.Open(ctx, &plain)
@@ -96,7 +97,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	if err != nil {
 		return nil, err
 	}
-	warnUnread(ctx, unnamed, tables, "no row of "+format.FirstAndMore(tables[0].Name, len(tables))+" names them")
+	warnUnread(ctx, unnamed, tables, "these files are not listed in "+format.FirstAndMore(tables[0].Name, len(tables)))
 	return d.parts(len(rows), func(i int) sample { return rows[i] }), nil
 }
 
@@ -108,7 +109,8 @@ func (d *folder) declare(c format.Column, file string) {
 	to.Note = cmp.Or(to.Note, c.Note)
 	if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0 || c.Unit != 0 || c.Classes != nil {
 		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
-			to.Fault = fmt.Sprintf("%s: column %q has other classes or another unit than in other metadata files: convert it", file, c.Name)
+			to.Fault = fmt.Sprintf("%s: the class names or time unit of column %q do not match the other metadata files; "+
+				"use the same type in all files", file, c.Name)
 		}
 		to.Kind = c.Kind
 		to.Unit = c.Unit
@@ -178,6 +180,7 @@ func warnUnread(ctx context.Context, all, read []source.File, advice string) {
 		list = append(list, fmt.Sprint(counts[ending], " ", ending))
 	}
 	if len(unread) > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: not read (%s): %s", format.FirstAndMore(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
+		format.Warn(ctx, fmt.Sprintf("%s: some files were not read (%s); %s",
+			format.FirstAndMore(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
 	}
 }

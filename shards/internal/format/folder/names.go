@@ -29,7 +29,7 @@ func fileName(f source.File, class string) string {
 // setFileName sets the column FileName.
 func setFileName(rows *format.Rows, name string) error {
 	if !utf8.ValidString(name) {
-		return rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", name))
+		return rows.Err(fmt.Errorf("file name %q is not valid UTF-8; rename the file", name))
 	}
 	return rows.Set(format.FileName, name)
 }

@@ -63,7 +63,8 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 			if to.Fault != "" {
 				*c = format.Faulty(c.Name, c.Rows, errors.New(to.Fault))
 			} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
-				*c = format.Faulty(c.Name, c.Rows, fmt.Errorf("column %q has different types in the metadata: convert it", c.Name))
+				*c = format.Faulty(c.Name, c.Rows, fmt.Errorf("column %q has inconsistent types in the metadata; "+
+					"convert it to a single type", c.Name))
 			} else if to.Kind != "" && c.Kind != "" {
 				c.Kind = to.Kind
 				c.Unit = to.Unit
@@ -83,7 +84,7 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may be remote
 			r := row(done + len(some))
 			if r.size()+r.inPlace > format.MaxBlockBytes {
-				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: split it into pieces", r.main.Name)
+				return fmt.Errorf("%s exceeds the size limit of 1 GiB per row; split it into smaller files", r.main.Name)
 			}
 			some = append(some, r)
 			files = append(files, r.files...)

@@ -51,7 +51,7 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	default:
 		d.Files = withCaptions(all, format.FilesWith(all, m.Has))
 	}
-	warnUnread(ctx, all, d.Files, "unzip the archive, and name them")
+	warnUnread(ctx, all, d.Files, "to read these files, unzip the archive and specify them explicitly")
 	// The classes begin below the directories that all files have in common.
 	common := path.Dir(d.Files[0].Below())
 	for _, f := range d.Files {
@@ -83,7 +83,8 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 		}
 		if m := splitEntry().FindStringSubmatch(name); m != nil {
 			if split = cmp.Or(split, m[1]); split != m[1] {
-				return nil, in.Err(fmt.Errorf("it has the splits %s and %s: unzip it, and open one of them", split, m[1]))
+				return nil, in.Err(fmt.Errorf("the archive contains multiple splits (%s and %s); "+
+					"unzip it and open a single split", split, m[1]))
 			}
 		}
 		d.zipped[in.Name+name] = zipEntry{in, i}
@@ -133,10 +134,10 @@ func (a archives) read(ctx context.Context, entry zipEntry, content []byte) erro
 	file := a[entry.archive].File[entry.index]
 	in, err := file.Open()
 	if file.Flags&1 != 0 {
-		err = errors.New("it is encrypted")
+		err = errors.New("the zip entry is encrypted")
 	}
 	if err != nil {
-		return fmt.Errorf("%w: unzip the archive", err)
+		return fmt.Errorf("%w; unzip the archive first", err)
 	}
 	defer in.Close()
 	if _, err := io.ReadFull(in, content); err != nil {

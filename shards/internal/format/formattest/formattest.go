@@ -60,7 +60,7 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 		t.Fatal(err)
 	}
 	if len(cases) == 0 {
-		t.Fatalf("format %s has no case", f.Name)
+		t.Fatalf("format %s has no test cases", f.Name)
 	}
 	for _, c := range cases {
 		t.Run(c.name(), func(t *testing.T) {
@@ -85,17 +85,19 @@ var validName = lazy.Regexp(`^[a-z0-9]+$`)
 func checkDeclaration(f *format.Format) error {
 	switch {
 	case !slices.Contains(all.Formats(), f) && !slices.Contains(all.Fallbacks(), f):
-		return fmt.Errorf("format %s isn't listed: add it to all.Formats", f.Name)
+		return fmt.Errorf("format %s is not registered; add it to all.Formats", f.Name)
 	case !validName().MatchString(f.Name) || f.Name == "copy" || f.Name == "rows":
-		return fmt.Errorf("the name %q must have only lower-case letters and digits, and be neither copy nor rows", f.Name)
+		return fmt.Errorf("invalid format name %q: must contain only lower-case letters and digits, "+
+			"and must not be \"copy\" or \"rows\"", f.Name)
 	case len(f.Suffixes) == 0 || slices.ContainsFunc(f.Suffixes, func(s string) bool { return s == "" || s != strings.ToLower(s) }):
-		return fmt.Errorf("format %s has the suffixes %q: give it some, in lower case", f.Name, f.Suffixes)
+		return fmt.Errorf("format %s has invalid suffixes %q: expected one or more non-empty, lower-case suffixes",
+			f.Name, f.Suffixes)
 	case f.Open == nil:
-		return fmt.Errorf("format %s has no function Open", f.Name)
+		return fmt.Errorf("format %s has no Open function", f.Name)
 	case f.Folder && !f.OneGroup, (f.Folder || f.Listed) && f.HasRows == nil:
-		return fmt.Errorf("format %s: Folder needs OneGroup and HasRows, and Listed needs HasRows", f.Name)
+		return fmt.Errorf("format %s: Folder requires OneGroup and HasRows, and Listed requires HasRows", f.Name)
 	case all.Named(f.Name).Version != f.Version:
-		return fmt.Errorf("another format has the name %s, and another version", f.Name)
+		return fmt.Errorf("format name %s is already registered with a different version", f.Name)
 	}
 	return nil
 }
@@ -122,7 +124,7 @@ func (c Case) Read(t *testing.T) (got, said string) {
 
 func (c Case) compare(got, said string) error {
 	if got != c.Want || !strings.Contains(said, c.Said) || c.Said == "" && said != "" {
-		return fmt.Errorf("got %.300q and the messages %q, want %.300q and %q", got, said, c.Want, c.Said)
+		return fmt.Errorf("got %.300q with warnings %q, want %.300q with warnings %q", got, said, c.Want, c.Said)
 	}
 	return nil
 }

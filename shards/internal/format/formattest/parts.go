@@ -31,7 +31,8 @@ func (d *dataSet) open(t *testing.T) []format.Part {
 		t.Fatal(err)
 	}
 	if f != d.format {
-		t.Fatalf("the files are taken for %s with the suffixes %q: choose other suffixes, or another place in the list", f.Name, f.Suffixes)
+		t.Fatalf("the files were detected as format %s (suffixes %q); use different suffixes, or reorder all.Formats",
+			f.Name, f.Suffixes)
 	}
 	return parts
 }
@@ -42,7 +43,7 @@ func (d *dataSet) testValues(t *testing.T) {
 	switch {
 	case err != nil:
 	case len(columns) == 0 || columns[0].Rows == 0:
-		err = errors.New("the case has no rows")
+		err = errors.New("the test case has no rows")
 	case d.recorded != nil:
 		err = d.recorded.compare(d.format, columns)
 	default:
@@ -70,14 +71,14 @@ func (d *dataSet) testOrder(t *testing.T) {
 			i := k / 2
 			again, err := parttest.ReadAll(parts[i : i+1])
 			if err != nil || !slices.EqualFunc(again, first[i], parttest.Equal) {
-				t.Errorf("part %s has other rows when it is read again, or %v", parts[i].Name, err)
+				t.Errorf("reading part %s again failed or returned different rows (error: %v)", parts[i].Name, err)
 			}
 		})
 	}
 	group.Wait()
 	columns, err := parttest.ReadAll(parts)
 	if err != nil || !slices.EqualFunc(columns, d.columns, parttest.Equal) {
-		t.Errorf("the parts have other rows after they were read in another order, or %v", err)
+		t.Errorf("reading the parts in a different order failed or changed their rows (error: %v)", err)
 	}
 }
 
@@ -90,10 +91,10 @@ func (d *dataSet) testStop(t *testing.T) {
 			continue // it has no rows to refuse
 		}
 		if err := p.Read(t.Context(), func([]format.Column) error { return refused }); !errors.Is(err, refused) {
-			t.Errorf("part %s returns %v: return the error of write", p.Name, err)
+			t.Errorf("part %s returned %v, want the error from the write callback", p.Name, err)
 		}
 		if err := p.Read(ended, func([]format.Column) error { return nil }); !errors.Is(err, context.Canceled) {
-			t.Errorf("part %s returns %v after its context has ended: return ctx.Err()", p.Name, err)
+			t.Errorf("part %s returned %v after its context was canceled, want ctx.Err()", p.Name, err)
 		}
 	}
 }
@@ -134,11 +135,11 @@ func (d *dataSet) testDamage(t *testing.T) {
 		switch {
 		case errors.Is(err, all.ErrUnknown):
 		case errors.Is(err, parttest.ErrContract):
-			t.Errorf("%s, damaged at byte %d: %v", name, at, err)
+			t.Errorf("%s, corrupted at byte %d: %v", name, at, err)
 		case err != nil && !strings.Contains(err.Error(), path):
-			t.Errorf("%s, damaged at byte %d: the error doesn't name the file: %v", name, at, err)
+			t.Errorf("%s, corrupted at byte %d: the error does not include the file name: %v", name, at, err)
 		case err == nil && truncate && len(files) == 1 && !beginsAlike(columns, d.columns):
-			t.Errorf("%s, truncated at byte %d, gives %.300q without an error", name, at, render(columns))
+			t.Errorf("reading %s, truncated at byte %d, returned %.300q without an error", name, at, render(columns))
 		}
 	}
 }
@@ -163,7 +164,7 @@ func beginsAlike(truncated, whole []format.Column) bool {
 // that names the file. The seeds are the files of some cases that have the format's extensions.
 func Fuzz(f *testing.F, of *format.Format, seeds ...Case) {
 	if testing.Short() {
-		f.Skip("it takes long with the race detector, and has one goroutine")
+		f.Skip("skipping a slow single-goroutine test in short mode")
 	}
 	for _, c := range seeds {
 		files, err := source.List(f.Context(), c.write(f))
@@ -184,7 +185,7 @@ func Fuzz(f *testing.F, of *format.Format, seeds ...Case) {
 		if errors.Is(err, parttest.ErrContract) {
 			t.Error(err)
 		} else if err != nil && !strings.Contains(err.Error(), name) {
-			t.Errorf("the error doesn't name the file: %v", err)
+			t.Errorf("the error does not include the file name: %v", err)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func Recorded(t testing.TB, patterns ...string) (cases []Case) {
 			}
 		}
 		if len(cases) == before {
-			t.Fatalf("expected.json has no data set %s", pattern)
+			t.Fatalf("no dataset in expected.json matches %s", pattern)
 		}
 	}
 	return cases
@@ -59,7 +59,8 @@ func Recorded(t testing.TB, patterns ...string) (cases []Case) {
 // compare fails unless the columns are the recorded ones.
 func (r *record) compare(f *format.Format, columns []format.Column) error {
 	if f.Name != r.Format || len(columns) != len(r.Columns) || columns[0].Rows != r.Rows {
-		return fmt.Errorf("got %.300q of %s, want %d rows and %d columns of %s", render(columns), f.Name, r.Rows, len(r.Columns), r.Format)
+		return fmt.Errorf("got %.300q in format %s, want %d rows and %d columns in format %s",
+			render(columns), f.Name, r.Rows, len(r.Columns), r.Format)
 	}
 	for i, c := range columns {
 		got := recordedColumn{Name: c.Name, Type: recordedType(c), Classes: c.Classes, SHA256: fmt.Sprintf("%x", sha256.Sum256(c.Data))}

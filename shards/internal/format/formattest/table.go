@@ -36,7 +36,7 @@ func (d *dataSet) testCache(t *testing.T) {
 	cache.Small, cache.JoinedParts = 0, math.MaxInt32
 	opts = d.options(t)
 	opts.CacheSize = 1
-	d.compareTable(t, "with a small budget", d.path, opts)
+	d.compareTable(t, "with a small cache size limit", d.path, opts)
 }
 
 func (d *dataSet) testIndex(t *testing.T) {
@@ -61,7 +61,8 @@ func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Optio
 	defer table.Close()
 	rows := d.columns[0].Rows
 	if table.Len() != rows || len(table.Columns()) != len(d.columns) {
-		t.Fatalf("%s: %d rows and the columns %v, want %d rows and %d columns", how, table.Len(), table.Columns(), rows, len(d.columns))
+		t.Fatalf("%s: got %d rows and columns %v, want %d rows and %d columns",
+			how, table.Len(), table.Columns(), rows, len(d.columns))
 	}
 	end := rows
 	for _, n := range slices.Backward(table.Rows()) {
@@ -71,7 +72,7 @@ func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Optio
 		end -= n
 	}
 	if err := d.compareRows(t.Context(), table, rows-1, rows); err != nil { // it may have been evicted
-		t.Fatalf("%s, again: %v", how, err)
+		t.Fatalf("%s: second read failed: %v", how, err)
 	}
 }
 

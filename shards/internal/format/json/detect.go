@@ -123,7 +123,8 @@ func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 	case s.isPandasColumns(alone):
 		l.orient = "columns"
 		if s.numbered {
-			return `the outer keys are read as columns, as pandas does: set Options.Orient to "columns" if that is right, or to "index" if they are rows`
+			return `the outer JSON keys are read as columns, as in pandas; ` +
+				`set Options.Orient to "columns" to confirm, or to "index" to read them as rows`
 		}
 	case s.objects && s.numbered:
 		l.orient = "index"
@@ -135,7 +136,9 @@ func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 		l.orient = "records"
 		l.field = strings.TrimPrefix(l.field+"."+s.lists[0], ".")
 		if len(s.others) > 0 {
-			return fmt.Sprintf(`the rows are read from %q, without %q: set Options.Field to %[1]q if that is right, or Options.Orient to "row" for one row`, l.field, s.others[:min(len(s.others), 10)])
+			return fmt.Sprintf(`reading rows from key %q and ignoring keys %q; `+
+				`set Options.Field to %[1]q to confirm, or Options.Orient to "row" to read the file as one row`,
+				l.field, s.others[:min(len(s.others), 10)])
 		}
 	default:
 		return s.oneRowWarning(alone)
@@ -171,7 +174,8 @@ func (s *objectShape) hasOneListOfRows(alone bool) bool {
 func (s *objectShape) lostKeysWarning() string {
 	for i, m := range s.members {
 		if n, err := strconv.Atoi(m.key); err == nil && n != i {
-			return fmt.Sprintf(`each key is read as a row, and keys such as %q are left out: set Options.Orient to "index" if that is right, or store them in the rows`, m.key)
+			return fmt.Sprintf(`each entry of the JSON object is read as a row, and keys such as %q are discarded; `+
+				`set Options.Orient to "index" to confirm, or store the keys inside the rows`, m.key)
 		}
 	}
 	return ""
@@ -179,14 +183,16 @@ func (s *objectShape) lostKeysWarning() string {
 
 // oneRowWarning returns the warning for an object that is read as one row, or "" if it looks like one.
 func (s *objectShape) oneRowWarning(alone bool) string {
-	const oneRow = `the file is one object, which is read as one row: %s; set Options.Orient to "row" if one row is right`
+	const oneRow = `the file contains a single JSON object, which is read as one row; %s; ` +
+		`if one row is intended, set Options.Orient to "row"`
 	n := len(s.members)
 	tableOfObjects := s.objects && n > 1 && (alone || s.aligned && n*s.members[0].entries > manyColumns)
 	switch {
 	case len(s.lists) > 0 && (alone || s.wrapped):
-		return fmt.Sprintf(oneRow, fmt.Sprintf("set Options.Field to the key that has the rows, one of %q", s.lists[:min(len(s.lists), 10)]))
+		return fmt.Sprintf(oneRow, fmt.Sprintf("set Options.Field to the key that contains the rows, one of %q",
+			s.lists[:min(len(s.lists), 10)]))
 	case alone && s.columns, tableOfObjects:
-		return fmt.Sprintf(oneRow, `set Options.Orient to "columns" if its keys are columns, or to "index" if they are rows`)
+		return fmt.Sprintf(oneRow, `set Options.Orient to "columns" if the object's keys are columns, or to "index" if they are rows`)
 	case alone && (s.numbered || n > manyColumns || slices.ContainsFunc(s.members, func(m outline) bool { return m.entries > 0 })):
 		return fmt.Sprintf(oneRow, `set Options.Field to the path of the rows, as in "result.rows", or Options.Orient to "index" if each key is a row`)
 	}

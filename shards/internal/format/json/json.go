@@ -76,7 +76,7 @@ func oldRows(opts format.Options, files []source.File) string {
 	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName().MatchString(f.Name) }) {
 		return ""
 	}
-	return `if a whole file was one row, set Options.Orient to "row"`
+	return `set Options.Orient to "row" if each file was previously read as one row`
 }
 
 var jsonlName = lazy.Regexp(`(?i)\.jsonl[^./]*(\.(gz|zst|bz2|xz|lz4))?$`)
@@ -85,7 +85,7 @@ var newline = []byte("\n")
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if set.Orient != "" && !slices.Contains(orients, set.Orient) {
-		return nil, fault.Optionf("unknown layout %q in Options.Orient: use one of %s", set.Orient, strings.Join(orients, ", "))
+		return nil, fault.Optionf("invalid Options.Orient %q: must be one of %s", set.Orient, strings.Join(orients, ", "))
 	}
 	if set.Learned != nil {
 		set.Learned.Several = len(set.Files) > 1
@@ -268,7 +268,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 // keysInFirstRow estimates the columns of a passage.
 func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
-var errMisfit = errors.New("some rows don't fit together")
+var errMisfit = errors.New("the rows have incompatible columns")
 
 // read sets a row for each record.
 func (o *Objects) read(ctx context.Context, p *text.Passage) error {
@@ -347,7 +347,7 @@ func (l *items) next(ctx context.Context) ([]byte, error) {
 		if _, err := l.NotBlank(ctx); err != nil {
 			return nil, err
 		}
-		return nil, l.File.Err(fmt.Errorf("line %d: there is more after the list", l.Line))
+		return nil, l.File.Err(fmt.Errorf("line %d: unexpected data after the JSON array", l.Line))
 	}
 	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, false) })
 	if err != nil && err != io.EOF {
@@ -362,7 +362,7 @@ func (l *items) next(ctx context.Context) ([]byte, error) {
 		return l.next(ctx)
 	}
 	if ended && len(bytes.TrimSpace(item)) == 0 && !l.skips {
-		return nil, l.File.Err(fmt.Errorf("line %d: the list ends with a comma: remove it", l.Line))
+		return nil, l.File.Err(fmt.Errorf("line %d: the JSON array has a trailing comma; remove it", l.Line))
 	}
 	l.begun = true
 	return bytes.TrimSuffix(item, []byte(",")), nil

@@ -37,7 +37,8 @@ func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte
 		for s.peek(); s.err == nil && len(s.Text) > 0; s.peek() {
 			s.within(l.field, func() { l.read(s, emit) })
 			if l.field == "" && s.peek() != 0 {
-				s.fail(fault.Optionf("there is more after the first value: JSON lines need an object on each line, and no Options.Orient"))
+				s.fail(fault.Optionf("unexpected data after the first JSON value; " +
+					"for JSON Lines, write one object per line and omit Options.Orient"))
 			}
 		}
 	})
@@ -110,11 +111,11 @@ func (l *fileLayout) cells(s *tokenReader, row *objectText) {
 		}
 		n++
 		if len(*row) > text.MaxLine {
-			s.fail(fmt.Errorf("a row has more than %d bytes of text", text.MaxLine))
+			s.fail(fmt.Errorf("the row exceeds the size limit of %d bytes", text.MaxLine))
 		}
 	}
 	if l.orient == "split" && n != len(l.names) {
-		s.fail(fmt.Errorf("a row has %d values for %d columns", n, len(l.names)))
+		s.fail(fmt.Errorf("the row has %d values, but there are %d columns", n, len(l.names)))
 	}
 }
 
@@ -128,12 +129,13 @@ func transpose(s *tokenReader, emit func([]byte)) {
 	size := 0
 	for name := range s.entries {
 		if c := s.peek(); c != '{' && c != '[' {
-			s.fail(fault.Optionf("column %q is no list or object: check Options.Orient", name))
+			s.fail(fault.Optionf("column %q is not a JSON array or object; check Options.Orient", name))
 		}
 		text := s.value()
 		size += len(text)
 		if size > maxTransposed || len(names) == maxNames {
-			s.fail(fmt.Errorf("JSON that is stored by column may have %d bytes and %d columns: save it as JSON lines", maxTransposed, maxNames))
+			s.fail(fmt.Errorf("column-oriented JSON is limited to %d bytes and %d columns; save the data as JSON Lines",
+				maxTransposed, maxNames))
 			return
 		}
 		names, columns = append(names, name), append(columns, scanner{text: bytes.Clone(text), lenient: true})
@@ -147,7 +149,7 @@ func transpose(s *tokenReader, emit func([]byte)) {
 			if i == 0 {
 				label = key
 			} else if err == nil && (!bytes.Equal(key, label) || (value == nil) != (len(row) == 0)) {
-				err = fault.Optionf("its rows differ from those of the first column: check Options.Orient")
+				err = fault.Optionf("the column's length or row labels do not match the first column; check Options.Orient")
 			}
 			if err != nil {
 				s.fail(fmt.Errorf("column %q: row %d: %w", names[i], n, err))

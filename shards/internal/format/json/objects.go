@@ -138,10 +138,10 @@ func (o *Objects) object(m *member, depth int) error {
 			o.changed = ""
 			return o.skipValue()
 		case child.visit == visit && o.mode.Plan != nil:
-			o.changed = "an object has this key twice: the last value is read"
+			o.changed = "duplicate key in a JSON object; using the last value"
 			o.unset(child)
 		case child.visit == visit:
-			return format.Mark(fmt.Errorf("it has two values for column %q", child.column), format.ErrIrregular)
+			return format.Mark(fmt.Errorf("the row has two values for column %q", child.column), format.ErrIrregular)
 		}
 		child.visit = visit
 		child.key = o.rows.AddKey(format.Key{Name: child.column, Parent: m.column}, child.key)
@@ -198,7 +198,7 @@ func (o *Objects) newMember(parent *member, name string) (*member, error) {
 		m.note = p.Notes[m.path]
 		m.null = m.null || named || p.Nulls
 	case name == "" && parent == &o.root:
-		return nil, format.Mark(errors.New("a value has no name: give it one"), format.ErrIrregular)
+		return nil, format.Mark(errors.New("the JSON object has an empty key; use a non-empty column name"), format.ErrIrregular)
 	case o.names > maxNames || o.names > manyColumns && o.rows.Len() > 0:
 		return nil, errPlan
 	}
@@ -208,7 +208,7 @@ func (o *Objects) newMember(parent *member, name string) (*member, error) {
 // maxNames limits the number of columns.
 const maxNames = 10_000
 
-var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which is the limit for columns", maxNames))
+var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which exceeds the column limit", maxNames))
 
 // value reads the value of a member.
 func (o *Objects) value(m *member, depth int) (err error) {
@@ -227,7 +227,8 @@ func (o *Objects) value(m *member, depth int) (err error) {
 	case m.json || m.whole && c == '{':
 		err = o.asJSON(m, depth)
 	case m.value && c == '{' && o.has(m) || c != '{' && slices.ContainsFunc(m.members, o.has):
-		return format.Mark(fmt.Errorf("column %q has an object in some rows and another value in others: convert one of them", m.column), format.ErrIrregular)
+		return format.Mark(fmt.Errorf("column %q contains objects in some rows, but non-object values in others; "+
+			"convert the data to a single type", m.column), format.ErrIrregular)
 	case c == '{':
 		m.value = false
 		err = o.object(m, depth)

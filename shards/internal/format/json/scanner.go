@@ -42,8 +42,8 @@ func (k numberKinds) fitNoType() bool {
 }
 
 var (
-	errEnd  = errors.New("the JSON value isn't complete, so its line or the file may be truncated")
-	errDeep = format.Mark(fmt.Errorf("there are more than %d JSON values in each other, which is the limit for nesting", maxDepth), format.ErrInColumn)
+	errEnd  = errors.New("unexpected end of JSON value; the line or file may be truncated")
+	errDeep = format.Mark(fmt.Errorf("JSON value exceeds the maximum nesting depth of %d", maxDepth), format.ErrInColumn)
 )
 
 // peek skips white space, and returns the next byte, or 0 at the end.
@@ -60,7 +60,7 @@ func (s *scanner) peek() byte {
 func (s *scanner) end() error {
 	s.peek()
 	if s.at < len(s.text) {
-		return s.unexpected("nothing more")
+		return s.unexpected("the end of the input")
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (s *scanner) unexpected(want string) error {
 	if s.at >= len(s.text) {
 		return errEnd
 	}
-	err := fmt.Errorf("not JSON: %q where %s should be", s.text[s.at:min(len(s.text), s.at+10)], want)
+	err := fmt.Errorf("invalid JSON: found %q, expected %s", s.text[s.at:min(len(s.text), s.at+10)], want)
 	if isInObject := s.text[0] == '{' && s.at > 0; isInObject && unfinishedWord().Match(s.text[s.at:]) {
 		return fmt.Errorf("%w: %w", err, errEnd)
 	}
@@ -123,7 +123,7 @@ func (s *scanner) name() ([]byte, error) {
 // key is name without escapes.
 func (s *scanner) key() ([]byte, error) {
 	if s.peek() != '"' {
-		return nil, s.unexpected("a name")
+		return nil, s.unexpected("an object key")
 	}
 	name, err := s.anyString()
 	if err != nil {
@@ -170,7 +170,7 @@ func (s *scanner) anyString() ([]byte, error) {
 			return s.escaped(begin, i)
 		}
 		if c < ' ' {
-			return nil, fmt.Errorf("not JSON: a string has the byte %#x: write it as \\u%04x", c, c)
+			return nil, fmt.Errorf("invalid JSON: unescaped control character %#x in a string; write it as \\u%04x", c, c)
 		}
 	}
 	return nil, errEnd
@@ -203,7 +203,7 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 		}
 		for _, c := range raw[:i] {
 			if c < ' ' {
-				return nil, fmt.Errorf("not JSON: a string has the byte %#x: write it as \\u%04x", c, c)
+				return nil, fmt.Errorf("invalid JSON: unescaped control character %#x in a string; write it as \\u%04x", c, c)
 			}
 		}
 		text, raw = append(text, raw[:i]...), raw[i:]
@@ -216,7 +216,7 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 		}
 		r, ok := codeUnit(raw)
 		if !ok {
-			return nil, fmt.Errorf("not JSON: a string has %q", raw[:min(len(raw), 6)])
+			return nil, fmt.Errorf("invalid JSON: bad escape sequence %q in a string", raw[:min(len(raw), 6)])
 		}
 		raw = raw[6:]
 		if r >= 0xd800 && r < 0xe000 { // a half of a character above 0xffff
@@ -225,9 +225,9 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 			case ok && r < 0xdc00 && low >= 0xdc00 && low < 0xe000:
 				r, raw = 0x10000+(r-0xd800)<<10+(low-0xdc00), raw[6:]
 			case s.lenient:
-				r, s.changed = utf8.RuneError, "a string has half of a character (a lone surrogate), which is read as U+FFFD"
+				r, s.changed = utf8.RuneError, "a string contains a lone surrogate, which is replaced with U+FFFD"
 			default:
-				return nil, format.Mark(fmt.Errorf(`a string has half of a character, \u%04x: remove it`, r), format.ErrIrregular)
+				return nil, format.Mark(fmt.Errorf(`a JSON string contains the lone surrogate \u%04x; remove it`, r), format.ErrIrregular)
 			}
 		}
 		text = utf8.AppendRune(text, r)
@@ -287,7 +287,8 @@ func (s *scanner) number() (i int64, f float64, whole bool, err error) {
 	}
 	if f, err = strconv.ParseFloat(string(s.text[begin:s.at]), 64); err != nil {
 		if !s.lenient {
-			return 0, 0, false, format.Mark(fmt.Errorf("the number %.40s is too large", s.text[begin:s.at]), format.ErrIrregular)
+			return 0, 0, false, format.Mark(fmt.Errorf("the number %.40s is too large for float64",
+				s.text[begin:s.at]), format.ErrIrregular)
 		}
 		s.changed = "a number is too large for float64, and is read as infinity"
 	}

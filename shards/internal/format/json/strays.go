@@ -62,7 +62,9 @@ func (s *strays) note(column string) string {
 		where = fmt.Sprintf("row %d", s.first.row)
 	}
 	word := bytes.ToValidUTF8([]byte(s.first.text), nil)
-	return fmt.Sprintf("column %q: %s in %s of %s makes it JSON, though most values are numbers: write a number without quotes there, or null if it is missing; if the column is text, quote all values", column, word, where, s.first.file)
+	return fmt.Sprintf("column %q: value %s in %s of %s causes this mostly numeric column to be read as JSON; "+
+		"replace the value with an unquoted number or null, or quote all values if the column is text",
+		column, word, where, s.first.file)
 }
 
 // otherList reads a list that doesn't have only numbers. It warns if the earlier lists had, and this
@@ -75,7 +77,8 @@ func (o *Objects) otherList(m *member, depth int) error {
 	}
 	around := bytes.Split(o.scratch, []byte(`"`))
 	if len(around) == 3 && !bytes.Contains(around[0], []byte("{")) {
-		o.warn(fmt.Sprintf("column %q: %.40q among lists of numbers makes it JSON: write a number without quotes there, or leave it out", m.column, around[1]))
+		o.warn(fmt.Sprintf("column %q: string %.40q in a list of numbers causes the column to be read as JSON; "+
+			"replace the string with an unquoted number, or remove it", m.column, around[1]))
 	}
 	return nil
 }

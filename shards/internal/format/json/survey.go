@@ -265,7 +265,7 @@ func (s *survey) plan() (*format.Plan, error) {
 		columns, values = s.findMaps(&s.root)
 	}
 	if s.only == nil && len(s.root.members) > 2000 && 1000*values < columns*s.root.values {
-		return nil, tooManyNames(fmt.Sprintf("%d different keys, and each row has only a few", len(s.root.members)))
+		return nil, tooManyNames(fmt.Sprintf("%d different keys, but each row uses only a few", len(s.root.members)))
 	}
 	s.separate()
 	p := &format.Plan{JSON: map[string]bool{}, Unsigned: map[string]bool{}, Only: s.only}

@@ -20,7 +20,7 @@ type tokenReader struct {
 	err error
 }
 
-var errSyntax = errors.New("not JSON")
+var errSyntax = errors.New("invalid JSON")
 
 // peek skips white space, and returns the next byte, or 0 at the end.
 func (s *tokenReader) peek() byte {
@@ -49,7 +49,7 @@ func (s *tokenReader) unexpected(want string) {
 	if len(s.Text) == 0 {
 		s.fail(format.Mark(format.Truncated(io.EOF), errSyntax))
 	} else {
-		s.fail(fmt.Errorf("%w: %q where %s should be", errSyntax, s.Text[:min(len(s.Text), 10)], want))
+		s.fail(fmt.Errorf("%w: found %q, expected %s", errSyntax, s.Text[:min(len(s.Text), 10)], want))
 	}
 }
 
@@ -76,7 +76,7 @@ func (s *tokenReader) value() (text []byte) {
 func (s *tokenReader) entries(yield func(key string) bool) {
 	open := s.peek()
 	if open != '{' && open != '[' {
-		s.fail(fault.Optionf("there is no list or object of rows: check Options.Field and Options.Orient"))
+		s.fail(fault.Optionf("expected a JSON array or object containing the rows; check Options.Field and Options.Orient"))
 	}
 	s.expect(open)
 	for first := true; s.peek() != open+2; first = false {
@@ -86,7 +86,7 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 		var key []byte
 		if open == '{' {
 			if s.peek() != '"' {
-				s.unexpected("a name")
+				s.unexpected("an object key")
 				return
 			}
 			name := scanner{text: s.value(), lenient: true}
@@ -129,7 +129,7 @@ func (s *tokenReader) within(path string, read func()) {
 	for key := range s.entries {
 		switch {
 		case key == path && found:
-			s.fail(fmt.Errorf("the object has the key %q twice: remove one", key))
+			s.fail(fmt.Errorf("duplicate key %q in a JSON object; remove one of the entries", key))
 		case key == path:
 			found = true
 			read()
@@ -144,7 +144,7 @@ func (s *tokenReader) within(path string, read func()) {
 		}
 	}
 	if !found {
-		s.fail(fault.Optionf("there is no key %q, but %q: check Options.Field and Options.Orient", path, others))
+		s.fail(fault.Optionf("key %q not found (available keys: %q); check Options.Field and Options.Orient", path, others))
 	}
 }
 

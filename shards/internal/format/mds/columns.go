@@ -71,19 +71,20 @@ func (c column) value(ctx context.Context, data []byte) (any, error) {
 		return data, nil
 	case "str":
 		if !utf8.Valid(data) {
-			return nil, errors.New("the text isn't UTF-8")
+			return nil, errors.New("the text is not valid UTF-8")
 		}
 		return format.Text(data), nil
 	case "str_int":
 		n, err := strconv.ParseInt(string(data), 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("%.40q is no integer of 64 bits: write the column as str", data)
+			return nil, fmt.Errorf("cannot parse %.40q as a 64-bit integer; write the column with the str encoding", data)
 		}
 		return n, nil
 	case "str_float", "str_decimal":
 		x, err := strconv.ParseFloat(string(data), 64)
 		if err == nil && c.encoding == "str_decimal" && digitsOf(string(data)) != digitsOf(strconv.FormatFloat(x, 'E', -1, 64)) {
-			format.Warn(ctx, fmt.Sprintf("column %q has decimals that are rounded to float64: write it as str to keep all digits", c.name))
+			format.Warn(ctx, fmt.Sprintf("column %q: decimals are rounded to float64; "+
+				"write the column with the str encoding to keep all digits", c.name))
 		}
 		return x, err
 	case "pil":

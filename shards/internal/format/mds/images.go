@@ -36,7 +36,7 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	mode, data = string(data[:n]), data[n:]
 	pixel, ok := pilModes[mode]
 	if !ok {
-		return a, mode, fmt.Errorf("an image has the mode %.20q: convert it to RGB", mode)
+		return a, mode, fmt.Errorf("unsupported image mode %.20q; convert the image to RGB", mode)
 	}
 	if line := (width + 7) / 8; mode == "1" && line*height == len(data) { // a bit a pixel
 		bits := data
@@ -81,7 +81,8 @@ func pilFile(data []byte) (format.Image, error) {
 		}
 		m = &image.NRGBA{Pix: pix, Stride: 4 * size.Dx(), Rect: size}
 	default:
-		return nil, fmt.Errorf("images of the mode %s must have the same width: resize them, or write TIFF files as bytes", mode)
+		return nil, fmt.Errorf("images in mode %s must all have the same width; "+
+			"resize them, or store them as TIFF files with the bytes encoding", mode)
 	}
 	var file bytes.Buffer
 	err = (&png.Encoder{CompressionLevel: png.NoCompression}).Encode(&file, m)

@@ -79,7 +79,7 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 	}
 	for i, s := range index.Shards {
 		if s == nil || len(s.Names) != len(s.Encodings) || len(s.Names) != len(s.Sizes) || s.Samples < 0 || s.Raw.Name == "" {
-			return nil, fmt.Errorf("shard %d isn't described as Streaming does", i)
+			return nil, fmt.Errorf("invalid entry for shard %d in the MDS index", i)
 		}
 		for k, name := range s.Names {
 			c := column{name: name, size: s.Sizes[k]}
@@ -101,7 +101,7 @@ func (s *shard) find(ctx context.Context, index *format.File, files map[string]s
 		}
 	}
 	if kind := path.Ext(s.Zip.Name); s.Zip.Name != "" && !slices.Contains(format.Compressions, kind) {
-		return nil, index.Err(fmt.Errorf("its shards are compressed as %s: only gz and zstd of MDSWriter can be read", kind))
+		return nil, index.Err(fmt.Errorf("unsupported MDS shard compression %s; use gz or zstd compression in MDSWriter", kind))
 	}
 	return index.Beside(ctx, s.Raw.Name)
 }

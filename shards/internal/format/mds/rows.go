@@ -26,7 +26,8 @@ var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha2
 func (s *shard) first(ctx context.Context) (columns []format.Column, err error) {
 	for i, c := range s.columns {
 		if c.opaque() {
-			format.Warn(ctx, fmt.Sprintf("column %q has the encoding %s, which isn't decoded: its values come as bytes", c.name, c.encoding))
+			format.Warn(ctx, fmt.Sprintf("column %q has unsupported encoding %s, so its values are returned as raw bytes",
+				c.name, c.encoding))
 		}
 		if c.encoding == "pil" {
 			s.columns[i].image = s.imagesDiffer(ctx, c.name)
@@ -105,7 +106,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 	}
 	offset := func(i int) int64 { return int64(binary.LittleEndian.Uint32(offsets.Bytes()[4*i:])) }
 	if offset(0) != int64(s.Samples) || offset(1) < at {
-		return s.file.Err(fmt.Errorf("it has %d rows, and index.json says %d", offset(0), s.Samples))
+		return s.file.Err(fmt.Errorf("the shard has %d rows, but index.json declares %d", offset(0), s.Samples))
 	}
 	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // the columns again
 		return s.file.Err(format.Truncated(err))
@@ -116,7 +117,8 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 		}
 		row.Reset()
 		if offset(i+2) < offset(i+1) {
-			return &format.RowError{File: s.file.Name, Row: i, Err: errors.New("it ends before it begins")}
+			return &format.RowError{File: s.file.Name, Row: i, Err: errors.New("the shard is corrupt: the row's end " +
+				"offset is before its start offset")}
 		}
 		if _, err := io.CopyN(&row, in, offset(i+2)-offset(i+1)); err != nil {
 			return &format.RowError{File: s.file.Name, Row: i, Err: format.Truncated(err)}
@@ -142,7 +144,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 	return nil
 }
 
-var errSize = format.Mark(errors.New("its values don't fill the row"), format.ErrWholeRow)
+var errSize = format.Mark(errors.New("the row is corrupt: its size does not match the sizes of its values"), format.ErrWholeRow)
 
 // eachValue calls use with the values of a row, which has the sizes of the values that need one,
 // and then all values.

@@ -46,7 +46,7 @@ func openFile(in io.ReaderAt, size int64) (*file, error) {
 			f.fields, fields = append(f.fields, n), append(fields, n.Field)
 		}
 		if len(fields) == 0 {
-			return errors.New("it has no columns")
+			return errors.New("the file has no columns")
 		}
 		var keys, values []string
 		for _, pair := range f.meta.KeyValueMetadata {
@@ -172,7 +172,7 @@ func readFields(fields []*node, columns []*columnReader, rows, cores int) (array
 			}
 			a := n.array(columns)
 			if a.Len() != rows {
-				return fmt.Errorf("malformed: column %q has %d rows, expected %d", n.Name, a.Len(), rows)
+				return fmt.Errorf("malformed row group: column %q has %d rows, expected %d", n.Name, a.Len(), rows)
 			}
 			arrays = append(arrays, a)
 		}

@@ -26,7 +26,7 @@ type indices struct {
 func (x *indices) start(data []byte) error {
 	*x = indices{runs: data[1:], width: int(data[0]), block: format.Sized(x.block, 1024)}
 	if x.width > 32 {
-		return errors.New("malformed: an index of more than 32 bits")
+		return errors.New("malformed Parquet page: dictionary index width exceeds 32 bits")
 	}
 	return checkRuns(x.runs, x.width)
 }

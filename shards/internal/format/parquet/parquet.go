@@ -95,11 +95,11 @@ func readHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, err
 	text, _ := metadata.GetValue("ARROW:schema")
 	schema, err = base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+		return nil, nil, fmt.Errorf("failed to decode ARROW:schema metadata: %w", err)
 	}
 	hints, err = ipcfile.ReadSchema(schema, []byte(datasets))
 	if err != nil {
-		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+		return nil, nil, fmt.Errorf("invalid ARROW:schema metadata: %w", err)
 	}
 	if pandas, ok := metadata.GetValue("pandas"); ok {
 		hints.SetIndex([]byte(pandas))

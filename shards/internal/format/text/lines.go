@@ -61,7 +61,7 @@ func (l *Lines) Close() error { return l.close() }
 const MaxLine = 128 << 20
 
 // ErrEncoding is the error for text that isn't UTF-8.
-var ErrEncoding = errors.New("the text isn't UTF-8: convert the file, as with iconv -f windows-1252 -t utf-8")
+var ErrEncoding = errors.New("the text is not valid UTF-8; convert the file, for example with iconv -f windows-1252 -t utf-8")
 
 // EndsWithinCharacter reports whether text is UTF-8, except that its last character is incomplete.
 func EndsWithinCharacter(text []byte) bool {
@@ -79,7 +79,8 @@ func EndsWithinCharacter(text []byte) bool {
 // records aren't searched too often.
 func (l *Lines) Fill() error {
 	if len(l.Text) > MaxLine {
-		return fmt.Errorf("%s: line %d: a row has more than %d bytes of text: is a quote missing?", l.File.Name, l.NextLine, MaxLine)
+		return fmt.Errorf("%s: line %d: the row exceeds the size limit of %d bytes; check for a missing closing quote",
+			l.File.Name, l.NextLine, MaxLine)
 	}
 	if len(l.Text) > len(l.buf)/2 {
 		l.buf = slices.Grow(l.buf[:0], 2*len(l.buf))

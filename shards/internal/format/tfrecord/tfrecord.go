@@ -58,7 +58,9 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 					all[name] |= traitsOf(steps, inSequence)
 					n++
 					if widest = max(widest, n); len(all) > widest+format.MaxAbsent {
-						return fmt.Errorf("the records have ever new features, such as %q, and each would be a column: at most %d may be absent from a record: store such names as values", name, format.MaxAbsent)
+						return fmt.Errorf("too many distinct feature names, such as %q: each feature becomes a column, "+
+							"and at most %d may be missing from a record; store dynamic names as feature values instead",
+							name, format.MaxAbsent)
 					}
 					return nil
 				})

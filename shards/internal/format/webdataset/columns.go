@@ -94,7 +94,8 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 	}
 	for _, column := range slices.Sorted(maps.Keys(words)) {
 		if c.texts[column] = words[column] > 0; c.texts[column] {
-			format.Warn(ctx, fmt.Sprintf("the .%s files don't have integers of 64 bits, so they come as they are", column))
+			format.Warn(ctx, fmt.Sprintf("the .%s files do not contain 64-bit integers, so their contents are returned unparsed",
+				column))
 		} else {
 			delete(c.raw, column)
 		}

@@ -57,7 +57,7 @@ func (d *dottedKeys) warning(usual map[role]string) string {
 		unique := d.samples > 1 && !slices.ContainsFunc(f.sample, func(column string) bool { return d.counts[column] > 1 })
 		spaced := strings.Contains(f.column, " ") && d.counts[f.column] == 1
 		if spaced || onlyDots && (plainElsewhere || unique) {
-			return fmt.Sprintf("%q is read as the column %q of the sample %q: %s", f.name, f.column, f.key, firstDot)
+			return fmt.Sprintf("file %q is read as column %q of sample %q: %s", f.name, f.column, f.key, firstDot)
 		}
 	}
 	return ""

@@ -68,7 +68,8 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 	first := map[string]int{}
 	err = walkTar(ctx, file, io.NewSectionReader(r, 0, size), func(m tarMember) error {
 		if m.begin < 0 {
-			return file.Err(errors.New("the files of a sample lie apart, and some are sparse: pack them with tar --sort=name"))
+			return file.Err(errors.New("cannot read an unsorted tar archive that contains sparse files; " +
+				"recreate the archive with tar --sort=name"))
 		}
 		m.content = io.NewSectionReader(r, m.begin, m.size)
 		if !inPlace {
@@ -118,7 +119,9 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 		}
 	}
 	if others > 0 {
-		format.Warn(ctx, fmt.Sprintf("%s: links and files without an ending are not read (%s): add endings, and pack with tar --dereference --hard-dereference", file.Name, format.FirstAndMore(fmt.Sprintf("%q", other), others)))
+		format.Warn(ctx, fmt.Sprintf("%s: skipping links and files without an extension (%s); "+
+			"add file extensions, and recreate the archive with tar --dereference --hard-dereference",
+			file.Name, format.FirstAndMore(fmt.Sprintf("%q", other), others)))
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -64,7 +64,8 @@ func (s *sample) add(m tarMember) error {
 func (s *sample) end(ctx context.Context) error {
 	for _, m := range s.held {
 		if usual := s.usual[roleOf(m.column)]; !s.has[usual] {
-			format.Warn(ctx, fmt.Sprintf("samples without a .%s file have their .%s file in column %[1]q", usual, m.column))
+			format.Warn(ctx, fmt.Sprintf("for samples without a .%s file, the .%s file is read into column %[1]q instead",
+				usual, m.column))
 			m.column, s.has[usual] = usual, true
 		}
 		if err := s.set(m); err != nil {
@@ -106,12 +107,12 @@ func (s *sample) set(m tarMember) error {
 	case integerFile().MatchString(kind):
 		i, err := strconv.ParseInt(string(bytes.TrimSpace(content)), 10, 64)
 		if err != nil {
-			return fmt.Errorf("%.20q isn't an integer of 64 bits", content)
+			return fmt.Errorf("cannot parse %.20q as a 64-bit integer", content)
 		}
 		return s.rows.Set(column, i)
 	case kind == ".txt" || kind == ".text" || kind == ".transcript":
 		if !utf8.Valid(content) {
-			return errors.New("the text isn't UTF-8: convert it")
+			return errors.New("the text is not valid UTF-8; convert the file to UTF-8")
 		}
 		return s.rows.Set(column, format.Text(content))
 	case kind == ".json" || kind == ".jsn":

@@ -50,9 +50,11 @@ func (t *trailer) warning(name string) string {
 	switch {
 	case t.hasData:
 		return format.MissingRows(name, ends+", and the data after its end marker is not read",
-			"if archives were concatenated, unpack them with tar --ignore-zeros and pack them again; otherwise the file is damaged, so copy it again")
+			"if archives were concatenated, unpack them with tar --ignore-zeros and pack them again; "+
+				"otherwise the file is corrupt, so copy it again")
 	case !t.hasSizeOfPadding():
-		evidence := fmt.Sprintf("%s, and %d zero bytes follow, but padding normally has at most %d", ends, t.size, maxPadding)
+		evidence := fmt.Sprintf("%s and is followed by %d zero bytes, but tar padding is normally at most %d bytes",
+			ends, t.size, maxPadding)
 		return format.MissingRows(name, evidence, "the file is probably an incomplete download, so copy it again")
 	}
 	return ""

@@ -40,7 +40,8 @@ var Format = &format.Format{
 	OnlyJSONNests: true,
 	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDot) },
 	OldRows: func(format.Options, []source.File) string {
-		return "use that version if the files of a sample lie apart in their archive: they were several rows, and are now one"
+		return "use that version if the files of a sample are not adjacent in their archive, " +
+			"because they are now read as one row instead of several"
 	},
 }
 
@@ -130,7 +131,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		r.bad = false
 		s.held = nil
 		if !utf8.ValidString(m.name) {
-			return s.rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", m.name))
+			return s.rows.Err(fmt.Errorf("file name %q is not valid UTF-8; rename the file", m.name))
 		}
 		if err := s.rows.Set("__key__", m.key); err != nil {
 			return err
@@ -144,7 +145,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		r.dots.addFile(m)
 	}
 	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+format.MaxAbsent, maxExts) {
-		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
+		return s.rows.Err(fmt.Errorf("%s: the archive has more than %d distinct file extensions, "+
+			"each of which would become a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
 	err := s.add(m)
 	if err != nil && r.mode.Streamed {
@@ -163,7 +165,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 
 const (
 	maxExts = 10_000
-	// firstDot ends the messages about files whose dot has ended their key too early.
+	// firstDot ends the messages about files whose key was cut off by a dot in their name. ExplainsNulls
+	// looks for it in warnings that caches and indexes have stored, so it must not change.
 	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )
 
@@ -178,7 +181,8 @@ func (r *tarReader) end(ctx context.Context) error {
 	}
 	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
 		if rows := r.sample.rows; r.mode.Streamed && rows.Row() > rows.Len() { // incomplete samples were written
-			return format.Mark(fmt.Errorf("%s: the files of the sample %q lie apart, so it can't be streamed: sort the archive (tar --sort=name)", r.Name, r.key), format.ErrUnstreamable)
+			return format.Mark(fmt.Errorf("%s: cannot stream the archive because the files of sample %q are not adjacent; "+
+				"recreate it with tar --sort=name", r.Name, r.key), format.ErrUnstreamable)
 		}
 		r.unsorted.Store(true)
 		return format.ErrAgain
@@ -193,12 +197,14 @@ func (r *tarReader) explain(ctx context.Context) {
 	dotted := r.dots.warning(r.columns.usual)
 	switch columns := len(r.numbers); {
 	case !r.joins && columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
-		format.Warn(ctx, "the files of an archive have many endings, and each is a column: "+firstDot)
+		format.Warn(ctx, "an archive has many distinct file extensions, each of which becomes a column: "+firstDot)
 	case dotted != "":
 		format.Warn(ctx, r.Name+": "+dotted)
 	case r.joins:
-		format.Warn(ctx, "the files of some samples lie apart in their archive, and are joined: sorted archives are faster (tar --sort=name)")
+		format.Warn(ctx, "the files of some samples are not adjacent in their archive, which slows down reading; "+
+			"recreate the archive with tar --sort=name")
 	case r.widest == 1 && columns > 1 && r.sample.rows.Width() > 2:
-		format.Warn(ctx, "each file of an archive is a row of its own: files belong together only if they have the same directory, and the same name up to the first dot")
+		format.Warn(ctx, "each file in the archive is read as a separate row; "+
+			"files form one sample only if they are in the same directory and have the same name up to the first dot")
 	}
 }

@@ -107,7 +107,7 @@ func Compare(t *testing.T, path string, opts shards.Options, rows int) {
 		t.Fatalf("Whole %v: %v", opts.Whole, err)
 	}
 	if got := s.Head().Paths(); !reflect.DeepEqual(got, table.Paths()) {
-		t.Errorf("the head has the paths %v, want %v", got, table.Paths())
+		t.Errorf("Head().Paths() = %v, want %v", got, table.Paths())
 	}
 	first := 0
 	for _, w := range windows {
@@ -126,7 +126,7 @@ func Same(got, want []string) error {
 		}
 	}
 	if len(got) != len(want) {
-		return fmt.Errorf("%d rows, want %d", len(got), len(want))
+		return fmt.Errorf("got %d rows, want %d", len(got), len(want))
 	}
 	return nil
 }
@@ -148,25 +148,27 @@ func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
 				next = shards.Span{File: span.File}
 			}
 			if span.File != next.File || span.Row != next.Row || span.Rows <= 0 {
-				t.Fatalf("window %d has the span %+v, want one from %+v", i, span, next)
+				t.Fatalf("window %d has span %+v, want a non-empty span starting at %+v", i, span, next)
 			}
 			next.Row += span.Rows
 			rows += span.Rows
 		}
 		full := rows == limit.Rows || limit.Bytes > 0 && w.Size >= limit.Bytes
 		if rows != len(w.Rows) || !full && i < len(all)-1 || limit.Rows > 0 && rows > limit.Rows {
-			t.Fatalf("window %d has %d rows and %d bytes, and its spans %d rows; the limit is %+v", i, len(w.Rows), w.Size, rows, limit)
+			t.Fatalf("window %d has an unexpected size: %d rows, %d bytes, %d rows in its spans (limit %+v)",
+				i, len(w.Rows), w.Size, rows, limit)
 		}
 		if i == 0 {
 			continue
 		}
 		rest, err := Scan(t.Context(), s, names, w.Spans[0], limit)
 		if err != nil || len(rest) == 0 {
-			t.Fatalf("from window %d: %d windows, %v", i, len(rest), err)
+			t.Fatalf("failed to resume from window %d: got %d windows, error %v", i, len(rest), err)
 		}
 		rest[0].Gaps = w.Gaps // they may lie before its first row
 		if !slices.EqualFunc(rest, all[i:], func(a, b Window) bool { return reflect.DeepEqual(a, b) }) {
-			t.Fatalf("the scan from window %d at %+v differs: %v", i, w.Spans[0], Same(Join(rest), Join(all[i:])))
+			t.Fatalf("resuming from window %d at %+v returned different windows: %v",
+				i, w.Spans[0], Same(Join(rest), Join(all[i:])))
 		}
 	}
 	return all

@@ -22,7 +22,7 @@ func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []
 	_, err := Read(f, name, format.Options{})
 	runtime.ReadMemStats(&after)
 	if err != nil && !strings.Contains(err.Error(), name) {
-		t.Errorf("%s, %s: the error doesn't name the file: %v", name, what, err)
+		t.Errorf("%s, %s: the error does not include the file name: %v", name, what, err)
 	}
 	if size := after.TotalAlloc - before.TotalAlloc; size > 1<<30 {
 		t.Errorf("%s, %s: %d bytes were allocated", name, what, size)
@@ -46,7 +46,7 @@ func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 			}
 		}
 		if refused < 30 {
-			t.Errorf("%s: only %d damaged copies were refused", original, refused)
+			t.Errorf("%s: only %d corrupt copies were rejected", original, refused)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
 		}
 	}
 	if refused < 5 {
-		t.Errorf("only %d files were refused", refused)
+		t.Errorf("only %d corrupt files were rejected", refused)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrContract marks the errors for a part that breaks the rules of format.Part.
-var ErrContract = errors.New("the part breaks its contract")
+var ErrContract = errors.New("the implementation violates the format.Part contract")
 
 func broken(text string, args ...any) error {
 	return format.Mark(fmt.Errorf(text, args...), ErrContract)
@@ -107,17 +107,18 @@ func (t *table) add(block []format.Column) (err error) {
 // checkPromises compares what a part has said with what it has read.
 func checkPromises(p format.Part, columns []format.Column, rows int) error {
 	if p.Rows >= 0 && p.Rows != rows {
-		return broken("part %s has %d rows, and %d before it was read: set Rows to -1 if it is unknown", p.Name, rows, p.Rows)
+		return broken("part %s returned %d rows, but declared %d; set Rows to -1 if the count is unknown", p.Name, rows, p.Rows)
 	}
 	if rows == 0 {
 		return nil
 	}
 	for i, c := range p.Columns {
 		if i >= len(columns) {
-			return broken("part %s lacks the column %s, which it had before it was read", p.Name, c.Name)
+			return broken("part %s did not return the declared column %s", p.Name, c.Name)
 		}
 		if _, err := format.Merge(c, columns[i]); c.Name != columns[i].Name || err != nil {
-			return broken("part %s has the column %s %v, and %s %v before it was read", p.Name, columns[i].Name, columns[i], c.Name, c)
+			return broken("part %s returned column %s of type %v, but declared column %s of type %v",
+				p.Name, columns[i].Name, columns[i], c.Name, c)
 		}
 	}
 	return nil
@@ -139,7 +140,7 @@ func CheckWanted(t *testing.T, columns []format.Column, open func(format.Wanted)
 		}
 		got, err := ReadAll(parts)
 		if err != nil || len(got) != len(columns) || !Equal(got[i], want) {
-			t.Errorf("%s: column %q differs if it alone is wanted, or %v", parts[0].Name, want.Name, err)
+			t.Errorf("%s: reading only column %q failed or returned different values (error: %v)", parts[0].Name, want.Name, err)
 		}
 	}
 }
@@ -150,15 +151,16 @@ func Check(c format.Column, rows int) error {
 	if c.Ragged() {
 		size = c.Item().RowBytes()
 		if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 {
-			return broken("column %q has the offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
+			return broken("column %q has invalid offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
 		}
 		want = int(c.Offsets[c.Rows])
 		if !slices.IsSorted(c.Offsets) {
-			return broken("column %q: rows end before they begin: %v", c.Name, c.Offsets)
+			return broken("column %q: row offsets are not in ascending order: %v", c.Name, c.Offsets)
 		}
 	}
 	if c.Rows != rows || c.Kind != "" && len(c.Data) != want*size || c.Null != nil && len(c.Null) != rows {
-		return broken("column %q: %d rows of %d, %d bytes, %d nulls", c.Name, c.Rows, rows, len(c.Data), len(c.Null))
+		return broken("column %q has inconsistent sizes: %d rows (want %d), %d bytes, %d null flags",
+			c.Name, c.Rows, rows, len(c.Data), len(c.Null))
 	}
 	return nil
 }
