@@ -1,5 +1,12 @@
 package images
 
+// This file computes the fixed-point weights for resizing an image. A resize has a horizontal and a
+// vertical pass, each described by an axis. In a pass, every output pixel is a weighted sum of a few
+// neighboring source pixels, and the weights come from an interpolation filter such as bilinear.
+//
+// There are two ways to compute the weights. axis.set uses a low precision, which is faster to apply.
+// axis.setExact reproduces the weights of Pillow or PyTorch bit for bit.
+
 import (
 	"math"
 
@@ -7,41 +14,52 @@ import (
 )
 
 const (
-	// The weights of a sum are whole together, but for rounding. Pillow's have as many bits.
+	// shift is the number of fractional bits in a stored weight. Pillow uses the same precision.
 	shift = 22
+	// whole is 1.0 as a stored weight. The weights of one output pixel sum to whole, apart from rounding.
 	whole = 1 << shift
-	// A Decoder's weights have only coarseBits, which saves half of the vector multiplications.
+	// coarseBits is the number of fractional bits that axis.set keeps. Such weights fit in an int16,
+	// which halves the number of SIMD multiplications.
 	coarseBits = 13
 )
 
-// axis scales one dimension of an image. Pixel i of the result is the weighted sum
-// of n source pixels from first[i] on. For speed, n is a multiple of 4: the
-// additional weights are 0.
+// axis contains the weights for resizing one dimension of an image. Output pixel i is the weighted sum
+// of n consecutive source pixels, starting at first[i].
 type axis struct {
-	count, n int
-	first    []int32 // counted from the first of the filter's sources
-	weights  []int32 // n for each pixel
-	coarse   bool    // whether each weight is an int16 with bits binary places
-	bits     int     // coarseBits, unless coarse weights have others
+	count   int     // the number of output pixels
+	n       int     // the number of weights per output pixel, padded with zeros to a multiple of 4 for SIMD
+	first   []int32 // the first source pixel of each output pixel; 0 is the first pixel that the resize reads
+	weights []int32 // n weights per output pixel, each with shift fractional bits
 
-	taps   []float64 // the weights of one pixel before rounding
-	pixels []pixel   // the line that scaleLineSlowly scales
-	pairs  []uint32  // the weights for vector instructions
+	// coarse is true if every weight can be converted to an int16 without loss, so that the faster
+	// 16-bit SIMD code can be used.
+	coarse bool
+	// bits is the number of fractional bits in those int16 weights.
+	bits int
+
+	// These buffers are kept to avoid allocations.
+	taps   []float64 // the unnormalized floating-point weights of one output pixel
+	pixels []pixel   // the source line, used by scaleLineSlowly
+	pairs  []uint32  // the weights, rearranged for SIMD instructions
 }
 
-// reset makes room for the weights of count pixels, each with up to span sources.
+// reset allocates zeroed weights for count output pixels, each of which reads up to span source pixels.
 func (a *axis) reset(count, span int, coarse bool) {
 	a.count = count
 	a.coarse = coarse
 	a.bits = coarseBits
-	a.n = (span + 3) / 4 * 4
-	a.first = resized(a.first, (count+3)/4*4) // scaleLine computes four pixels at a time
+	a.n = roundUpTo4(span)
+	a.first = resized(a.first, roundUpTo4(count)) // scaleLine computes four pixels at a time
 	a.weights = resized(a.weights, len(a.first)*a.n)
 	clear(a.first)
 	clear(a.weights)
 }
 
-// weightsOf returns the weights of pixel i for the caller to set, and notes its first source.
+// roundUpTo4 rounds n up to a multiple of 4.
+func roundUpTo4(n int) int { return (n + 3) / 4 * 4 }
+
+// weightsOf records the first source pixel of output pixel i, and returns that output pixel's weights
+// for the caller to fill in. If flip is true, i counts from the end, which mirrors the image.
 func (a *axis) weightsOf(i, first int, flip bool) []int32 {
 	if flip {
 		i = a.count - 1 - i
@@ -50,35 +68,49 @@ func (a *axis) weightsOf(i, first int, flip bool) []int32 {
 	return a.weights[i*a.n:][:a.n]
 }
 
-// used returns an even number of weights of pixel i after which all are 0.
+// used returns the number of weights that output pixel i needs, ignoring trailing pairs of zeros.
+// The result is even and at least 2.
 func (a *axis) used(i int) int {
-	n, weights := a.n, a.weights[i*a.n:]
+	weights := a.weights[i*a.n:]
+	n := a.n
 	for n > 2 && weights[n-1] == 0 && weights[n-2] == 0 {
 		n -= 2
 	}
 	return n
 }
 
-// set computes the coarse weights of a filter. If flip is set, the result is mirrored.
+// set computes the weights of filter f, rounded to coarseBits fractional bits. If flip is true, the
+// output is mirrored.
 func (a *axis) set(f filter, flip bool) {
-	a.reset(f.count, int(math.Ceil(2*f.reach())), true)
+	span := int(math.Ceil(2 * f.reach()))
+	a.reset(f.count, span, true)
 	begin, _ := f.sources()
 	f.weights(func(i, first int, weights []float64, sum float64) {
-		// Round the running sum, not each weight, so that the total is exact.
+		// Rounding each weight separately could make the total differ from 1. Instead, round the
+		// running sum, and store the differences between consecutive rounded sums.
 		rounded := a.weightsOf(i, first-begin, flip)
-		part, before := 0.0, 0
+		runningSum := 0.0
+		previous := 0
 		for k, w := range weights[:min(len(weights), a.n)] {
-			part += w
-			after := int(math.Floor(float64(part/sum*(1<<coarseBits)) + 0.5))
-			rounded[k], before = int32(after-before)<<(shift-coarseBits), after
+			runningSum += w
+			// The conversion prevents a fused multiply-add, which would round differently.
+			fixedPoint := float64(runningSum / sum * (1 << coarseBits))
+			current := int(math.Floor(fixedPoint + 0.5))
+			rounded[k] = int32(current-previous) << (shift - coarseBits)
+			previous = current
 		}
 	})
 }
 
-// setExact is set with the weights of Pillow, or of PyTorch if tensor is set. It reports false if a
-// weight is so close to a tie that the last bits of a sine decide how it rounds.
+// setExact computes the same weights as Pillow, or as PyTorch if tensor is true. The kernel k describes
+// the resize: k.size source pixels are scaled to k.scaled pixels, and the output is the k.count of those
+// that start at k.offset. If flip is true, the output is mirrored.
+//
+// It reports whether the weights are certain to match. Some filters call sin, whose last bits differ
+// between math libraries, so a weight almost halfway between two integers could round either way.
 func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
-	const nearTie = 0.5 - 0x1p-25 // the margin is 7e-15 of a whole weight
+	// A rounding error above nearTie counts as almost halfway. The margin is 7e-15 of a weight of 1.0.
+	const nearTie = 0.5 - 0x1p-25
 	a.reset(k.count, k.span(), k.filter == pixels.Nearest)
 	if k.filter == pixels.Nearest {
 		a.setNearest(k, flip, tensor)
@@ -90,35 +122,39 @@ func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 		bits = a.tensorBits(k)
 	}
 	begin, _ := k.sources()
-	one, step := float64(int(1)<<bits), int32(1)<<(shift-bits)
+	one := float64(int(1) << bits)         // 1.0 at the precision that weights are rounded to
+	toStored := int32(1) << (shift - bits) // the factor from that precision to the stored precision
 	certain = true
-	coarse := true // as PyTorch's weights are
-	sines := k.usesSines()
+	allFitInt16 := true // always stays true for PyTorch's weights
+	usesSines := k.usesSines()
 	for i := range k.count {
 		first, taps, sum := k.taps(a.taps, k.offset+i)
 		rounded := a.weightsOf(i, first-begin, flip)
-		if sum == 0 { // rounding has left a box without sources
+		if sum == 0 {
+			// Rounding can make a box filter miss every source pixel. The weights then stay 0.
 			continue
 		}
-		for j, w := range taps[:min(len(taps), a.n)] { // a further one would round to 0
+		// Any weight after the first a.n would round to 0, so it can be dropped.
+		for j, w := range taps[:min(len(taps), a.n)] {
 			exact := float64(w / sum * one)
-			nearest := int32(exact + math.Copysign(0.5, w))
-			rounded[j] = step * nearest
-			coarse = coarse && nearest == int32(int16(nearest))
-			if sines && math.Abs(exact-float64(nearest)) > nearTie {
+			nearest := int32(exact + math.Copysign(0.5, w)) // round half away from zero
+			rounded[j] = toStored * nearest
+			allFitInt16 = allFitInt16 && nearest == int32(int16(nearest))
+			if usesSines && math.Abs(exact-float64(nearest)) > nearTie {
 				certain = false
 			}
 		}
 	}
-	if coarse {
+	if allFitInt16 {
 		a.coarse = true
 		a.bits = bits
 	}
 	return certain
 }
 
-// tensorBits returns the precision of PyTorch's weights: the largest of all pixels, even outside
-// the window, must fit into an int16.
+// tensorBits returns the number of fractional bits in PyTorch's weights. PyTorch uses the highest
+// precision at which the largest weight still fits in an int16. It resizes the whole image, so the
+// search includes pixels that are cropped from our output.
 func (a *axis) tensorBits(k *kernel) int {
 	largest := 0.0
 	for i := range k.scaled {
@@ -136,20 +172,26 @@ func (a *axis) tensorBits(k *kernel) int {
 	return bits
 }
 
-// setNearest is setExact for Nearest. Pillow adds up steps from the center of the first pixel.
-// PyTorch multiplies the left edge of each pixel in float32.
+// setNearest implements setExact for nearest-neighbor interpolation, where each output pixel copies one
+// source pixel. Pillow and PyTorch choose that pixel differently.
 func (a *axis) setNearest(k *kernel, flip, tensor bool) {
 	begin, end := k.sources()
-	at := k.start + float64(k.scale/2)
+	// Pillow maps the center of each output pixel to the source by adding the scale repeatedly.
+	// A multiplication would round differently.
+	center := k.start + float64(k.scale/2)
 	for range k.offset {
-		at += k.scale
+		center += k.scale
 	}
 	for i := range k.count {
-		nearest := int(at)
+		nearest := int(center)
 		if tensor {
-			nearest = int(float32(k.offset+i) * (float32(k.size) / float32(k.scaled)))
+			// PyTorch maps the left edge of the output pixel instead, and computes in float32.
+			scale := float32(k.size) / float32(k.scaled)
+			nearest = int(float32(k.offset+i) * scale)
 		}
-		a.weightsOf(i, clamp(nearest-begin, end-begin), flip)[0] = whole
-		at += k.scale
+		first := clamp(nearest-begin, end-begin)
+		weights := a.weightsOf(i, first, flip)
+		weights[0] = whole
+		center += k.scale
 	}
 }

@@ -92,6 +92,6 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 // fastLine is the readLine of a baseline JPEG file.
 func (c *codec) fastLine(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }
 
-// FastBaseline reports whether the package's own decoder for baseline JPEG files runs on this
-// processor. It needs x86-64 with AVX2, and no library.
+// FastBaseline reports whether the built-in decoder for baseline JPEG files is available on this CPU.
+// The decoder requires x86-64 with AVX2, and does not depend on an external library.
 func FastBaseline() bool { return baseline.Available() }

@@ -7,18 +7,19 @@ import (
 	"math/rand/v2"
 )
 
-// Crop returns the part of an image to use. The Decoder resizes it.
+// Crop selects the region of an image that a [Decoder] resizes to the output size.
 //
-// The size of the file's image is from, and the size of the result is to, both in
-// pixels. Crop may be called by several goroutines at once.
+// The argument from is the size of the source image, and to is the output size, both in
+// pixels. A Crop must be safe for concurrent use.
 type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
 
-// Center returns a Crop that chooses the middle of an image, as torchvision's
-// Resize(shorter) and CenterCrop do, to the nearest pixel. For images of 224×224
-// pixels, shorter is usually 256. If shorter is 0, or if the result doesn't fit into
-// the resized image, Center chooses the largest part with the right aspect ratio.
-// Decoder.Resize comes closer to torchvision, but a few values may differ by 1. For
-// its exact pixels, use [Recipe].
+// Center returns a Crop that selects the center of an image. The region matches torchvision's
+// Resize(shorter) followed by CenterCrop, to the nearest pixel. For 224×224 output, shorter is
+// usually 256. If shorter is 0, or the output is larger than the resized image, Center selects
+// the largest region that has the output's aspect ratio.
+//
+// [Decoder.Resize] matches torchvision more closely, although a few values may still differ by 1.
+// For an exact match, use [Recipe].
 func Center(shorter int) Crop {
 	return func(_, _ int, from, to image.Point) image.Rectangle {
 		x, y := float64(from.X)/float64(to.X), float64(from.Y)/float64(to.Y)
@@ -30,16 +31,17 @@ func Center(shorter int) Crop {
 	}
 }
 
-// Random returns a Crop that chooses a random part of an image, as torchvision's
-// RandomResizedCrop does for training. The part has 8 to 100 % of the area and an
-// aspect ratio from 3:4 to 4:3. Use sampler.Rand as the source to get the same parts
-// in every run, with any number of ranks and workers.
+// Random returns a Crop that selects a random region for training, like torchvision's
+// RandomResizedCrop. The region covers 8% to 100% of the image, and has an aspect ratio between
+// 3:4 and 4:3. Pass sampler.Rand as the source to make the crops deterministic, regardless of
+// the number of ranks and workers.
 func Random(source func(epoch, sample int) *rand.Rand) Crop {
 	return RandomWithin(source, [2]float64{}, [2]float64{})
 }
 
-// RandomWithin is like [Random] with other limits. scale has the least and the largest share of
-// the area, and ratio those of width/height. A zero array means the limits of Random.
+// RandomWithin is like [Random], but with custom ranges. scale is the minimum and maximum fraction of
+// the image area, and ratio is the minimum and maximum aspect ratio (width/height). A zero array
+// selects the range that Random uses.
 func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]float64) Crop {
 	scale, ratio = cmp.Or(scale, [2]float64{0.08, 1}), cmp.Or(ratio, [2]float64{3. / 4, 4. / 3})
 	center := math.Sqrt(ratio[0] * ratio[1])

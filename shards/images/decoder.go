@@ -13,24 +13,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// Decoder decodes a column of image files.
+// Decoder decodes a column of image files, and optionally crops, resizes, flips and normalizes the
+// images. Most programs set Column, Height, Width and Crop, and then call [Decoder.Fetch].
 type Decoder struct {
-	// Column is the name of the column. It must be ragged, of uint8, with a file in
-	// each row. In the mode Labels it may also have arrays, whose first dimensions are
-	// height and width (with Planar: the last), or lists of lists in JSON.
+	// Column is the name of the column to decode. It must be a ragged uint8 column with one image
+	// file per row. In Labels mode, it may instead contain nested JSON lists, or arrays whose first
+	// two dimensions (the last two, if Planar is set) are height and width.
 	Column string
 	// Height and Width are the size of the decoded images in pixels.
 	Height, Width int
-	// Planar makes images of shape channels×Height×Width. The default is Height×Width×channels.
+	// Planar selects the layout channels×Height×Width. The default is Height×Width×channels.
 	Planar bool
-	// Crop chooses the part of each image to use. That part is scaled to Width×Height.
-	// Without Crop and Resize, all files must have Width×Height pixels.
+	// Crop selects the region of each image that is resized to Width×Height. If neither Crop nor
+	// Resize is set, every image must already have that size.
 	Crop Crop
-	// Flip mirrors half of the images, left to right. Like [Random], it uses the numbers
-	// of a source, such as sampler.Rand. If Flip is nil, no image is mirrored.
+	// Flip enables horizontal flips with probability 0.5. Set it to a source of random number
+	// generators, such as sampler.Rand. If Flip is nil, images are not flipped.
 	Flip func(epoch, sample int) *rand.Rand
-	// Upright turns images as the orientation in their EXIF data says, like
-	// ImageOps.exif_transpose in Pillow. Crop gets the size of the turned image.
+	// Upright rotates images according to their EXIF orientation, like Pillow's
+	// ImageOps.exif_transpose. Crop receives the size of the rotated image.
 	Upright bool
 	// MaxPixels limits the size of images. If it is 0, the limit is 1<<27, about 134
 	// megapixels. Decoding takes up to 32 bytes of memory for each pixel, so set a
@@ -38,8 +39,8 @@ type Decoder struct {
 	MaxPixels int
 	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
 	Alloc batch.Allocator
-	// Warn, if set, is called for each 16-bit gray image whose values are clipped. Several
-	// goroutines may call it at once.
+	// Warn, if set, is called for each 16-bit grayscale image whose values are clipped. It must be
+	// safe for concurrent use.
 	Warn func(message string)
 
 	// Resize resizes the shorter side of each image to this length, and then crops the
@@ -47,40 +48,42 @@ type Decoder struct {
 	Resize int
 	// Interpolation is the filter for resizing. The default is Bilinear.
 	Interpolation Interpolation
-	// Mode says what a pixel has. The default is RGB.
+	// Mode is the color mode of the output. The default is RGB.
 	Mode Mode
-	// Type is Uint8 (the default), Uint16, Float16, BFloat16 or Float32. White is 255, 65535 or 1.
-	// All but Uint8 use the 16 bits of files that have them.
+	// Type is the element type of the output: Uint8 (the default), Uint16, Float16, BFloat16 or
+	// Float32. White is 255 for Uint8, 65535 for Uint16, and 1 for the floating-point types.
+	// Every type except Uint8 uses all 16 bits of a 16-bit image.
 	//
-	// Labels are Int64 by default, and arrays keep their type. They can also be Uint8, Uint16,
-	// Int16, Int32 or Float32.
+	// In Labels mode, Type may be Uint8, Uint16, Int16, Int32, Int64 or Float32. By default, masks
+	// are decoded as Int64, but masks in an array column keep their type.
 	Type batch.Type
-	// Mean and Std make each floating-point value (value-Mean)/Std. They have a number for each
-	// channel, or one for all.
+	// Mean and Std normalize floating-point output to (value-Mean)/Std. Each has one value per
+	// channel, or a single value for all channels.
 	Mean, Std []float64
-	// Photo names a column of image files. If it is set, Fetch and Batches refuse a row whose
-	// mask has another size than its photo. Equal sizes get equal random crops.
+	// Photo is the name of the image column that the masks in Column belong to. If it is set, Fetch
+	// and Batches return an error for a row whose mask and image differ in size, because random
+	// crops are only the same for equal sizes.
 	Photo string
-	// Frame is the size that Crop gets instead of the image's, unless it is zero. The same share
-	// of the image is used, to a fraction of a pixel. So a copy of a photo in another resolution
-	// shows the same part if Frame is the photo's size.
+	// Frame keeps the crops of paired images aligned when their resolutions differ. Set it to the
+	// size of the reference image. Crop then receives Frame instead of the actual image size, and
+	// its result is scaled to the actual image with subpixel precision. A zero Frame has no effect.
 	Frame image.Point
 
-	// Augment runs on each image after the crop and the flip, and must keep its size. Type, Mean
-	// and Std apply afterwards, so the list has no conversions. RandomErasing comes last, and
-	// writes its values into the normalized image.
+	// Augment lists operations to apply to each image after the crop and the flip. The list must
+	// preserve the image size. It must not contain conversions, because Type, Mean and Std are applied
+	// afterwards. RandomErasing must come last, and writes its values into the normalized image.
 	//
-	// The operations work on 8 bits, in the modes RGB and Gray. They are refused for masks.
-	// With a Frame, those that move pixels are refused.
+	// The operations support 8-bit images in RGB and Gray mode, and cannot be applied to masks.
+	// If Frame is set, operations that move pixels are not allowed.
 	Augment augment.List
-	// AugmentRand seeds Augment, with a source such as sampler.Rand. Columns with other names get
-	// other random numbers from the same source.
+	// AugmentRand is the source of random number generators for Augment, such as sampler.Rand.
+	// Columns with different names are seeded differently, even if they share a source.
 	AugmentRand func(epoch, sample int) *rand.Rand
 }
 
-// Decode decodes a file into dst, which must have exactly the bytes of one image. It passes
-// epoch and sample to Crop and Flip. After an error the content of dst is undefined. Decode
-// may be called by several goroutines.
+// Decode decodes an image file into dst, whose length must be exactly the size of one output image.
+// It passes epoch and sample to Crop and Flip. After an error, the contents of dst are undefined.
+// Decode is safe for concurrent use.
 func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if d.Height < 1 || d.Width < 1 {
 		return fmt.Errorf("images: invalid Width %d or Height %d: both must be positive", d.Width, d.Height)
@@ -111,8 +114,9 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	return nil
 }
 
-// Part returns the part that Decode uses of an image of this size, and whether it flips it. Use
-// it to crop masks or boxes in the same way. With Resize or Frame, the part is rounded to whole pixels.
+// Part returns the region that Decode crops from an image of the given size, and whether Decode flips
+// it. Use Part to transform masks or bounding boxes in the same way. If Resize or Frame is set, the
+// region is rounded to whole pixels.
 func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
 	exact, flip, err := d.exactPart(size, epoch, sample)
 	return touched(exact), flip, err

@@ -1,46 +1,53 @@
 // Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM, PGM and PBM.
-// Most programs need only [Decoder] and its method Fetch, or set pipeline.Config.Images instead.
-// Animations give their first image.
+// Most programs need only [Decoder.Fetch], or can set pipeline.Config.Images instead.
 //
-// Wrap the function that reads batches of files in [Decoder.Fetch]. The result
-// returns batches of images for training: cropped, scaled to one size, flipped and normalized.
-// [Decoder.Augment] adds operations such as RandAugment. A [Recipe] runs a whole list of
-// torchvision's transforms on one file.
+// Pass a function that reads batches of files to [Decoder.Fetch]. The function it returns produces
+// batches of images that are ready for training: cropped, resized, flipped and normalized.
+// [Decoder.Augment] adds operations such as RandAugment. A [Recipe] applies a complete list of
+// torchvision transforms to a single file.
 //
-// On x86-64 with AVX2, the package's own decoder reads baseline JPEG files, which most photos
-// are: see [FastBaseline]. It gives the pixels of libjpeg-turbo, but computes only the crop.
-// libjpeg-turbo decodes all other JPEG files if it is installed (Debian package libturbojpeg0).
-// It is found when the program runs. Otherwise the standard library decodes them,
-// several times more slowly. [Library] tells which it is. For the rare kinds of files that the
-// standard library lacks, the error names libjpeg-turbo, and batch.ReplaceBad doesn't replace them.
+// # Optional libraries
 //
-// libdeflate (libdeflate0) and libwebp (libwebp7) are found in the same way. They make PNG and
-// WebP files faster, with the same pixels: see [PNGLibrary] and [WebPLibrary].
+// On x86-64 with AVX2, a built-in decoder reads baseline JPEG files, the most common kind (see
+// [FastBaseline]). It produces the same pixels as libjpeg-turbo, but decodes only the cropped region.
+// All other JPEG files are decoded by libjpeg-turbo (Debian package libturbojpeg0), which is loaded at
+// run time. If it is not installed, Go's standard library is used, which is several times slower.
+// [Library] reports which of the two is in use. For the rare JPEG variants that the standard library
+// does not support, the error asks for libjpeg-turbo, and batch.ReplaceBad does not replace the sample.
 //
-// By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
-// the standard library, values differ by up to 3 of 255, because it rounds
-// differently. If JPEG images become at least 20 times smaller, they may be decoded
-// in a lower resolution, and values differ by up to 2. Gray images get three equal
-// channels. Alpha and color profiles are ignored, and so is the orientation in EXIF
-// unless Upright is set or it is a TIFF file. In gray images of 16 bits, values above 255
-// become 255. Truncated and corrupt files are errors, though Pillow decodes some of them
-// and fills the rest with gray. So are a few kinds of BMP and TIFF files, such as those with
-// CMYK.
+// libdeflate (libdeflate0) and libwebp (libwebp7) are also loaded at run time. They speed up PNG and
+// WebP decoding without changing the result (see [PNGLibrary] and [WebPLibrary]).
 //
-// # How an image is made
+// # Compatibility with Pillow
 //
-// Decoding costs the most, so each entry point first works out which pixels of the file it needs. A
-// Decoder gets them from its Crop. A Recipe and a [Replayer] apply their operations to a canvas
-// (package internal/canvas), which only notes crops, a resize and a flip until an operation needs
-// pixels. The codec (codec.go) then picks a decoder for the file and asks it for that region, and the
-// resize reads its lines from there.
+// By default, the output matches Pillow's Image.open(file).convert("RGB"). Grayscale images become
+// three equal channels, and 16-bit grayscale values are clipped to 255. Only the first frame of an
+// animation is decoded. Alpha channels and color profiles are ignored. The EXIF orientation is applied
+// only for TIFF files, or if [Decoder.Upright] is set.
+//
+// The output differs from Pillow's in these cases:
+//
+//   - Go's standard library rounds differently, so JPEG values differ by up to 3 out of 255.
+//   - A JPEG image that is downscaled by a factor of 20 or more may be decoded at a lower resolution,
+//     and values then differ by up to 2.
+//   - Truncated and corrupt files return an error. Pillow decodes some of them, and fills the missing
+//     part with gray.
+//   - A few BMP and TIFF variants, such as CMYK, return an error.
+//
+// # How decoding works
+//
+// Decoding is the most expensive step, so each entry point first determines which region of the image
+// it needs. A Decoder gets the region from its Crop. A Recipe and a [Replayer] apply their operations
+// to a canvas (package internal/canvas), which only records crops, a resize and a flip until an
+// operation needs pixels. The codec (codec.go) then selects a decoder for the file and requests that
+// region, which the resize reads line by line.
 //
 // # Deferred images
 //
 // A Replayer is Go's side of the Python package's deferred images, which
 // python/shardfeed/_deferred/__init__.py explains as a whole. Python records the calls that a Dataset
 // makes to Pillow instead of running them. At the end of a batch it sends the files and the recorded
-// operations (package internal/deferred) to the shardfeed command, which calls [Replayer.Replay]
+// operations (package internal/deferred) to the reader process, which calls [Replayer.Replay]
 // (replay.go).
 //
 // For example, Python has recorded a crop to (100, 50, 400, 350), a resize to 224×224 and a horizontal
@@ -49,6 +56,6 @@
 // them together, and writes the result into memory that it shares with Python. A table from Python may
 // turn each byte into a normalized float on the way.
 //
-// A result has Pillow's pixels bit for bit, or it is refused, as for an unusual or damaged file. Python
-// then runs the recorded operations in Pillow, so a refusal only costs time.
+// Replay either matches Pillow bit for bit or rejects the image, for example if the file is unusual or
+// corrupt. Python then runs the recorded operations in Pillow, so a rejection only costs time.
 package images

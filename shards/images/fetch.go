@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Fetch returns a function that reads a batch by calling files, such as
-// shards.Table.Read, and decodes the images as [Decoder.Batches] does. Pass the result to
+// Fetch wraps files, a function that reads batches of image files, such as shards.Table.Read. The
+// returned function reads a batch and decodes its images as [Decoder.Batches] does. Pass it to
 // loader.New.
 //
-// At most GOMAXPROCS images are decoded at once, for all calls together. Choose the
-// number of the loader's workers to suit the storage.
+// At most GOMAXPROCS images are decoded concurrently across all calls, so choose the number of
+// loader workers based on what the storage needs.
 func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, error)) func(context.Context, batch.Step) (*batch.Batch, error) {
 	decode := d.Batches(runtime.GOMAXPROCS(0))
 	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -32,20 +32,21 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 }
 
 // Batches returns a function that decodes the images of a batch into a new batch, and
-// copies the other columns. The caller releases both batches. All calls together decode at
-// most limit images at once.
+// copies the other columns. The caller must release both batches. At most limit images are
+// decoded concurrently across all calls.
 //
-// Without Height, Width and Crop, images keep their size. Their column is then ragged, and a
-// column with [SizeSuffix] follows it.
+// If Height, Width and Crop are unset, images keep their original size. The image column is then
+// ragged, and is followed by a column of sizes (see [SizeSuffix]).
 //
-// If a file can't be decoded or Crop panics, the error is a *batch.SampleError for the first
-// such row.
+// If a file cannot be decoded or Crop panics, the function returns a *batch.SampleError for the
+// first row that failed.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
 	decode := d.FramedBatches(limit)
 	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
 }
 
-// FramedBatches is like [Decoder.Batches]. Its function also takes the Frame of each row, or nil.
+// FramedBatches is like [Decoder.Batches], but the returned function also accepts a separate
+// [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
 func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds turn takes free decoders, so earlier batches finish first.
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))

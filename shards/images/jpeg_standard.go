@@ -13,7 +13,7 @@ import (
 )
 
 // LacksLibrary reports whether file is a JPEG file that the standard library has to decode, because
-// libjpeg-turbo is missing. Its values may then differ from Pillow's by up to 3 of 255.
+// libjpeg-turbo is missing. The pixel values may then differ from Pillow's by up to 3 out of 255.
 func LacksLibrary(file []byte) bool {
 	if !jpegFormat.matches(file) || baseline.Accepts(file) {
 		return false

@@ -8,16 +8,17 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// SizeSuffix ends the name of the column that follows images which keep their size, as in
-// "image:size". It has the height and width of each image, as int32.
+// SizeSuffix is appended to the name of an image column to name its size column, as in "image:size".
+// When images keep their original size, that column follows the image column, and contains the
+// height and width of each image as int32.
 const SizeSuffix = ":size"
 
 // keepsSize reports whether each image of a batch has the size that its file has.
 func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Crop == nil }
 
-// Layout returns the layout of a decoded batch. It is the layout of the batch with
-// the files, with images instead of the files. If images keep their size, it has no room
-// for their pixels. Layout fails if Column doesn't hold files, or an option is wrong.
+// Layout returns the layout of a decoded batch: the input layout, with the column of files replaced by
+// images. If images keep their original size, the layout reserves no space for their pixels.
+// Layout returns an error if Column does not contain files, or if an option is invalid.
 func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) { return d.layout(files, 0) }
 
 // layout is Layout with room for some values of images that keep their size.

@@ -17,8 +17,8 @@ type libwebp struct {
 // findWebP loads libwebp when it is called first. Tests replace it.
 var findWebP = sync.OnceValues(loadWebP)
 
-// WebPLibrary returns the file name of libwebp, which decodes WebP files. If it can't be loaded, the
-// error says what to install. Go code takes its place then, and gives the same pixels.
+// WebPLibrary returns the file name of libwebp, which decodes WebP files. If the library cannot be
+// loaded, the error says what to install, and decoding falls back to Go code with identical results.
 func WebPLibrary() (string, error) {
 	l, err := findWebP()
 	if err != nil {

@@ -10,16 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Mode says what the values of a pixel are.
+// Mode is the color mode of decoded images.
 type Mode string
 
-// The modes. The first three convert images as Pillow does.
+// These are the supported modes. RGB, RGBA and Gray convert images as Pillow does.
 const (
 	RGB  Mode = "rgb"
 	RGBA Mode = "rgba"
 	Gray Mode = "gray" // one channel
-	// Labels is for masks. A pixel is its gray value or its index in the palette, and is never
-	// interpolated or scaled. The result has no axis for channels.
+	// Labels decodes segmentation masks. Each label is the pixel's gray value or palette index, and
+	// is never interpolated or scaled. The output has no channel dimension.
 	Labels Mode = "labels"
 )
 
@@ -33,10 +33,10 @@ func (m Mode) channels() int {
 	return 3
 }
 
-// Interpolation names a filter for resizing.
+// Interpolation selects the filter for resizing.
 type Interpolation string
 
-// The filters are those of Pillow, which torchvision uses. The first two antialias.
+// These filters match Pillow's, which torchvision uses. Bilinear and Bicubic apply antialiasing.
 const (
 	Bilinear Interpolation = "bilinear"
 	Bicubic  Interpolation = "bicubic"

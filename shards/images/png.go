@@ -16,8 +16,8 @@ type libdeflate struct {
 // findDeflate loads libdeflate when it is called first. Tests replace it.
 var findDeflate = sync.OnceValues(loadDeflate)
 
-// PNGLibrary returns the file name of libdeflate, which decompresses PNG files. If it can't be
-// loaded, the error says what to install. Go code takes its place then, and gives the same pixels.
+// PNGLibrary returns the file name of libdeflate, which decompresses PNG files. If the library cannot be
+// loaded, the error says what to install, and decoding falls back to Go code with identical results.
 func PNGLibrary() (string, error) {
 	l, err := findDeflate()
 	if err != nil {

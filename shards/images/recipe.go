@@ -12,30 +12,31 @@ import (
 
 // Recipe runs a list of torchvision's transforms on image files. The result is the same as
 // Compose(Ops)(Image.open(file).convert("RGB")) in Python. It covers only the image transforms of a
-// training recipe, and is not a benchmark of shardfeed bench --recipes.
+// training recipe, and is unrelated to the benchmarks of shardfeed bench --recipes.
 type Recipe struct {
+	// Ops lists the transforms to apply, in order.
 	Ops augment.List
-	// Upright first turns images as the orientation in their EXIF data says.
+	// Upright rotates images according to their EXIF orientation before Ops is applied.
 	Upright bool
-	// Strict makes it an error if Python might give another result, or raise an exception. That is
-	// the case for unusual files, and for about 1 in 10,000 random crops. Only JPEG, PNG, WebP and
-	// 8-bit PPM files can pass, and only without animations or damage. Progressive and CMYK JPEG
-	// files need libjpeg-turbo, and WebP files need libwebp.
+	// Strict makes Run return an error if Python might produce a different result or raise an
+	// exception. This happens for unusual files, and for about 1 in 10,000 random crops. Only intact,
+	// non-animated JPEG, PNG, WebP and 8-bit PPM files are accepted. Progressive and CMYK JPEG files
+	// require libjpeg-turbo, and WebP files require libwebp.
 	Strict bool
-	// OnlyRGB refuses files that Pillow opens in another mode than RGB.
+	// OnlyRGB makes Run return an error for files that Pillow opens in a mode other than RGB.
 	OnlyRGB bool
-	// OnlyJPEG refuses all but gray and RGB JPEG files, which torchvision.io decodes as Pillow does.
+	// OnlyJPEG restricts Run to grayscale and RGB JPEG files, which torchvision.io and Pillow decode identically.
 	OnlyJPEG bool
-	// MaxPixels is as in [Decoder].
+	// MaxPixels limits the size of input images. See [Decoder.MaxPixels].
 	MaxPixels int
 }
 
-// Run decodes a file and applies the operations. They draw random numbers as after
-// torch.manual_seed(seed).
+// Run decodes a file and applies the operations, using the random numbers that torchvision would use
+// after torch.manual_seed(seed).
 //
-// If they succeed, Run calls alloc once, and writes the image into the memory that it returns.
-// The memory must have Shape.Len bytes, and for floats an address that is a multiple of 4.
-// Run may be called by several goroutines.
+// If the operations succeed, Run calls alloc once, and writes the image into the returned buffer.
+// The buffer must be Shape.Len bytes long, and 4-byte aligned for floating-point output.
+// Run is safe for concurrent use.
 func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	if n, err := r.Ops.Supported(); err != nil {
 		return augment.Result{}, fmt.Errorf("images: invalid operation %d in the recipe: %w", n, err)

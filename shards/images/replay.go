@@ -35,11 +35,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// Replayer runs the operations of Pillow that the Python package has recorded: see the package comment.
-// It is plumbing for the shardfeed command, and has nothing to do with replaying a loader's position.
-// Go programs use a [Recipe]. The zero Replayer is ready to use.
+// Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in the
+// package documentation). It is unrelated to resuming a loader. The zero value is ready to use.
 //
-// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
+// Deprecated: Replayer is an implementation detail of the shardfeed command. It continues to work,
+// but Go programs should use a [Recipe].
 type Replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file
@@ -52,7 +52,8 @@ const (
 	maxForks = 4
 )
 
-// Replay writes the output of each result, or sets its refusal. widthFirst is as in [augment.Resize].
+// Replay computes every result requested in inputs. It either writes the result's output, or records why
+// the result was rejected. widthFirst has the same meaning as [augment.Resize.WidthFirst].
 func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
 		w := r.take()

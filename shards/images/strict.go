@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// ErrNotAsPillow means that Pillow may give other pixels for a file, or an error.
+// ErrNotAsPillow indicates that Pillow might decode a file differently, or fail to decode it.
 var ErrNotAsPillow = errors.New("cannot guarantee the same result as Pillow for this file")
 
 var (

@@ -21,9 +21,9 @@ type turbo struct {
 // findTurbo loads libjpeg-turbo when it is called first. Tests replace it.
 var findTurbo = sync.OnceValues(loadTurbo)
 
-// Library returns the file name of the library that decodes the JPEG files that
-// [FastBaseline] doesn't cover. If libjpeg-turbo can't be loaded, the error says what to
-// install. The standard library decodes them then.
+// Library returns the file name of libjpeg-turbo, which decodes the JPEG files that the built-in decoder
+// does not handle (see [FastBaseline]). If the library cannot be loaded, the error says what to
+// install, and decoding falls back to Go's standard library.
 func Library() (string, error) {
 	t, err := findTurbo()
 	if err != nil {

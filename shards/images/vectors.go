@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// Kernels returns the instructions with which this processor resizes, changes and stores images:
+// Kernels returns the instruction set that is used to resize, transform and store images on this CPU:
 // "AVX2", "NEON", or "scalar" for portable Go.
 func Kernels() string {
 	switch {

@@ -37,7 +37,7 @@ const (
 	maxSide = 1 << 16
 )
 
-// Range is the minimum and the maximum of a random number.
+// Range is the interval, as minimum and maximum, from which a random value is sampled.
 type Range [2]float64
 
 // check returns an error unless r is nil, or ordered and within low and high.
@@ -53,7 +53,7 @@ func (r Range) draw(c *canvas.Canvas) float64 {
 	return float64(c.Rand.Uniform(float32(r[0]), float32(r[1])))
 }
 
-// Color is red, green and blue, each from 0 to 255. For an image with one channel, they must be equal.
+// Color is an RGB color with values from 0 to 255. For a single-channel image, the three values must be equal.
 type Color [3]int
 
 func (f Color) check(s *state) error {
@@ -68,10 +68,10 @@ func (f Color) check(s *state) error {
 
 func (f Color) bytes() pixels.Color { return pixels.Color{byte(f[0]), byte(f[1]), byte(f[2])} }
 
-// Interpolation names a filter of Pillow.
+// Interpolation selects one of Pillow's resampling filters.
 type Interpolation string
 
-// The filters. In a resize, Bilinear and Bicubic antialias.
+// These are the supported filters. Bilinear and Bicubic apply antialiasing when resizing.
 const (
 	Nearest  Interpolation = "nearest"
 	Bilinear Interpolation = "bilinear"

@@ -10,15 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// RandAugment applies random changes of one magnitude. It chooses among identity, shear and
+// RandAugment applies random operations with a fixed magnitude. It chooses among identity, shear and
 // translation along each axis, rotation, brightness, saturation, contrast, sharpness, posterize,
 // solarize, autocontrast and equalize.
 type RandAugment struct {
-	Ops           *int          // the number of changes, 2 by default
-	Magnitude     *int          // from 0 to Bins-1, 9 by default
+	Ops           *int          // the number of operations to apply, 2 by default
+	Magnitude     *int          // the strength of the operations, from 0 to Bins-1; 9 by default
 	Bins          *int          // the number of magnitudes, 31 by default
 	Interpolation Interpolation // Nearest by default
-	Fill          Color         // for pixels that come from outside the image
+	Fill          Color         // the color of areas outside the transformed image
 	V2            bool
 }
 
@@ -55,12 +55,12 @@ func (o RandAugment) apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// TrivialAugmentWide applies one of the changes of [RandAugment], with a random magnitude from a
+// TrivialAugmentWide applies one of the operations of [RandAugment], with a random magnitude from a
 // wider range.
 type TrivialAugmentWide struct {
 	Bins          *int          // the number of magnitudes, 31 by default
 	Interpolation Interpolation // Nearest by default
-	Fill          Color         // for pixels that come from outside the image
+	Fill          Color         // the color of areas outside the transformed image
 	V2            bool
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // ColorJitter changes brightness, contrast, saturation and hue by random amounts, in a random
-// order. It leaves out those that are nil.
+// order. A property whose field is nil is left unchanged.
 type ColorJitter struct {
 	// Brightness, Contrast and Saturation are factors. torchvision's 0.4 is &Range{0.6, 1.4}.
 	Brightness, Contrast, Saturation *Range
@@ -54,9 +54,9 @@ var jitters = [4]func(*pixels.Image, float64){pixels.Brightness, pixels.Contrast
 
 func shiftHue(m *pixels.Image, turns float64) { pixels.Hue(m, byte(int(turns*255))) }
 
-// Grayscale makes the image gray.
+// Grayscale converts the image to grayscale.
 type Grayscale struct {
-	Channels *int // 1, the default, or 3
+	Channels *int // the number of output channels: 1 (the default) or 3
 }
 
 func (o Grayscale) check(s *state) error {
@@ -72,7 +72,7 @@ func (o Grayscale) apply(c *canvas.Canvas) error {
 	return c.Change(pixels.Grayscale)
 }
 
-// RandomGrayscale makes some images gray. They keep their number of channels.
+// RandomGrayscale converts the image to grayscale with probability P. The number of channels is unchanged.
 type RandomGrayscale struct {
 	P  *float64 // the probability, 0.1 by default
 	V2 bool
@@ -89,9 +89,9 @@ func (o RandomGrayscale) apply(c *canvas.Canvas) error {
 	return c.Change(pixels.Grayscale)
 }
 
-// RandomSolarize inverts the values that are at least Threshold, in some images.
+// RandomSolarize inverts all pixel values at or above Threshold, with probability P.
 type RandomSolarize struct {
-	Threshold float64  // white is 255
+	Threshold float64  // the lowest value to invert, on a scale where white is 255
 	P         *float64 // the probability, 0.5 by default
 	V2        bool
 }
@@ -115,9 +115,9 @@ func (o RandomSolarize) apply(c *canvas.Canvas) error {
 }
 
 // GaussianBlur blurs the image with a random standard deviation. Unlike the other operations, it
-// doesn't give torchvision's exact bits: a few values differ by 1/255.
+// does not match torchvision bit for bit: a few values differ by 1/255.
 type GaussianBlur struct {
-	KernelWidth, KernelHeight int    // odd numbers of pixels
+	KernelWidth, KernelHeight int    // the kernel size in pixels; both must be odd
 	Sigma                     *Range // the standard deviation in pixels, 0.1 to 2 by default
 	V2                        bool
 }

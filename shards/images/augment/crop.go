@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// CenterCrop keeps the middle of the image. It pads a smaller image with black.
+// CenterCrop crops the center of the image. An image smaller than the crop is padded with black.
 type CenterCrop struct {
 	Height, Width int
 }
@@ -33,10 +33,10 @@ func (o CenterCrop) apply(c *canvas.Canvas) error {
 	return pad(c, [4]int{missing.X / 2, missing.Y / 2, (missing.X + 1) / 2, (missing.Y + 1) / 2}, pixels.Constant, Color{})
 }
 
-// PaddingMode says which values a padding has.
+// PaddingMode specifies how padding pixels are filled.
 type PaddingMode string
 
-// The modes of numpy.pad.
+// The padding modes have the same meaning as in numpy.pad.
 const (
 	Constant  PaddingMode = "constant"  // a fill color
 	Edge      PaddingMode = "edge"      // repeats the last pixel
@@ -48,13 +48,13 @@ var paddings = map[PaddingMode]pixels.Padding{
 	"": pixels.Constant, Constant: pixels.Constant, Edge: pixels.Edge, Reflect: pixels.Reflect, Symmetric: pixels.Symmetric,
 }
 
-// RandomCrop pads the image, and keeps a box of Height×Width at a random position.
+// RandomCrop pads the image, and then crops a Height×Width region at a random position.
 type RandomCrop struct {
 	Height, Width int
 	Padding       [4]int      // left, top, right and bottom
 	PadIfNeeded   bool        // pads an image that is too small, which is otherwise an error
 	PaddingMode   PaddingMode // Constant by default
-	Fill          Color       // for Constant
+	Fill          Color       // the padding color in Constant mode
 	V2            bool
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// RandomHorizontalFlip mirrors the image left to right.
+// RandomHorizontalFlip flips the image horizontally with probability P.
 type RandomHorizontalFlip struct {
 	P  *float64 // the probability, 0.5 by default
 	V2 bool
@@ -24,7 +24,7 @@ func (o RandomHorizontalFlip) apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// RandomVerticalFlip mirrors the image top to bottom.
+// RandomVerticalFlip flips the image vertically with probability P.
 type RandomVerticalFlip struct {
 	P  *float64 // the probability, 0.5 by default
 	V2 bool

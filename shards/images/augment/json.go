@@ -26,7 +26,7 @@ func byName(ops ...Op) map[string]reflect.Type {
 	return named
 }
 
-// MarshalJSON writes an array of objects. Each has the fields of an operation, and its name in "Op".
+// MarshalJSON encodes the list as an array of objects, each with an operation's fields and its name in "Op".
 func (l List) MarshalJSON() ([]byte, error) {
 	objects := make([]map[string]any, len(l))
 	for i, op := range l {
@@ -47,8 +47,8 @@ func (l List) MarshalJSON() ([]byte, error) {
 // maxNesting limits the depth of JSON. Each RandomApply or Compose adds two levels, and parses them again.
 const maxNesting = 64
 
-// UnmarshalJSON reads what MarshalJSON writes. Unknown operations and fields are errors.
-// [List.Supported] checks the values.
+// UnmarshalJSON decodes the output of MarshalJSON. It returns an error for unknown operations and fields,
+// but does not validate the field values; use [List.Supported] for that.
 func (l *List) UnmarshalJSON(data []byte) error {
 	if tooDeep(data) {
 		return fmt.Errorf("augment: operation list is nested more than %d levels deep", maxNesting)

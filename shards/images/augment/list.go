@@ -1,21 +1,21 @@
-// Package augment describes image augmentation as a list of operations. A program needs only
-// [List], and the operations that it puts there, such as [RandAugment].
+// Package augment implements torchvision's image augmentations in Go. Build a [List] of operations
+// such as [RandAugment], and pass it to images.Decoder or pipeline.Images to augment every image in
+// a batch, or to images.Recipe to transform a single file.
 //
-// Each operation is a transform of torchvision, with the same name and arguments. It draws the
-// random numbers that torchvision draws after torch.manual_seed, and gives the pixels that
-// torchvision gives for a Pillow image. images.Recipe runs a whole list on a file.
-// images.Decoder and pipeline.Images run one on each image of a batch.
+// Each operation corresponds to the torchvision transform with the same name and arguments. It uses
+// the same random numbers as torchvision does after torch.manual_seed, and produces the same pixels
+// as torchvision does for a Pillow image.
 //
-// A field that is nil or empty has torchvision's default. If 0 is a useful value,
-// the field is a pointer, so that 0 means 0:
+// A nil or empty field selects torchvision's default. Fields for which 0 is a meaningful value are
+// pointers, so that 0 can be distinguished from unset:
 //
 //	augment.List{
 //		augment.RandAugment{},
 //		augment.RandomErasing{P: new(0.25), Noise: true},
 //	}
 //
-// The field V2 selects torchvision.transforms.v2. The versions have the same distributions, but
-// some transforms use the generator differently.
+// Set an operation's V2 field to match torchvision.transforms.v2. Both versions sample from the same
+// distributions, but some transforms use the random number generator differently.
 package augment
 
 import (
@@ -28,7 +28,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 )
 
-// Op is an operation. The struct types of this package implement it, as values.
+// Op is an image operation, such as [RandAugment]. Pass operations as struct values, not as pointers.
 type Op interface {
 	// check validates the fields, and updates s to describe the result.
 	check(s *state) error
@@ -36,20 +36,20 @@ type Op interface {
 	apply(c *canvas.Canvas) error
 }
 
-// List is operations that run in order, like torchvision's Compose.
+// List is a sequence of operations that run in order, like torchvision's Compose.
 type List []Op
 
-// Form says how the values of an image are stored.
+// Form specifies the memory layout and element type of an image.
 type Form string
 
-// The forms. A list starts with a Picture.
+// These are the possible forms of an image. The input to a List is always a Picture.
 const (
 	Picture Form = "picture" // height×width×channels of uint8: a Pillow image
 	Bytes   Form = "bytes"   // channels×height×width of uint8
 	Floats  Form = "floats"  // channels×height×width of float32
 )
 
-// Shape describes an image.
+// Shape describes the form and dimensions of an image.
 type Shape struct {
 	Form                    Form
 	Channels, Height, Width int
@@ -64,10 +64,10 @@ func (s Shape) Len() int {
 	return n
 }
 
-// Result describes one run of a list.
+// Result describes the output of running a List on one image.
 type Result struct {
 	Shape
-	Drawn int // the number of 32-bit words taken from torch's generator
+	Drawn int // the number of 32-bit values consumed from PyTorch's random number generator
 }
 
 // state is what is known about an image without its file.
@@ -111,15 +111,15 @@ func (s *state) needMovable() error {
 	return nil
 }
 
-// Supported returns the number of leading operations that can run in this order. If that isn't
-// all of them, why says what is wrong with operation n.
+// Supported validates the list, and returns the number of leading operations that can run.
+// If n is less than len(l), the error explains why operation n cannot run.
 func (l List) Supported() (n int, why error) {
 	_, n, why = l.check(start)
 	return n, why
 }
 
-// Shape returns the shape that the supported operations give. Height and Width are 0 if they
-// depend on the file or on chance.
+// Shape returns the output shape of the operations that [List.Supported] accepts. Height and Width
+// are 0 if they are random or depend on the input image.
 func (l List) Shape() Shape {
 	s, _, _ := l.check(start)
 	return s.Shape
@@ -173,8 +173,8 @@ func (l List) walk(yield func(Op) bool) bool {
 	return true
 }
 
-// Geometric returns the name of the first operation that can move pixels, or "". Masks and boxes
-// don't fit the image after such an operation.
+// Geometric returns the name of the first operation that can move pixels, or "" if there is none.
+// After such an operation, masks and bounding boxes are no longer aligned with the image.
 func (l List) Geometric() string {
 	for op := range l.All() {
 		switch op.(type) {
@@ -185,8 +185,8 @@ func (l List) Geometric() string {
 	return ""
 }
 
-// Apply runs a supported list on a canvas. It is for package images: programs use images.Recipe
-// or images.Decoder.
+// Apply runs a list that [List.Supported] accepts on a canvas. It is exported for package images.
+// Other code should use images.Recipe or images.Decoder.
 func (l List) Apply(c *canvas.Canvas) error {
 	for _, op := range l {
 		if err := op.apply(c); err != nil {
@@ -196,7 +196,7 @@ func (l List) Apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// RandomApply runs a list with some probability. The list must not change the form or the
+// RandomApply runs the operations in Then with probability P. They must not change the [Form] or the
 // number of channels.
 type RandomApply struct {
 	P    *float64 // the probability, 0.5 by default
@@ -242,7 +242,7 @@ func (o Compose) check(s *state) (err error) {
 
 func (o Compose) apply(c *canvas.Canvas) error { return o.Then.Apply(c) }
 
-// Identity changes nothing. It stands for transforms such as v2.ToPureTensor.
+// Identity leaves the image unchanged. It represents transforms such as v2.ToPureTensor.
 type Identity struct{}
 
 func (Identity) check(*state) error { return nil }

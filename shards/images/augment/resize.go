@@ -13,10 +13,10 @@ import (
 // RandomResizedCrop crops a random box, and resizes it to Height×Width.
 type RandomResizedCrop struct {
 	Height, Width int
-	Scale         *Range        // the box's share of the area, 0.08 to 1 by default
-	Ratio         *Range        // the box's width/height, 3/4 to 4/3 by default
+	Scale         *Range        // the fraction of the image area to crop, 0.08 to 1 by default
+	Ratio         *Range        // the aspect ratio (width/height) of the crop, 3/4 to 4/3 by default
 	Interpolation Interpolation // Bilinear by default
-	WidthFirst    bool          // as in Resize
+	WidthFirst    bool          // see Resize.WidthFirst
 	V2            bool
 }
 
@@ -71,7 +71,7 @@ type Resize struct {
 	MaxSize       int // with Shorter, a limit for the longer side. 0 means no limit.
 	Height, Width int
 	Interpolation Interpolation // Bilinear by default
-	// WidthFirst gives the rounding of Pillow before version 13, which always scales the width
+	// WidthFirst reproduces the rounding of Pillow before version 13, which always scales the width
 	// before the height.
 	WidthFirst bool
 	V2         bool

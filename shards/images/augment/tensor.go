@@ -44,9 +44,9 @@ func (o ToFloats) apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// Normalize makes each value (value-Mean)/Std. It follows [ToFloats].
+// Normalize replaces each value with (value-Mean)/Std. It must come after [ToFloats].
 type Normalize struct {
-	Mean, Std []float64 // a number for each channel, or one for all
+	Mean, Std []float64 // one value per channel, or a single value for all channels
 }
 
 func (o Normalize) check(s *state) error {
@@ -64,13 +64,13 @@ func (o Normalize) apply(c *canvas.Canvas) error {
 	return nil
 }
 
-// RandomErasing replaces the values in a random box of some images. It follows [ToBytes] or
-// [ToFloats]. With V2, it also runs on a picture.
+// RandomErasing overwrites a random rectangle of the image with probability P. It must come after
+// [ToBytes] or [ToFloats], unless V2 is set, in which case it also accepts a [Picture].
 type RandomErasing struct {
 	P     *float64  // the probability, 0.5 by default
-	Scale *Range    // the box's share of the area, 0.02 to 0.33 by default
+	Scale *Range    // the fraction of the image area to erase, 0.02 to 0.33 by default
 	Ratio *Range    // the box's height/width, 0.3 to 3.3 by default
-	Value []float64 // a number for each channel, or one for all, 0 by default
+	Value []float64 // the fill value, either one per channel or one for all channels; 0 by default
 	Noise bool      // fills the box with standard normal noise instead of Value
 	V2    bool
 }
