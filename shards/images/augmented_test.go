@@ -96,20 +96,20 @@ func TestAugmentSeeds(t *testing.T) {
 func TestAugmentRefuses(t *testing.T) {
 	with := func(ops ...augment.Op) func(*Decoder) { return func(d *Decoder) { d.Augment = ops } }
 	for want, change := range map[string]func(*Decoder){
-		"would change a mask":              func(d *Decoder) { d.Mode = Labels },
-		"set it only for the photo":        func(d *Decoder) { d.Photo = "photo" },
-		"without alpha":                    func(d *Decoder) { d.Mode = RGBA },
-		"works on 8 bits":                  func(d *Decoder) { d.Type = batch.Uint16 },
-		"gray with 16 bits":                func(d *Decoder) { d.Type = batch.Float32 },
-		"set Decoder.AugmentRand":          func(d *Decoder) { d.AugmentRand = nil },
-		"has RandAugment, and the other":   func(d *Decoder) { d.Frame = image.Pt(58, 22) },
-		"has augment.ToFloats":             with(augment.ToFloats{}),
-		"uint8 can't hold":                 with(augment.RandomErasing{Noise: true}),
-		"put RandomErasing last":           with(augment.RandomErasing{}, augment.RandAugment{}),
-		"RandAugment: its Magnitude is 31": with(augment.RandAugment{Magnitude: new(31)}),
-		"set Grayscale.Channels":           with(augment.Grayscale{}),
-		"changes the size":                 with(augment.CenterCrop{Height: 2, Width: 2}),
-		"Identity is no operation":         with(&augment.Identity{}),
+		"cannot be applied to a mask":              func(d *Decoder) { d.Mode = Labels },
+		"set it only for the image column":         func(d *Decoder) { d.Photo = "photo" },
+		"without alpha":                            func(d *Decoder) { d.Mode = RGBA },
+		"requires 8-bit images":                    func(d *Decoder) { d.Type = batch.Uint16 },
+		"16-bit grayscale":                         func(d *Decoder) { d.Type = batch.Float32 },
+		"set Decoder.AugmentRand":                  func(d *Decoder) { d.AugmentRand = nil },
+		"cannot contain RandAugment when":          func(d *Decoder) { d.Frame = image.Pt(58, 22) },
+		"cannot contain augment.ToFloats":          with(augment.ToFloats{}),
+		"requires a floating-point type":           with(augment.RandomErasing{Noise: true}),
+		"RandomErasing must be the last":           with(augment.RandomErasing{}, augment.RandAugment{}),
+		"RandAugment: invalid Magnitude value 31":  with(augment.RandAugment{Magnitude: new(31)}),
+		"set Grayscale.Channels":                   with(augment.Grayscale{}),
+		"must not change the image size":           with(augment.CenterCrop{Height: 2, Width: 2}),
+		"invalid operation type *augment.Identity": with(&augment.Identity{}),
 	} {
 		d := Decoder{Height: 11, Width: 29, Augment: augment.List{augment.RandAugment{}}, AugmentRand: bySample}
 		change(&d)

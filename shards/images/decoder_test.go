@@ -207,27 +207,27 @@ func testRefuses(t *testing.T) {
 		want  string
 	}{
 		{exact, 3 * 150 * 103, file, ""},
-		{Decoder{}, 0, file, "Width is 0 and Height is 0"},
-		{exact, 3*150*103 - 1, file, "dst has 46349 bytes, and the image 103×150×3"},
-		{Decoder{Width: 103, Height: 150}, 3 * 150 * 103, file, "the image has 150×103 pixels, expected 103×150: set Crop"},
-		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(1, 0, 151, 103))}, 3 * 150 * 103, file, "Crop chose (1,0)-(151,103) of an image of 150×103"},
-		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(9, 9, 9, 12))}, 3 * 150 * 103, file, "Crop chose"},
-		{Decoder{Width: 150, Height: 103, MaxPixels: 15449}, 3 * 150 * 103, file, "more than the 15449 of MaxPixels"},
+		{Decoder{}, 0, file, "invalid Width 0 or Height 0"},
+		{exact, 3*150*103 - 1, file, "buffer has 46349 bytes, but the image requires 103×150×3"},
+		{Decoder{Width: 103, Height: 150}, 3 * 150 * 103, file, "image size is 150×103, expected 103×150; set Crop"},
+		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(1, 0, 151, 103))}, 3 * 150 * 103, file, "Crop returned rectangle (1,0)-(151,103), which is empty or out of bounds for a 150×103"},
+		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(9, 9, 9, 12))}, 3 * 150 * 103, file, "Crop returned rectangle"},
+		{Decoder{Width: 150, Height: 103, MaxPixels: 15449}, 3 * 150 * 103, file, "exceeds the limit of 15449 pixels (MaxPixels)"},
 		{Decoder{Width: 150, Height: 103, MaxPixels: 15450}, 3 * 150 * 103, file, ""},
-		{exact, 3 * 150 * 103, huge, "65500×65500 pixels, more than the 134217728 of MaxPixels"},
-		{exact, 3 * 150 * 103, large, fmt.Sprint(len(file), " bytes cannot hold 4096×4096 pixels")},
+		{exact, 3 * 150 * 103, huge, "65500×65500 exceeds the limit of 134217728 pixels (MaxPixels)"},
+		{exact, 3 * 150 * 103, large, fmt.Sprint(len(file), " bytes is too small for a 4096×4096 image")},
 		{exact, 3 * 150 * 103, file[:len(file)*9/10], "images: "},
 		{exact, 3 * 150 * 103, file[:100], "images: "},
 		{exact, 3 * 150 * 103, nil, "images: the file is empty"},
-		{exact, 3 * 150 * 103, []byte("<svg width=150>"), `images: the file is no image of a known format: it starts with "<svg width=1"`},
+		{exact, 3 * 150 * 103, []byte("<svg width=150>"), `images: unknown image format (the file starts with "<svg width=1"`},
 		{exact, 3 * 150 * 103, bytes.Replace(read(t, "good/rgb.bmp"), []byte{24, 0}, []byte{16, 0}, 1), "images: bmp: unsupported BMP image: convert the image to PNG"},
 		{exact, 3 * 150 * 103, []byte("\x89PNG\r\n\x1a\n and no more"), "images: "},
 		{exact, 3 * 150 * 103, photo, "the image has 29×11 pixels, expected 150×103"},
 		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, photo, ""},
 		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, photo[:len(photo)/2], "images: png: invalid format: not enough pixel data"},
 		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, damaged, "images: png: "},
-		{Decoder{Width: 29, Height: 11, MaxPixels: 318}, 3 * 29 * 11, photo, "more than the 318 of MaxPixels"},
-		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, bomb, "bytes cannot hold 8192×8192 pixels"},
+		{Decoder{Width: 29, Height: 11, MaxPixels: 318}, 3 * 29 * 11, photo, "exceeds the limit of 318 pixels (MaxPixels)"},
+		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, bomb, "bytes is too small for a 8192×8192 image"},
 	} {
 		err := c.d.Decode(make([]byte, c.bytes), c.file, 0, 0)
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
@@ -313,7 +313,7 @@ func testScans(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	err := d.Decode(make([]byte, 3), blank(2048, 2048, 499), 0, 0)
 	runtime.ReadMemStats(&after)
-	if err == nil || !strings.Contains(err.Error(), "499 scans of 2048×2048 pixels") {
+	if err == nil || !strings.Contains(err.Error(), "too many scans (499) for a 2048×2048 image") {
 		t.Errorf("499 scans: %v", err)
 	}
 	if n := after.TotalAlloc - before.TotalAlloc; n > 2<<20 {

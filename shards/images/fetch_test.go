@@ -180,10 +180,10 @@ func TestFetchRefuses(t *testing.T) {
 	ok := good(t, "q50.420")
 	step := batch.Step{Samples: []int{1}}
 	for column, want := range map[string]string{
-		"":      `no column is named ""`,
-		"photo": `no column is named "photo": there are [text uint16[-1 2] image uint8[-1] label int32]`,
-		"label": "column label int32 has no files",
-		"text":  "column text uint16[-1 2] has no files",
+		"":      `column "" not found`,
+		"photo": `column "photo" not found; available columns: [text uint16[-1 2] image uint8[-1] label int32]`,
+		"label": "column label int32 does not contain image files",
+		"text":  "column text uint16[-1 2] does not contain image files",
 	} {
 		in := &slabs{}
 		_, err := images.Decoder{Column: column, Height: 103, Width: 150}.Fetch(files(in, ok))(t.Context(), step)

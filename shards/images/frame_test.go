@@ -94,7 +94,7 @@ func TestFramesForOtherRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Decoder{Column: "image"}.FramedBatches(1)(t.Context(), in, slices.Repeat([]image.Point{{4, 4}}, 2))
-	if err == nil || !strings.Contains(err.Error(), "2 frames for 1 rows") {
+	if err == nil || !strings.Contains(err.Error(), "2 frame sizes for 1 rows") {
 		t.Error(err)
 	}
 }

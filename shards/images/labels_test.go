@@ -22,19 +22,19 @@ func TestLabels(t *testing.T) {
 	}{
 		{Decoder{}, cube, "int16[2 1 2] [3 4 7 -8]"},
 		{Decoder{Planar: true, Type: batch.Int64}, cube, "int64[2 2 1] [2 4 6 -8]"},
-		{Decoder{Type: batch.Uint8}, cube, "the label -8, which uint8 can't hold"},
+		{Decoder{Type: batch.Uint8}, cube, "mask label -8 cannot be represented as uint8"},
 		{Decoder{Type: batch.Float32}, file("[[1,2],[3,0.5]]"), "float32[2 1] [2 0.5]"},
-		{Decoder{}, file("[[1,2],[3,0.5]]"), "the label 0.5"},
-		{Decoder{Type: batch.Int64}, batch.Values("m", []float64{0, 1 << 63, 0, 0}, 2, 2), "which int64 can't hold"},
+		{Decoder{}, file("[[1,2],[3,0.5]]"), "mask label 0.5"},
+		{Decoder{Type: batch.Int64}, batch.Values("m", []float64{0, 1 << 63, 0, 0}, 2, 2), "cannot be represented as int64"},
 		{Decoder{}, file("[[true,false],[true,true]]"), "int64[2 1] [0 1]"},
 		{Decoder{}, file("[[1,2],[3]]"), "no array"},
 		{Decoder{}, file("[1,[3]]"), "no array"},
 		{Decoder{}, file("[[1,null]]"), "no array"},
 		{Decoder{}, file("[[]]"), "no array"},
-		{Decoder{}, file("[1,2]"), "the shape [2]"},
+		{Decoder{}, file("[1,2]"), "invalid mask shape [2]"},
 		{Decoder{}, file("P5 2 2 255 \x00\x07\x00\x14"), "int64[2 1] [7 20]"},
 		{Decoder{}, file("P4 2 2 \x40\x00"), "int64[2 1] [0 1]"},
-		{Decoder{}, file("P6 2 2 255 abcaaaaaaaaa"), "colors such as [97 98 99]"},
+		{Decoder{}, file("P6 2 2 255 abcaaaaaaaaa"), "found color [97 98 99]"},
 	} {
 		d := c.d
 		d.Column, d.Mode, d.Height, d.Width, d.Crop = "m", Labels, 2, 1, only(image.Rect(1, 0, 2, 2))
@@ -77,7 +77,7 @@ func TestAnyOptions(t *testing.T) {
 			}
 		}
 		err := d.Decode(zeros, file, 0, i)
-		if err != nil && strings.Contains(err.Error(), "has colors") {
+		if err != nil && strings.Contains(err.Error(), "color mask") {
 			continue
 		}
 		if err != nil || d.Decode(ones, file, 0, i) != nil || string(zeros) != string(ones) {

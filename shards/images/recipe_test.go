@@ -94,7 +94,7 @@ func TestStrictRecipe(t *testing.T) {
 	shear := augment.List{augment.RandAugment{Ops: new(50), Magnitude: new(25), Interpolation: augment.Bilinear}}
 	mirrored := augment.List{augment.ToBytes{}, augment.RandomCrop{Height: 4, Width: 4, Padding: [4]int{0, 11}, PaddingMode: augment.Reflect}}
 	narrow := augment.List{augment.Resize{Height: 101, Width: 1}, augment.Resize{Height: 4, Width: 4, WidthFirst: true}}
-	for want, ops := range map[string]augment.List{"keep a normal": noise, "exp or log": tie, "last bit of tan": shear, "only once": mirrored, "Pillow 12": narrow} {
+	for want, ops := range map[string]augment.List{"cache a normal": noise, "exp or log": tie, "rounding of tan": shear, "symmetric padding": mirrored, "Pillow 12": narrow} {
 		doubts := 0
 		for seed := range uint64(10) {
 			plain, _, err := runRecipe(Recipe{Ops: ops}, file, seed)
@@ -117,21 +117,21 @@ func TestStrictRecipe(t *testing.T) {
 func TestRecipeRefuses(t *testing.T) {
 	file := read(t, "good/rgb8.png") // 29×11
 	for want, r := range map[string]Recipe{
-		"operation 1 of the recipe: Normalize": {Ops: augment.List{augment.Identity{}, augment.Normalize{}}},
+		"operation 1 in the recipe: Normalize": {Ops: augment.List{augment.Identity{}, augment.Normalize{}}},
 		"set PadIfNeeded":                      {Ops: augment.List{augment.RandomCrop{Height: 12, Width: 4}}},
 		"use a smaller kernel":                 {Ops: augment.List{augment.GaussianBlur{KernelWidth: 3, KernelHeight: 23}}},
-		"floats can't be padded":               {Ops: augment.List{augment.ToFloats{}, augment.CenterCrop{Height: 12, Width: 4}}},
-		"would have 172776×65536 pixels":       {Ops: augment.List{augment.Resize{Shorter: 1 << 16}}},
-		"would have 65565×65547 pixels":        {Ops: augment.List{augment.RandomCrop{Height: 1, Width: 1, Padding: [4]int{1 << 16, 1 << 16}}}},
-		"would have 2×0 pixels":                {Ops: augment.List{augment.CenterCrop{Height: 11, Width: 29}, augment.RandomApply{P: new(1.0), Then: augment.List{augment.Resize{Height: 2, Width: 29}}}, augment.Resize{Shorter: 1, MaxSize: 2}}},
-		"has no box with a Ratio":              {Ops: augment.List{augment.RandomResizedCrop{Height: 4, Width: 4, Ratio: &augment.Range{1e5, 1e5}}}},
+		"cannot pad a floating-point image":    {Ops: augment.List{augment.ToFloats{}, augment.CenterCrop{Height: 12, Width: 4}}},
+		"output image size 172776×65536":       {Ops: augment.List{augment.Resize{Shorter: 1 << 16}}},
+		"output image size 65565×65547":        {Ops: augment.List{augment.RandomCrop{Height: 1, Width: 1, Padding: [4]int{1 << 16, 1 << 16}}}},
+		"output image size 2×0":                {Ops: augment.List{augment.CenterCrop{Height: 11, Width: 29}, augment.RandomApply{P: new(1.0), Then: augment.List{augment.Resize{Height: 2, Width: 29}}}, augment.Resize{Shorter: 1, MaxSize: 2}}},
+		"to an aspect ratio in the range":      {Ops: augment.List{augment.RandomResizedCrop{Height: 4, Width: 4, Ratio: &augment.Range{1e5, 1e5}}}},
 		"MaxPixels":                            {MaxPixels: 100},
 	} {
 		if pix, _, err := runRecipe(r, file, 0); pix != nil || err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
-	if _, _, err := runRecipe(Recipe{OnlyRGB: true}, read(t, "good/gray8.png"), 0); err == nil || !strings.Contains(err.Error(), "isn't RGB") {
+	if _, _, err := runRecipe(Recipe{OnlyRGB: true}, read(t, "good/gray8.png"), 0); err == nil || !strings.Contains(err.Error(), "not in RGB mode") {
 		t.Errorf("OnlyRGB and a gray file: %v", err)
 	}
 	if _, err := (Recipe{}).Run(file, 0, func(augment.Shape) []byte { return nil }); err == nil || !strings.Contains(err.Error(), "alloc returned 0 bytes") {
@@ -150,7 +150,7 @@ func TestRecipeOnlyJPEG(t *testing.T) {
 	}
 	for _, name := range strings.Fields("cmyk.jpeg gray8.png rgb8.png lossy.webp palette.gif rgb.bmp rgb.ppm rgb.tiff") {
 		pix, _, err := runRecipe(Recipe{OnlyJPEG: true}, read(t, "good/"+name), 0)
-		if pix != nil || err == nil || !strings.Contains(err.Error(), "no gray or RGB JPEG file") {
+		if pix != nil || err == nil || !strings.Contains(err.Error(), "not a grayscale or RGB JPEG file") {
 			t.Errorf("%s: %d bytes, and the error %v", name, len(pix), err)
 		}
 	}

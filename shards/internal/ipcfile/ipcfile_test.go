@@ -438,18 +438,18 @@ func TestRefused(t *testing.T) {
 		unsupported bool
 		want        string
 	}{
-		{"big-endian", func(f *forged) { f.big = true }, true, "unsupported: the byte order"},
-		{"compressed", func(f *forged) { f.compressed = true }, true, "record batch 0: unsupported: its buffers are compressed"},
-		{"nulls", func(f *forged) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": it has 1 null`},
-		{"negative nulls", func(f *forged) { f.nodes[0][1] = -1 }, false, `column "x": malformed: 2 values and -1 nulls`},
-		{"24 bits", func(f *forged) { f.fields[0] = intOf("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns are numbers`},
+		{"big-endian", func(f *forged) { f.big = true }, true, "unsupported: the file's byte order"},
+		{"compressed", func(f *forged) { f.compressed = true }, true, "record batch 0: unsupported: the record batch is compressed"},
+		{"nulls", func(f *forged) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": found 1 null`},
+		{"negative nulls", func(f *forged) { f.nodes[0][1] = -1 }, false, `column "x": malformed record batch: found 2 values and -1 nulls`},
+		{"24 bits", func(f *forged) { f.fields[0] = intOf("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns must contain numbers`},
 		{"float of no precision", func(f *forged) {
 			f.fields[0] = fieldOf{name: "x", kind: floating, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
 		}, true, `column "x": type number 3 is unsupported`},
 		{"lists of strings", func(f *forged) { f.fields[0] = listsOf(2, listsOf(3, fieldOf{name: "x", kind: 5})) }, true, `column "x": type fixed_size_list[2 3] of utf8 is unsupported`},
-		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": its type is unsupported: lists without values`},
-		{"lists of a negative length", func(f *forged) { f.fields[0] = listsOf(-1, intOf("x", 8, true)) }, false, `column "x": malformed: lists of -1 values`},
-		{"lists without a type", func(f *forged) { f.fields[0].kind = fixedSizeList }, false, `column "x": malformed: lists of 0 types`},
+		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": fixed-size lists of length 0 are unsupported`},
+		{"lists of a negative length", func(f *forged) { f.fields[0] = listsOf(-1, intOf("x", 8, true)) }, false, `column "x": malformed schema: invalid fixed list size -1`},
+		{"lists without a type", func(f *forged) { f.fields[0].kind = fixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
 		{"too large a row", func(f *forged) {
 			x := intOf("x", 64, true)
 			for range 4 {
@@ -457,70 +457,70 @@ func TestRefused(t *testing.T) {
 			}
 			f.fields[0] = x
 		}, false, "no memory holds a row"},
-		{"a newer type", func(f *forged) { f.fields[0] = fieldOf{name: "x", kind: 99} }, true, `column "x": type number 99 is unsupported`},
-		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": it follows column "new": type number 99 is unsupported`},
-		{"no type", func(f *forged) { f.fields[0].kind = 0 }, true, `column "x": type number 0 is unsupported`},
-		{"two of a name", func(f *forged) { f.fields = append(f.fields, f.fields[0]) }, true, `column "x": unsupported: two columns have that name`},
-		{"no such column", func(f *forged) { f.fields[0].name = "y" }, false, `it has no column "x", but ["y"]`},
+		{"a newer type", func(f *forged) { f.fields[0] = fieldOf{name: "x", kind: 99} }, true, `column "x": unsupported: unknown Arrow type number 99`},
+		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": cannot locate columns that follow column "new": unsupported: unknown Arrow type number 99`},
+		{"no type", func(f *forged) { f.fields[0].kind = 0 }, true, `column "x": unsupported: unknown Arrow type number 0`},
+		{"two of a name", func(f *forged) { f.fields = append(f.fields, f.fields[0]) }, true, `column "x": unsupported: duplicate column name`},
+		{"no such column", func(f *forged) { f.fields[0].name = "y" }, false, `the file has no column "x"; available columns: ["y"]`},
 		{"types too deep", func(f *forged) {
 			x := intOf("x", 64, true)
 			for range 70 {
 				x = listsOf(1, x)
 			}
 			f.fields[0] = x
-		}, false, "malformed schema: column \"x\": its type is nested too deeply"},
-		{"fewer values", func(f *forged) { f.nodes[0][0] = 1 }, false, `malformed: 1 values and 0 nulls, expected 2`},
-		{"more rows than bytes", func(f *forged) { f.rows, f.nodes[0][0] = 3, 3 }, false, "malformed: 16 bytes for 3 values of 8 bytes"},
-		{"the largest number of rows", func(f *forged) { f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64 }, false, "malformed: 16 bytes for 9223372036854775807 values"},
+		}, false, "malformed schema: column \"x\": the type is nested too deeply"},
+		{"fewer values", func(f *forged) { f.nodes[0][0] = 1 }, false, `malformed record batch: found 1 values and 0 nulls, expected 2`},
+		{"more rows than bytes", func(f *forged) { f.rows, f.nodes[0][0] = 3, 3 }, false, "malformed record batch: a buffer of 16 bytes is too small for 3 values of 8 bytes"},
+		{"the largest number of rows", func(f *forged) { f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64 }, false, "malformed record batch: a buffer of 16 bytes is too small for 9223372036854775807 values"},
 		{"more values than an int64 counts", func(f *forged) {
 			f.fields[0] = listsOf(4, intOf("x", 64, true))
 			f.rows, f.nodes = 1<<62, [][2]int64{{1 << 62, 0}, {0, 0}}
 			f.buffers = append([][2]int64{{0, 0}}, f.buffers...)
-		}, false, "malformed: 4611686018427387904 lists of 4 values"},
-		{"a negative number of rows", func(f *forged) { f.rows = -1 }, false, "malformed: -1 rows"},
-		{"values before the body", func(f *forged) { f.buffers[1][0] = -8 }, false, "malformed: 16 bytes of values at byte -8"},
-		{"values after the body", func(f *forged) { f.buffers[1][0] = 24 }, false, "malformed: 16 bytes of values at byte 24 of 32"},
-		{"values of a negative length", func(f *forged) { f.buffers[1][1] = -1 }, false, "bytes of values at byte 8 of 32"},
-		{"values of the largest length", func(f *forged) { f.buffers[1] = [2]int64{8, math.MaxInt64} }, false, "bytes of values at byte 8 of 32"},
-		{"no node", func(f *forged) { f.nodes = nil }, false, "malformed: 0 nodes and 2 buffers, expected 1 and 2"},
-		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "malformed: 1 nodes and 3 buffers, expected 1 and 2"},
-		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "the record batch has no node for it"},
-		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "the record batch has no buffer for it"},
-		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]} }, false, "buffer counts for 0 views, expected 1"},
+		}, false, "malformed record batch: the total size of 4611686018427387904 lists of 4 values"},
+		{"a negative number of rows", func(f *forged) { f.rows = -1 }, false, "malformed record batch: invalid row count -1"},
+		{"values before the body", func(f *forged) { f.buffers[1][0] = -8 }, false, "malformed record batch: the 16-byte values buffer at offset -8"},
+		{"values after the body", func(f *forged) { f.buffers[1][0] = 24 }, false, "malformed record batch: the 16-byte values buffer at offset 24 is out of range for a body of 32"},
+		{"values of a negative length", func(f *forged) { f.buffers[1][1] = -1 }, false, "values buffer at offset 8 is out of range for a body of 32"},
+		{"values of the largest length", func(f *forged) { f.buffers[1] = [2]int64{8, math.MaxInt64} }, false, "values buffer at offset 8 is out of range for a body of 32"},
+		{"no node", func(f *forged) { f.nodes = nil }, false, "malformed record batch: found 0 nodes and 2 buffers, expected 1 and 2"},
+		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "malformed record batch: found 1 nodes and 3 buffers, expected 1 and 2"},
+		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "missing field node for the column"},
+		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "missing buffer for the column"},
+		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]} }, false, "buffer counts for 0 view arrays, expected 1"},
 		{"a view of many buffers", func(f *forged) {
 			f.fields, f.variadic = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]}, []int64{-1}
-		}, false, "a view of 18446744073709551615 buffers"},
-		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": it has 1 null`},
-		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": it has 1 null`},
-		{"fewer lists", func(f *forged) { *f = ragged(); f.nodes[0][0] = 2 }, false, "malformed: 2 values and 0 nulls, expected 3"},
-		{"a negative number of items", func(f *forged) { *f = ragged(); f.nodes[1][0] = -1 }, false, "malformed: -1 values"},
-		{"too few offsets", func(f *forged) { *f = ragged(); f.buffers[1][1] = 15 }, false, "malformed: 15 bytes for 4 offsets of 4 bytes"},
+		}, false, "invalid buffer count 18446744073709551615"},
+		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": found 1 null`},
+		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": found 1 null`},
+		{"fewer lists", func(f *forged) { *f = ragged(); f.nodes[0][0] = 2 }, false, "malformed record batch: found 2 values and 0 nulls, expected 3"},
+		{"a negative number of items", func(f *forged) { *f = ragged(); f.nodes[1][0] = -1 }, false, "malformed record batch: found -1 values"},
+		{"too few offsets", func(f *forged) { *f = ragged(); f.buffers[1][1] = 15 }, false, "malformed record batch: a buffer of 15 bytes is too small for 4 offsets of 4 bytes"},
 		{"the largest number of lists", func(f *forged) {
 			*f = ragged()
 			f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64
-		}, false, "malformed: 16 bytes for 9223372036854775808 offsets"},
-		{"offsets after the body", func(f *forged) { *f = ragged(); f.buffers[1][0] = 17 }, false, "malformed: 16 bytes of offsets at byte 17 of 32"},
-		{"more items than bytes", func(f *forged) { *f = ragged(); f.nodes[1][0] = 5 }, false, "malformed: 16 bytes for 5 values of 4 bytes"},
+		}, false, "malformed record batch: a buffer of 16 bytes is too small for 9223372036854775808 offsets"},
+		{"offsets after the body", func(f *forged) { *f = ragged(); f.buffers[1][0] = 17 }, false, "malformed record batch: the 16-byte offsets buffer at offset 17 is out of range for a body of 32"},
+		{"more items than bytes", func(f *forged) { *f = ragged(); f.nodes[1][0] = 5 }, false, "malformed record batch: a buffer of 16 bytes is too small for 5 values of 4 bytes"},
 		{"lists of two types", func(f *forged) {
 			*f = ragged()
 			f.fields[0].children = append(f.fields[0].children, intOf("item", 32, true))
-		}, false, "malformed: lists of 2 types"},
+		}, false, "malformed schema: list type has 2 child fields"},
 		{"lists of lists of different lengths", func(f *forged) {
 			*f = ragged()
 			f.fields[0].children[0] = fieldOf{name: "item", kind: list, children: []fieldOf{intOf("item", 32, true)}}
 			f.rows, f.nodes = 1, [][2]int64{{1, 0}, {2, 0}, {3, 0}}
 			f.buffers = [][2]int64{{0, 0}, {0, 8}, {0, 0}, {8, 12}, {0, 0}, {20, 12}}
 			f.body = int32s(0, 2, 0, 1, 3, 7, 8, 9)
-		}, true, `column "x": unsupported: lists in lists must have the same length`},
+		}, true, `column "x": unsupported: nested lists must have the same length`},
 		{"lists of pairs of text", func(f *forged) {
 			*f = ragged()
 			f.fields[0].children[0] = listsOf(2, fieldOf{name: "item", kind: utf8})
 		}, true, `type list of fixed_size_list[2] of utf8 is unsupported`},
-		{"another body", func(f *forged) { f.bodyLength = 40 }, false, "malformed: a body of 40 bytes, but 32 in the footer"},
-		{"a dictionary instead of a record batch", func(f *forged) { f.kind = 4 }, false, "malformed: a message of kind 4, expected a record batch"},
+		{"another body", func(f *forged) { f.bodyLength = 40 }, false, "malformed record batch: the body has 40 bytes, but the footer declares 32"},
+		{"a dictionary instead of a record batch", func(f *forged) { f.kind = 4 }, false, "malformed Arrow file: expected a record batch, but got message type 4"},
 		{"a batch before the file", func(f *forged) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return -8, m, b }
-		}, false, "malformed footer: record batch 0 at byte -8"},
+		}, false, "malformed footer: record batch 0 (offset -8"},
 		{"a batch after the end of the file", func(f *forged) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return math.MaxInt64, m, b }
 		}, false, "malformed footer: record batch 0"},
@@ -570,14 +570,14 @@ func TestNoFile(t *testing.T) {
 		want    string
 	}{
 		"is empty":      {nil, "the file is empty"},
-		"is short text": {[]byte("text"), "not an Arrow IPC file: it begins neither with ARROW1"},
-		"is text":       {[]byte("an Arrow file of another kind, which is rather long"), "not an Arrow IPC file: it begins neither with ARROW1"},
-		"has 3 bytes":   {whole[:3], "truncated: it has 3 bytes"},
-		"has 8 bytes":   {whole[:8], "truncated: it has 8 bytes"},
-		"is magic":      {[]byte("ARROW1ARROW1"), "truncated: it has 12 bytes"},
-		"is cut":        {whole[:len(whole)-8], "truncated: "},
-		"has no end":    {append(append([]byte{}, whole...), 0), "truncated: "},
-		"has no footer": {seal([]byte("ARROW1\x00\x00"), nil), "malformed: a footer of 0 bytes"},
+		"is short text": {[]byte("text"), "not an Arrow IPC file: expected ARROW1"},
+		"is text":       {[]byte("an Arrow file of another kind, which is rather long"), "not an Arrow IPC file: expected ARROW1"},
+		"has 3 bytes":   {whole[:3], "truncated Arrow file: no footer at the end of the file (3 bytes)"},
+		"has 8 bytes":   {whole[:8], "truncated Arrow file: no footer at the end of the file (8 bytes)"},
+		"is magic":      {[]byte("ARROW1ARROW1"), "truncated Arrow file: no footer at the end of the file (12 bytes)"},
+		"is cut":        {whole[:len(whole)-8], "truncated Arrow "},
+		"has no end":    {append(append([]byte{}, whole...), 0), "truncated Arrow "},
+		"has no footer": {seal([]byte("ARROW1\x00\x00"), nil), "malformed footer: length 0 is out of range"},
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, c.content, 0o666); err != nil {
@@ -607,7 +607,7 @@ func TestCycle(t *testing.T) {
 		slot := list.Vector(flatbuffers.UOffsetT(list.Offset(children)))
 		binary.LittleEndian.PutUint32(footer[slot:], uint32(list.Pos)-uint32(slot))
 	}
-	if _, err := Open(t.Context(), write(t, f.bytes()), nil); err == nil || !strings.Contains(err.Error(), "its type is nested too deeply") && !strings.Contains(err.Error(), "lists in lists") {
+	if _, err := Open(t.Context(), write(t, f.bytes()), nil); err == nil || !strings.Contains(err.Error(), "type is nested too deeply") && !strings.Contains(err.Error(), "nested lists") {
 		t.Errorf("%v", err)
 	}
 }
@@ -777,7 +777,7 @@ func TestShrinks(t *testing.T) {
 	if err := f.Touch(); err != nil || !f.Intact() {
 		t.Error(err)
 	}
-	want := "shards: " + name + ": truncated while it was read, or its storage has failed"
+	want := "shards: " + name + ": the file was truncated while it was being read, or the storage failed"
 	for _, size := range []int64{int64(len(f.Data)) - 1, 1 << 19, 4096, 0} {
 		if err := os.Truncate(name, size); err != nil {
 			t.Fatal(err)
@@ -786,7 +786,7 @@ func TestShrinks(t *testing.T) {
 			t.Errorf("cut to %d bytes: %v", size, err)
 		}
 	}
-	if _, _, err := f.Values(0, columns); err == nil || !strings.HasSuffix(err.Error(), "record batch 0: truncated while it was read, or its storage has failed") {
+	if _, _, err := f.Values(0, columns); err == nil || !strings.HasSuffix(err.Error(), "record batch 0: the file was truncated while it was being read, or the storage failed") {
 		t.Error(err)
 	}
 }
@@ -797,7 +797,7 @@ func TestGuard(t *testing.T) {
 	if err := Guard(func() error { return cause }); err != cause {
 		t.Error(err)
 	}
-	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed: boom" {
+	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed data: boom" {
 		t.Error(err)
 	}
 }

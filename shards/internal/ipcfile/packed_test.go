@@ -89,15 +89,15 @@ func TestPackedDamaged(t *testing.T) {
 	content := packedFile(t)
 	for _, c := range []struct{ old, new, want string }{
 		{`"offset":8`, `"offset":9`, ""}, // it is padding
-		{`"offset":8`, `"offset":-`, `column "a": malformed: its metadata: invalid character`},
-		{`"offset":0`, `"offset":2`, `column "b": malformed: it has 8 bytes at byte 2 of packed rows of 16`},
-		{`"shape":[2]`, `"shape":[5]`, `column "b": malformed: it is packed, and has the shapes [5] and [2]`},
-		{`"shape":[2]`, `"shape":[0]`, `column "b": malformed: it is packed, and has the shapes [0] and [2]`},
-		{`"shape":[2]`, `"shape":-1 `, `column "b": malformed: its metadata: json: cannot unmarshal`},
-		{`"uint8"`, `"uint9"`, `column "a": malformed: its metadata: batch: "uint9" is not a type`},
-		{`"type":"uint8"`, `"Kind":"uint8"`, `column "a": malformed: it has 0 bytes at byte 8`},
-		{`"kind":"bool"`, `"kind":"text"`, `column "a": malformed: it is packed, and of kind "text"`},
-		{"rows\x00", "rosw\x00", `column "a": malformed: it is packed, and the file has no packed rows`},
+		{`"offset":8`, `"offset":-`, `column "a": malformed packed column: invalid metadata: invalid character`},
+		{`"offset":0`, `"offset":2`, `column "b": malformed packed column: invalid size 8 or offset 2 for a row of 16 bytes`},
+		{`"shape":[2]`, `"shape":[5]`, `column "b": malformed packed column: shape [5] in the metadata does not match shape [2]`},
+		{`"shape":[2]`, `"shape":[0]`, `column "b": malformed packed column: shape [0] in the metadata does not match shape [2]`},
+		{`"shape":[2]`, `"shape":-1 `, `column "b": malformed packed column: invalid metadata: json: cannot unmarshal`},
+		{`"uint8"`, `"uint9"`, `column "a": malformed packed column: invalid metadata: batch: "uint9" is not a type`},
+		{`"type":"uint8"`, `"Kind":"uint8"`, `column "a": malformed packed column: invalid size 0 or offset 8`},
+		{`"kind":"bool"`, `"kind":"text"`, `column "a": malformed packed column: expected numbers or booleans, but got "text"`},
+		{"rows\x00", "rosw\x00", `column "a": malformed schema: the column is marked as packed, but the file contains no packed data`},
 	} {
 		if !bytes.Contains(content, []byte(c.old)) {
 			t.Fatalf("the file has no %s", c.old)

@@ -93,7 +93,7 @@ func TestTruncatedStream(t *testing.T) {
 			t.Errorf("the first %d of %d bytes were read without an error", n, len(content))
 		}
 	}
-	if err := tryAll(append(bytes.Clone(content), content...), "x"); err == nil || !strings.Contains(err.Error(), "follow the end of the stream") {
+	if err := tryAll(append(bytes.Clone(content), content...), "x"); err == nil || !strings.Contains(err.Error(), "unexpected bytes after the end marker") {
 		t.Errorf("two streams in a file: %v", err)
 	}
 	for bit := range 8 * len(content) { // no panic, no endless loop

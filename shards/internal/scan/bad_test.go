@@ -152,7 +152,7 @@ func TestStoreFailuresAreNotSkipped(t *testing.T) {
 		must(t, os.Truncate(filepath.Join(dir, "b"+ending), 1))
 		_, err = scanAll(t, local, 9)
 		checkError(t, err, "b"+ending, "changed")
-		if h.skipped != nil || h.has("left out") || localHeard.warnings != nil {
+		if h.skipped != nil || h.has("is skipped") || localHeard.warnings != nil {
 			t.Errorf("%s: skipped %q; warned %q and %q", ending, h.skipped, h.warnings, localHeard.warnings)
 		}
 	}

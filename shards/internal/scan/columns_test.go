@@ -34,11 +34,11 @@ func TestLaterColumns(t *testing.T) {
 		want                 string // the values of x, or "" for an error
 		said                 string // a part of the error or of a warning
 	}{
-		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "1 2", "is left out"},
-		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "1 2", "is left out"},
+		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "1 2", "is ignored"},
+		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "1 2", "is ignored"},
 		"new column, not read":   {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, onlyX, "1 2", ""},
 		"new column of nulls":    {"jsonl", `{"x": 1}`, `{"x": 2, "y": null}`, whole, "1 2", ""},
-		"rare key":               {"jsonl", `{"x": 1}`, `{"x": 2}` + "\n" + `{"x": 3, "y": 3}`, whole, "1 2 3", `"y" is left out`},
+		"rare key":               {"jsonl", `{"x": 1}`, `{"x": 2}` + "\n" + `{"x": 3, "y": 3}`, whole, "1 2 3", `"y" is ignored`},
 		"declared key":           {"jsonl", `{"y": 1}`, `{"x": 2, "y": 3}`, typed("int64"), "null 2", ""},
 		"declared object":        {"jsonl", `{"y": 1}`, `{"x": {"a":2}, "y": 3}`, typed("json"), `null {"a":2}`, ""},
 		"declared list":          {"jsonl", `{"y": 1}`, `{"x": [1,2], "y": 3}`, typed("json"), "null [1,2]", ""},
@@ -62,12 +62,12 @@ func TestLaterColumns(t *testing.T) {
 		"whole mixture":          {"jsonl", `{"x": null}`, `{"x": 1}` + "\n" + `{"x": "a"}` + "\n" + `{"x": {"b": [true]}}`, whole, `null 1 a {"b":[true]}`, ""},
 		"whole files differ":     {"jsonl", `{"x": [1, 2]}`, `{"x": "a"}`, whole, "[1,2] a", ""},
 		"mixture in the head":    {"jsonl", `{"x": 1}` + "\n" + `{"x": "a"}`, `{"x": 2}`, options{}, `1 "a" 2`, ""},
-		"a word among numbers":   {"jsonl", lines(1, 3, `{"x": #}`) + `{"x": "n/a"}`, `{"x": 3}`, options{}, `1 2 "n/a" 3`, "makes it JSON"},
+		"a word among numbers":   {"jsonl", lines(1, 3, `{"x": #}`) + `{"x": "n/a"}`, `{"x": 3}`, options{}, `1 2 "n/a" 3`, "to be read as JSON"},
 		"whole metadata":         {"jsonl", `{"x": {"a": 1}}`, `{"x": {"b": "c"}}` + "\n" + `{"x": {}}`, whole, `{"a":1} {"b":"c"} {}`, ""},
 		"lists":                  {"jsonl", `{"x": []}`, `{"x": [1, 2]}`, options{}, " 1,2", ""},
 		"keys as data, not read": {"jsonl", `{"x": 1}`, `{"x": 2, ` + manyKeys[1:], onlyX, "1 2", ""},
 
-		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "1 2", "is left out"},
+		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "1 2", "is ignored"},
 		"csv: other types":     {"csv", "x,y\n1,1\n", "y,z,x\nb,c,2\n", onlyX, "1 2", ""},
 		"csv: text stays":      {"csv", "x,y\na,1\n", "x,y\n007,2\n", whole, "a 007", ""},
 		"csv: whole word":      {"csv", "x,y\n1,1\n", "x,y\n02,2\nabc,3\n", whole, "1 02 abc", "as text"},

@@ -201,7 +201,7 @@ func TestRefusals(t *testing.T) {
 		want  []string
 	}{
 		"empty":            {[]string{"a.jsonl", "", "b.jsonl.gz", ""}, shards.Options{}, []string{"no rows"}},
-		"no values":        {[]string{"a.jsonl", "{}\n{}\n"}, shards.Options{}, []string{"a.jsonl", "no row has a value"}},
+		"no values":        {[]string{"a.jsonl", "{}\n{}\n"}, shards.Options{}, []string{"a.jsonl", "all rows are empty"}},
 		"unknown column":   {words, shards.Options{Columns: []string{"wrod"}}, []string{"a.csv", `"wrod"`, `"word"`}},
 		"categories":       {words, shards.Options{Types: map[string]string{"word": "category"}}, []string{`"word"`, "Options.Categories"}},
 		"a new category":   {words, shards.Options{Categories: map[string][]string{"word": {"x"}}}, []string{"a.csv", `"y"`, "Options.Categories"}},

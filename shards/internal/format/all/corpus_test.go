@@ -29,9 +29,9 @@ func TestCorpus(t *testing.T) {
 	}
 	// refused has a part of a file's name, and a part of its error.
 	refused := map[string]string{
-		"corrupt-checksum":       "wrong checksum",
-		"duplicate_fieldnames":   "two columns have the name",
-		"endian/generated_union": "two columns have the name",
+		"corrupt-checksum":       "checksum mismatch",
+		"duplicate_fieldnames":   "duplicate column name",
+		"endian/generated_union": "duplicate column name",
 		"generated_decimal32":    "decimal", // newer than Arrow v15
 		"generated_decimal64":    "decimal",
 	}

@@ -45,11 +45,11 @@ func TestFind(t *testing.T) {
 		{map[string]string{"cache-1f.arrow": "ARROW1", "data.arrow": "ARROW1"}, "arrow data.arrow"},
 
 		// Rows would be left out.
-		{map[string]string{"a.jsonl": `{"a":1}`, "b.csv": "a\n1\n"}, "b.csv (csv) and DIR/a.jsonl (jsonl) can't be read together: name the files to read, as in 'DIR/*.jsonl'"},
-		{map[string]string{"a.json": `[{"a":1}]`, "b.csv": "a\n1\n"}, "b.csv (csv) and DIR/a.json (jsonl) can't be read together"},
-		{map[string]string{"a.parquet": "PAR1", "b.csv": "a\n1\n"}, "a.parquet (parquet) and DIR/b.csv (csv) can't be read together"},
-		{map[string]string{"a.png": "\x89PNG\r\n", "b.npy": "\x93NUMPY"}, "b.npy (npy) and DIR/a.png (images) can't be read together"},
-		{map[string]string{"a.png": "\x89PNG\r\n", "b.csv": "a\n1\n"}, "call it metadata.csv"},
+		{map[string]string{"a.jsonl": `{"a":1}`, "b.csv": "a\n1\n"}, "different formats together: DIR/b.csv (csv) and DIR/a.jsonl (jsonl); select the files with a pattern such as 'DIR/*.jsonl'"},
+		{map[string]string{"a.json": `[{"a":1}]`, "b.csv": "a\n1\n"}, "different formats together: DIR/b.csv (csv) and DIR/a.json (jsonl)"},
+		{map[string]string{"a.parquet": "PAR1", "b.csv": "a\n1\n"}, "different formats together: DIR/a.parquet (parquet) and DIR/b.csv (csv)"},
+		{map[string]string{"a.png": "\x89PNG\r\n", "b.npy": "\x93NUMPY"}, "different formats together: DIR/b.npy (npy) and DIR/a.png (images)"},
+		{map[string]string{"a.png": "\x89PNG\r\n", "b.csv": "a\n1\n"}, "rename it to metadata.csv"},
 	} {
 		dir := t.TempDir()
 		for name, text := range c.files {

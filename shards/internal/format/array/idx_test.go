@@ -46,12 +46,12 @@ func TestBadIDX(t *testing.T) {
 		{"no such type", idxFile(10, 0, 1), "is not an IDX file: it starts with the bytes 00000a01"},
 		{"no dimension", idxFile(8, 0), "is not an IDX file"},
 		{"header cut", good[:9], "is not an IDX file"},
-		{"empty rows", idxFile(8, 0, 3, 0), "a row has the shape [0]"},
+		{"empty rows", idxFile(8, 0, 3, 0), "invalid row shape [0]"},
 		{"huge rows", idxFile(8, 0, 1, huge), "1 GiB"},
 		{"overflow", idxFile(8, 0, huge, 1<<20, 1<<20, 1<<20, 1<<4), "1048576"},
 		{"huge count", idxFile(8, 6, huge, 6), "row 1: the file is truncated"},
 		{"row cut", good[:len(good)-1], "row 2: the file is truncated"},
-		{"a byte too many", append(slices.Clone(good), 0), "there is more data after the last of 3 rows"},
+		{"a byte too many", append(slices.Clone(good), 0), "unexpected data after the end of the array (3 rows)"},
 		{"gzip header", []byte{0x1f, 0x8b, 9}, "the file is truncated"},
 		{"gzip cut", zipped(good)[:20], "is not an IDX file"},
 		{"gzip checksum cut", zipped(good)[:len(zipped(good))-4], "the file is truncated"},
@@ -77,7 +77,7 @@ func TestBadLabels(t *testing.T) {
 		{idxFile(8, 42, 7, 2, 3), idxFile(8, 7, 7), ""},
 		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 6), "images has 7 rows, and "},
 		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 7), "labels: row 6: the file is truncated"},
-		{idxFile(8, 7, 7), idxFile(8, 42, 7, 2, 3), "must have images"},
+		{idxFile(8, 7, 7), idxFile(8, 42, 7, 2, 3), "expected images in"},
 		{idxFile(8, 42, 7, 2, 3), nil, "needs the file labels beside it"},
 	} {
 		dir := t.TempDir()

@@ -40,8 +40,8 @@ func TestNumberedFiles(t *testing.T) {
 	one, two := parttest.NPY("'|u1'", "(1,)", "\x01"), parttest.NPY("'|u1'", "(2,)", "\x02\x03")
 	formattest.Check(t, map[string]formattest.Case{
 		"alike":          {Files: []string{"x_0.npy", one, "x_1.npy", two, "y_0.npy", one, "y_1.npy", two}, Want: "x=1|2|3 y=1|2|3"},
-		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, Said: "neither the same number nor a column"},
-		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, Said: "neither the same number nor a column"},
+		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, Said: "different numbers in their names and no column"},
+		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, Said: "different numbers in their names and no column"},
 	})
 }
 
@@ -64,18 +64,18 @@ func TestTokenFiles(t *testing.T) {
 		"like zstd":               {Files: train(46376, 64815), Options: pairs, Want: "tokens=46376 64815"},
 		"like zlib":               {Files: train(40056, 3), Options: pairs, Want: "tokens=40056 3"},
 		"gzip without its ending": {Files: []string{"a.bin", parttest.Compress(gzip.NewWriter, parttest.LittleEndian[uint16](1, 2))}, Options: pairs, Want: "tokens=1 2"},
-		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", Said: "1 of 3 tokens are left out"},
+		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", Said: "dropping 1 of 3 tokens"},
 		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, Want: "tokens=1 2", Said: "middle of a token"},
 		"datatrove":               {Files: []string{"0.ds", parttest.LittleEndian[uint16](1, 2), "0.ds.index", parttest.LittleEndian[uint64](2)}, Options: pairs, Want: "tokens=1 2"},
 		"npy without a header":    {Files: []string{"0.npy", parttest.LittleEndian[uint16](1, 2)}, Options: pairs, Want: "tokens=1 2"},
 		"flat npy":                {Files: []string{"a.npy", parttest.NPY("'>u2'", "(3,)", "\x00\x01\x00\x09\xff\xff")}, Options: documents, Want: "tokens=1 9|65535"},
-		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", Said: "no effect"},
-		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "Options.Tokens: no effect"},
+		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", Said: "ignoring Options."},
+		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "ignoring Options.Tokens"},
 		"another type":            {Files: llmc, Options: format.Options{Tokens: 5, TokenType: batch.Uint32}, Want: "tokens=1 9 2 9 3", Said: "Options.TokenType has no effect"},
 		"llm.c":                   {Files: llmc, Options: documents, Want: "tokens=1|9 2|9 3", Said: "Options.Marker"},
 		"marker first":            {Files: train(9, 7, 9, 8), Options: documents, Want: "tokens=9 7|9 8", Said: "Options.Marker"},
 		"marker last":             {Files: llmc, Options: format.Options{Documents: true, EndOfText: 9, Marker: "last"}, Want: "tokens=1 9|2 9|3"},
-		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, Said: "can't be 65545"},
+		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, Said: "cannot represent end-of-text token 65545"},
 	})
 }
 

@@ -52,11 +52,11 @@ func TestCSV(t *testing.T) {
 		{"a\n1\n\n\nNA\n", "a int64"},
 		{"a\ntrue\n1\n", "a string"},
 		{"a\n18446744073709551615\n", "a uint64"},
-		{"a,b\n1,2\n\n3\n", "row 1: line 4: it has 1 fields, and the first line has 2"},
-		{"a;b\n1;2\n3;4;5\n", "row 1: line 3: it has 3 fields, and the first line has 2"},
-		{"a,b\n1,2\n1,\"x\n", "row 1: line 3: a quote isn't closed"},
-		{"a,b\n1,2\n1,\"x\n3,4", "row 1: line 3: a quote isn't closed, and all lines behind it belong to it"},
-		{"\xe4\nx\n", "row 0: line 1: the text isn't UTF-8: convert the file"},
+		{"a,b\n1,2\n\n3\n", "row 1: line 4: the row has 1 fields, but the first line has 2"},
+		{"a;b\n1;2\n3;4;5\n", "row 1: line 3: the row has 3 fields, but the first line has 2"},
+		{"a,b\n1,2\n1,\"x\n", "row 1: line 3: unterminated quoted field"},
+		{"a,b\n1,2\n1,\"x\n3,4", "row 1: line 3: unterminated quoted field extends to the end of the file"},
+		{"\xe4\nx\n", "row 0: line 1: the text is not valid UTF-8; convert the file"},
 	} {
 		columns, err := parttest.ReadText(t, Format, "a.csv", c.text)
 		var got []string

@@ -22,16 +22,16 @@ import (
 var csvCases = []struct{ text, settings, want, said string }{
 	// Numbers.
 	{"id;mass\r\n1;12,5\r\n2;-0,25\r\n", "", `id[1 2] mass[12.5 -0.25]`, ""},
-	{"a;b\n1,200;1\n", "", `a[1.2] b[1]`, `line 2: column "a": "1,200" is read as a fraction`},
+	{"a;b\n1,200;1\n", "", `a[1.2] b[1]`, `line 2: column "a": value "1,200" is read as a decimal fraction`},
 	{"a;b\n1,200;0,5\n", "", `a[1.2] b[0.5]`, ""},
 	{"a;b\n1.200;0,5\n", "", `a[1.2] b[0.5]`, `thousands="."`},
 	{"a;b\n1.200;1.000,5\n", "thousands=.", `a[1200] b[1000.5]`, ""},
-	{"a;b\n1.5;1\n2,5;1\n", "", `a["1.5" "2,5"] b[1 1]`, "points and commas"},
+	{"a;b\n1.5;1\n2,5;1\n", "", `a["1.5" "2,5"] b[1 1]`, "periods and commas"},
 	{"a\tb\n8,20\t1\n", "", `a["8,20"] b[1]`, `decimal=","`},
 	{"a\tb\n8,20\t1\n", "decimal=,", `a[8.2] b[1]`, ""},
-	{"a\n5\n\"1,234\"\n", "", `a["5" "1,234"]`, `line 3: column "a": "1,234" makes it text: if it has a thousands separator`},
+	{"a\n5\n\"1,234\"\n", "", `a["5" "1,234"]`, `line 3: column "a": value "1,234" causes the column to be read as text; if the value contains a thousands separator`},
 	{"a,b\n\"1,234\",\"1,2\"\n1,x\n", "thousands=,", `a[1234 1] b["1,2" "x"]`, ""},
-	{"a\n(5)\n", "", `a["(5)"]`, "a leading minus"},
+	{"a\n(5)\n", "", `a["(5)"]`, "leading minus sign"},
 	{"a\n-9223372036854775808\nNA\n9223372036854775807", "", `a[-9223372036854775808 null 9223372036854775807]`, ""},
 	{"a\n0\nNA\n18446744073709551615", "", `a[0 null 18446744073709551615]`, ""},
 	{"a\n18446744073709551616", "", `a["18446744073709551616"]`, "exactly"},
@@ -47,7 +47,7 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a,b\n1,-\n?,x", "na_values=['?','-']", `a[1 null] b[null "x"]`, ""},
 
 	// What is above and below the table.
-	{"Harvest 2025,,\n,,\nid,mass,kind\n1,2.5,oat\n,,\n", "", `id[1] mass[2.5] kind["oat"]`, "the table starts in line 3"},
+	{"Harvest 2025,,\n,,\nid,mass,kind\n1,2.5,oat\n,,\n", "", `id[1] mass[2.5] kind["oat"]`, "reading the table from line 3"},
 	{"Harvest,\n,\na,b\n", "header=0 skip_blank_lines=false", `Harvest[null "a"] f1[null "b"]`, ""},
 	{"Oats, by field\n\na;b\n1;2,5\n", "", `a[1] b[2.5]`, "skiprows=2"},
 	{"# made: today, at noon\n# by: hand\na,b\n1,2\n", "", `a[1] b[2]`, "skiprows=2"},
@@ -83,15 +83,15 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"n\tt\n1\t\"Oh\"\n2\t\"Hi\" he said\n3\t\"", "", `n[1 2 3] t["\"Oh\"" "\"Hi\" he said" "\""]`, "quoting=none"},
 	{"n\tt\n1\t\"a\nb\tc\"\n", "", `n[1] t["a\nb\tc"]`, ""},
 	{"n,t\n1,\"Hi\" he said\n", "", `n[1] t["\"Hi\" he said"]`, ""},
-	{"n,t\n1,\"a\n2,\"b\n", "", `n[1] t["\"a\n2,\"b"]`, "a quote joins"},
+	{"n,t\n1,\"a\n2,\"b\n", "", `n[1] t["\"a\n2,\"b"]`, "a quoted field continues"},
 	{"t,n\n" + `"a \"b\", c",1`, "", `t["a \"b\", c"] n[1]`, ""},
 	{"t,n\n" + `"C:\",1`, "", `t["C:\\"] n[1]`, ""},
 	{"\xe4\n1\n", "", "", "encoding=cp1252"},
 	{"\xe4\n\xf6\n", "encoding=latin-1", `ä["ö"]`, ""},
-	{"a\n\xff\n", "encoding=shift_jis", "", "line 2: the text isn't shift_jis"},
+	{"a\n\xff\n", "encoding=shift_jis", "", "line 2: the text is not valid shift_jis"},
 	{"a\x00\n\x001\x00", "", "", "utf-16le"},
 	{"a\x00\n\x001\x00", "encoding=utf-16-le", "a[1]", ""},
-	{"a\n1", "skip=1", "", "use sep, header"},
+	{"a\n1", "skip=1", "", "valid settings are sep, header"},
 	{"a\n1", "skiprows=-1", "", "0 or more"},
 }
 

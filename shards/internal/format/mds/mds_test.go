@@ -63,7 +63,7 @@ func TestCompressedMDS(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "index.json"), index, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := parttest.Open(Format, dir, format.Options{}); err == nil || !strings.Contains(err.Error(), "compressed as .br") {
+	if _, err := parttest.Open(Format, dir, format.Options{}); err == nil || !strings.Contains(err.Error(), "compression .br") {
 		t.Errorf("shards that are compressed with brotli: %v", err)
 	}
 }

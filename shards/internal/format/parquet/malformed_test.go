@@ -31,10 +31,10 @@ func TestMalformedLevels(t *testing.T) {
 	}
 	start := footer.Metadata().RowGroups[0].Columns[0].MetaData.DataPageOffset
 	for want, runs := range map[string][]byte{
-		"a page has 3 levels, expected 40": {3 << 1, 0},
-		"a run of 1073741824 numbers":      append(binary.AppendUvarint(nil, 1<<31), 0),
-		"a run of 40 numbers":              {5<<1 | 1, 0xaa}, // five packed bytes, of which four are missing
-		"the length of a run":              {0x80},
+		"page has 3 repetition or definition levels, expected 40": {3 << 1, 0},
+		"run length 1073741824 is out of range":                   append(binary.AppendUvarint(nil, 1<<31), 0),
+		"run length 40 is out of range":                           {5<<1 | 1, 0xaa}, // five packed bytes, of which four are missing
+		"invalid RLE run header":                                  {0x80},
 	} {
 		levels := append(binary.LittleEndian.AppendUint32(nil, uint32(len(runs))), runs...)
 		header := pq.PageHeader{CompressedPageSize: int32(2 * len(levels)), UncompressedPageSize: int32(2 * len(levels))}

@@ -19,7 +19,7 @@ func TestLaterFeatures(t *testing.T) {
 	}{
 		{recordOf("x", "b") + recordOf("y", "c"), nil, ""},
 		{recordOf("x", "b") + recordOf("y", "c"), onlyX, ""},
-		{recordOf("y", "c"), onlyX, `lacks the column "x"`},
+		{recordOf("y", "c"), onlyX, `is missing column "x"`},
 		{recordOf("x", "\xff"), nil, "shardfeed index"},
 	} {
 		dir := t.TempDir()

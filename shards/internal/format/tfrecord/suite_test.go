@@ -38,7 +38,7 @@ func TestRecords(t *testing.T) {
 	}
 	cases := map[string]formattest.Case{
 		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, recordOf("x", "a"))}, Want: "x=a"},
-		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, Said: "ever new features"},
+		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, Said: "too many distinct feature names"},
 	}
 	for _, size := range []uint16{35615, 0xfeff} { // the first bytes of gzip and of UTF-16
 		text := strings.Repeat("a", int(size)-23)

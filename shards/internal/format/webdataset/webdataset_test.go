@@ -22,7 +22,7 @@ func TestTruncatedWebDataset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := parttest.ReadText(t, Format, "a.tar", string(whole[:1024])); err == nil || !strings.Contains(err.Error(), "a.tar: row 0: the file is truncated: copy it again") {
+	if _, err := parttest.ReadText(t, Format, "a.tar", string(whole[:1024])); err == nil || !strings.Contains(err.Error(), "a.tar: row 0: the file is truncated; copy it again") {
 		t.Errorf("the error is %v", err)
 	}
 }
