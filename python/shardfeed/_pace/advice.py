@@ -89,7 +89,7 @@ def diagnose(report: Report) -> tuple[str, str]:
     return cause, f"{text}, because {cause}"
 
 
-def cure(cause: str, stage: str, report: Report, setup: Setup) -> str:
+def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
     """Name the options that remove a cause."""
     if cause == GAPS:
         return setup.for_gaps

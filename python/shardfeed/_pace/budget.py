@@ -15,7 +15,7 @@ _ROOM_TO_GROW = 1.5  # a share is at least so many times a new worker's memory
 
 
 @dataclass
-class Life:
+class WorkerUsage:
     """What a worker has reported so far. Times are seconds."""
 
     batches: int = 0
@@ -48,13 +48,13 @@ class WorkerBudget:
         self.bytes = 0
         self.replacements = 0
         self.of_new_worker = 0  # the bytes after its first batch
-        self._lives: list[Life] = []  # that have ended since the last decision
+        self._lives: list[WorkerUsage] = []  # that have ended since the last decision
 
     def room(self, of_batches: int) -> int:
         """Return how many new workers fit, if the batches of each take so many bytes."""
         return int(self.bytes // (_ROOM_TO_GROW * self.of_new_worker + of_batches))
 
-    def workers_after(self, life: Life, workers: int) -> int:
+    def workers_after(self, life: WorkerUsage, workers: int) -> int:
         """Note that one of some workers has outgrown its share. Return how many there should be, or 0 if even one is too many."""
         if life.batches == 1:  # so would its replacement
             return min(workers, self.bytes // life.size)

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from .._base.hints import Json
 from .._base.system import is_linux
 from .._imaging import Tally, describe
-from .._pace.advice import Report, Setup, cure, diagnose
+from .._pace.advice import Report, Setup, diagnose, suggest_fix
 from .._pace.meter import Sums
 from .._pace.pacer import Pacer
 from .._pace.usage import Stopwatch, tells_demand
@@ -177,7 +177,7 @@ class Times:
         stage = max(stages, key=stages.__getitem__).replace("_", " ")
         cause, advice = diagnose(report)
         if cause:
-            advice += ": " + cure(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
+            advice += ": " + suggest_fix(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
             advice += f". Batches need their time mostly for {stage}"
         totals = {
             "batches": self.batches,

@@ -211,7 +211,7 @@ def test_fewer_workers_than_at_the_start_give_a_warning():
     pacer.begin(Settings(8, auto=True))
     pacer.memory.bytes = 60 << 20
     with pytest.warns(UserWarning, match="from 8 to 2, since a worker grows to 25 MiB, and all share 60 MiB"):
-        pacer.note_outgrown(budget.Life(batches=1, size=25 << 20))
+        pacer.note_outgrown(budget.WorkerUsage(batches=1, size=25 << 20))
 
 
 def test_no_more_workers_than_batches():
