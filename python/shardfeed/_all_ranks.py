@@ -41,10 +41,11 @@ class AllRanks:
         if not isinstance(loader, Loader) and not (
             dataloader_class(_unwrapped(loader)) and hasattr(loader, "state_dict")
         ):
-            raise TypeError(f"loader is a {type(loader).__name__}: use a shardfeed.Loader or a shardfeed.DataLoader")
+            raise TypeError(f"Expected a shardfeed.Loader or shardfeed.DataLoader, but got {type(loader).__name__}.")
         if hasattr(group, "mesh_dim_names"):
             raise TypeError(
-                "group is a DeviceMesh: leave it out, or give the process group of all ranks that have this loader"
+                "group must be a process group, but got a DeviceMesh. Omit group, or pass the process group of all "
+                "ranks that use this loader."
             )
         self.loader = loader
         self._group = group
@@ -75,7 +76,7 @@ class AllRanks:
         if is_sequence(state_dict):
             if not state_dict:
                 raise ValueError(
-                    "load_state_dict got an empty list: give it a state, or a list with the state of each rank"
+                    "load_state_dict received an empty list. Pass a state dict, or a list with one state per rank."
                 )
             state_dict = record.of_all_ranks(
                 {rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)}

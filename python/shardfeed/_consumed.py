@@ -43,16 +43,20 @@ def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
     """Return a state as a sampler.Cursor."""
     if "position" in state:
         raise ValueError(
-            "the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop"
+            "consumed() does not support states saved by a DataLoader, which do not record row counts. "
+            "Use a shardfeed.Loader, or count the rows in your training loop."
         )
     if parse_note(state.get("order")) is not None:
         raise ValueError(
-            "the state is from a Loader with a sampler of your own, which alone knows its rows: count them in the loop"
+            "consumed() does not support states saved by a Loader with a custom sampler. "
+            "Count the rows in your training loop instead."
         )
     for name in *_NUMBERS.values(), "order", "tail":
         if name not in state:
-            raise ValueError(f"the state has no {name!r}: give consumed the whole results of Loader.state_dict")
-    numbers = {field: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for field, name in _NUMBERS.items()}
+            raise ValueError(
+                f"The saved state is missing the key {name!r}. Pass the complete result of Loader.state_dict()."
+            )
+    numbers = {field: integer(f"state[{name!r}]", state[name], 0, 2**64 - 1) for field, name in _NUMBERS.items()}
     return {**numbers, "order": state["order"], "tail": state["tail"], BOOKMARKS: state.get(BOOKMARKS, "")}
 
 
@@ -64,7 +68,7 @@ def _ask(cursor: Mapping[str, object]) -> Any:
         answer, _ = process.communicate(json.dumps(cursor).encode())
     if process.returncode:
         raise RuntimeError(
-            f"the shardfeed process that reads the states ended with status {process.returncode}: see its message above"
+            f"The `shardfeed consumed` subprocess exited with status {process.returncode}. See its error output above."
         )
     return json.loads(answer)
 

@@ -31,10 +31,13 @@ def _check(program: str, state: tuple[int, ...]) -> None:
     if not problem:
         return
     if os.environ.get("SHARDFEED_COMMAND"):
-        advice = f"unset SHARDFEED_COMMAND, or set it to a build of v{__version__} for this machine (`go build ./cmd/shardfeed`)"
+        advice = (
+            f"Unset SHARDFEED_COMMAND, or set it to a v{__version__} executable built for this machine "
+            "(`go build ./cmd/shardfeed`)."
+        )
     else:
-        advice = "install shardfeed again, from a wheel for this machine or with `pip install ./python` in a clone"
-    raise Misfit(f"the Python package is shardfeed v{__version__}, but its command {program} {problem}: {advice}")
+        advice = "Reinstall shardfeed from a wheel for this platform, or run `pip install ./python` in a git clone."
+    raise Misfit(f"The shardfeed v{__version__} Python package cannot use the executable {program}. {problem} {advice}")
 
 
 def _ask(program: str) -> str:
@@ -42,17 +45,20 @@ def _ask(program: str) -> str:
     try:
         answer = _run_version(program)
     except subprocess.TimeoutExpired:
-        return f"doesn't answer --version within {_PATIENCE} s"
+        return f"The executable did not respond to --version within {_PATIENCE} seconds."
     except OSError as error:
         if error.errno == errno.ENOEXEC:
-            return f"can't start ({error.strerror}), so it is damaged or for another kind of machine"
-        return f"can't start ({error.strerror})"
+            return f"The executable is corrupt or was built for a different platform ({error.strerror})."
+        return f"The executable failed to start ({error.strerror})."
     found = re.search(rb"^shardfeed v(\d[\w.+-]*)", answer.stdout, re.MULTILINE)
     if found is None:
         said = (answer.stdout or answer.stderr).decode(errors="replace").strip().partition("\n")[0]
-        return f"is damaged or isn't shardfeed (--version prints {said[:200]!r}, with status {answer.returncode})"
+        return (
+            f"The executable is corrupt or is not shardfeed: --version printed {said[:200]!r} "
+            f"and exited with status {answer.returncode}."
+        )
     version = found[1].decode()
-    return "" if version == __version__ else f"is v{version}"
+    return "" if version == __version__ else f"The executable has a different version, v{version}."
 
 
 def _run_version(program: str) -> subprocess.CompletedProcess[bytes]:

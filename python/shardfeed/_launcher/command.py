@@ -15,23 +15,27 @@ usage: python -m shardfeed [OPTION ...] SCRIPT [ARGUMENT ...]
        python -m shardfeed [OPTION ...] -m MODULE [ARGUMENT ...]
        python -m shardfeed [OPTION ...] -c CODE [ARGUMENT ...]
 
-Run a PyTorch program with shardfeed's iterator in every DataLoader, also in
-the processes that it starts, if they inherit PYTHONPATH. A subclass with its
-own _get_iterator, such as torchdata's StatefulDataLoader, keeps its iterator.
+Run an unmodified PyTorch program so that every DataLoader uses shardfeed's
+iterator. This also applies to child processes that inherit PYTHONPATH.
+Subclasses that override _get_iterator, such as torchdata's StatefulDataLoader,
+keep their own iterator.
 
---seeds=pytorch seeds exactly as PyTorch does, so an unbroken run trains bit
-for bit as without shardfeed. The default, --seeds=shardfeed, makes
-augmentation repeat after a restart. The option sets SHARDFEED_SEEDS.
+options:
+  --seeds=shardfeed  Make data augmentation reproducible after a restart.
+                     This is the default.
+  --seeds=pytorch    Seed exactly as PyTorch does, so that an uninterrupted run
+                     is bit-for-bit identical to a run without shardfeed.
+  --workers=auto     Add workers to each DataLoader with num_workers > 0, as
+                     long as training waits for data and more workers help.
 
---workers=auto adds workers to each DataLoader that has some, while its loop
-waits and more of them help. The option sets SHARDFEED_WORKERS.
+The options set the environment variables SHARDFEED_SEEDS and SHARDFEED_WORKERS.
 
 examples:
   python -m shardfeed train.py --lr 0.1
   torchrun --nproc-per-node 8 -m shardfeed train.py --lr 0.1
   accelerate launch -m shardfeed train.py --lr 0.1
 
-To convert, inspect or verify data, use the command shardfeed."""
+To convert, inspect or verify data, use the `shardfeed` command."""
 
 _OPTIONS = {"--seeds": ("pytorch", "shardfeed"), "--workers": ("auto",)}
 _PACKAGE = Path(__file__).absolute().parents[1]
@@ -43,7 +47,8 @@ def main() -> NoReturn:
     command = [sys.executable, *_interpreter_options(), *_program(sys.argv[1:])]
     if sys.flags.ignore_environment or sys.flags.no_site:
         _fail(
-            "Python's options -E, -I and -S turn python -m shardfeed off: leave them out, or import DataLoader from shardfeed"
+            "The Python options -E, -I and -S are not supported. Remove them, or import DataLoader from shardfeed "
+            "and run the program directly."
         )
     os.environ["PYTHONPATH"] = _python_path()
     if os.name == "nt":  # exec would return to the shell at once
@@ -60,22 +65,23 @@ def _program(arguments: list[str]) -> list[str]:
         rank, arguments = arguments[:1], arguments[1:]
     arguments = _take_options(arguments)
     if not arguments:
-        _fail("name a script or a module")
+        _fail("No script or module was specified.")
     first = arguments[0]
     if first in ("-h", "--help"):
         print(USAGE)
         sys.exit(0)
     if first in ("-m", "-c"):
         if len(arguments) == 1:
-            _fail(f"{first} needs an argument")
+            _fail(f"Option {first} requires an argument.")
         return [*arguments[:2], *rank, *arguments[2:]]
     if first.startswith("-"):
         if first != "-" and not first.startswith(("-m", "-c")):
             _fail(
-                f"unknown option {first!r}: put Python's options before -m shardfeed, and the program's after its name"
+                f"Unknown option {first!r}. Put Python's options before -m shardfeed, and your program's options "
+                "after the script name."
             )
     elif not os.path.exists(first):
-        _fail(f"can't find the script {first!r}")
+        _fail(f"Cannot find the script {first!r}.")
     return [first, *rank, *arguments[1:]]
 
 
@@ -87,7 +93,7 @@ def _take_options(arguments: list[str]) -> list[str]:
     if not has_value:
         choice = "".join(arguments[1:2])
     if choice not in _OPTIONS[name]:
-        _fail(f"{name} is {choice!r}: use {' or '.join(_OPTIONS[name])}")
+        _fail(f"Invalid value {choice!r} for {name}: expected {' or '.join(_OPTIONS[name])}.")
     os.environ[f"SHARDFEED_{name[2:].upper()}"] = choice
     return _take_options(arguments[1 if has_value else 2 :])
 

@@ -42,7 +42,8 @@ def _patch(module: Any) -> None:
     if original is None:
         _unavailable = True
         print(
-            f"shardfeed: {sys.executable} keeps PyTorch's iterator: this torch has no DataLoader._get_iterator",
+            f"shardfeed: Falling back to PyTorch's iterator in {sys.executable}, because this version of torch "
+            "has no DataLoader._get_iterator.",
             file=sys.stderr,
         )
         return
@@ -75,7 +76,7 @@ def _report_other_iterators(base: Any) -> None:
         if not is_ours and kind not in reported:
             reported.add(kind)
             print(
-                f"shardfeed: {kind.__name__} keeps its own iterator, so shardfeed doesn't load its batches",
+                f"shardfeed: {kind.__name__} uses its own iterator, so its batches are not loaded by shardfeed.",
                 file=sys.stderr,
             )
         original(self, loader)
@@ -92,7 +93,10 @@ def _connect() -> Any:
         from shardfeed import DataLoader
     except ImportError as error:
         _unavailable = True
-        print(f"shardfeed: {sys.executable} keeps PyTorch's iterator: {error}", file=sys.stderr)
+        print(
+            f"shardfeed: Falling back to PyTorch's iterator in {sys.executable}, because an import failed: {error}",
+            file=sys.stderr,
+        )
         return None
     stock = sys.modules[_MODULE].DataLoader
     stock._position = DataLoader._position

@@ -12,8 +12,8 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
     batches = integer("accumulation", given, 1, 2**31 - 1)
     if batches > 1 and has_sampler:
         raise ValueError(
-            f"accumulation is {batches}, but your own sampler alone decides what a rank reads: leave out accumulation and "
-            "accumulate in the loop alone, or leave out the sampler"
+            f"accumulation={batches} cannot be combined with a custom sampler. Remove the sampler, or omit "
+            "accumulation and accumulate gradients in your training loop as usual."
         )
     return batches
 
@@ -22,6 +22,6 @@ def compare(given: int | None, theirs: int, setting: str) -> None:
     """Raise ValueError if a Loader was given another accumulation than a setting of its framework has."""
     if given is not None and given != theirs:
         raise ValueError(
-            f"the Loader has accumulation={given}, and {setting} is {theirs}, so its optimizer steps aren't those of the "
-            f"training: pass accumulation={theirs}, or change that setting"
+            f"The Loader's accumulation={given} does not match {setting}, which is {theirs}. "
+            f"Pass accumulation={theirs} to the Loader, or change that setting."
         )

@@ -16,9 +16,10 @@ _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 DISTRIBUTED_SAVER = "torch.distributed.checkpoint.state_dict_saver"  # the module that calls state_dict to save
 
 NO_STATE = (
-    'a Loader with a Stream, allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
-    "changed since the run began, some rows come again and others are left out. Trainer saves the state in each new checkpoint. "
-    "With Accelerate, pass the Loader to prepare before save_state and load_state. Otherwise, use state_dict and load_state_dict"
+    'A Loader that uses a Stream, allow_changes or order="streaming:auto" is being resumed without its saved state. '
+    "If the data or the world size has changed since the run began, some rows will be repeated and others skipped. "
+    "Trainer saves the state in each new checkpoint. With Accelerate, pass the Loader to prepare() before calling "
+    "save_state() or load_state(). Otherwise, use state_dict() and load_state_dict()."
 )
 
 
@@ -26,7 +27,8 @@ def check_order(order: str, shuffle: bool) -> None:
     """Warn if shuffle=False overrides an order."""
     if not shuffle and str(order).partition(":")[0] in _SHUFFLING_ORDERS:
         warn(
-            f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order: leave out one of the two'
+            f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order. '
+            "Remove one of the two arguments."
         )
 
 
@@ -34,8 +36,9 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
     """Warn that set_epoch has led away from the epoch of a loaded state. loaded is the result of Position.left_behind."""
     if loaded is not None:
         warn(
-            f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the rows don't go on where they "
-            'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed, or after skip'
+            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will not "
+            'resume from the saved position. Use state["epoch"] as the epoch: step // len(loader) is incorrect after '
+            "the length has changed or skip() was called."
         )
 
 
@@ -43,8 +46,9 @@ def check_count(loaded: int, counted: int) -> None:
     """Warn if a program skips another number of batches of an endless Stream than its loaded state has read."""
     if loaded != counted:
         warn(
-            f"the program skips {counted} batches, and the Loader goes on after {loaded}, where its loaded state is. That is right if the "
-            "size of a step has changed since the run began, or the Loader has skipped batches. To leave out more, call loader.skip(n)"
+            f"The program asked to skip {counted} batches, but the Loader will resume from its saved state, after "
+            f"{loaded} batches. This is expected if the global batch size has changed since the run began, or if the "
+            "Loader skipped batches. To skip more batches, call loader.skip(n)."
         )
 
 
@@ -87,9 +91,10 @@ def _overlap(own: OwnSampler, rows: int, world: int) -> str:
     if drawn * world < rows + padding and not drawn >= rows > 1:
         return ""
     return (
-        f"the sampler gives each of {world} ranks {drawn} indices for {rows} rows, so ranks read the same rows: Accelerate and Trainer "
-        "don't shard the sampler of a Loader. Use a DistributedSampler, or no sampler, or shardfeed.DataLoader. "
-        "If each rank draws other rows, give the sampler an attribute rank"
+        f"The sampler yields {drawn} indices on each of {world} ranks, but the dataset has only {rows} rows, so ranks "
+        "will read the same rows. Accelerate and Trainer do not shard a Loader's sampler. Use a DistributedSampler, "
+        "remove the sampler, or use shardfeed.DataLoader. If the sampler already yields different rows on each rank, "
+        "add a `rank` attribute to it to silence this warning."
     )
 
 
@@ -98,7 +103,8 @@ def check_distributed_save(reader: Reader) -> bool:
     if not reader.table.get("streams") or reader.place.world_size == 1:
         return False
     warn(
-        "torch.distributed.checkpoint keeps only one rank's state under each key, and the ranks of a Stream have different states. A resume "
-        "then transforms the other ranks' rows again, and after a change it can't be exact: save shardfeed.AllRanks(loader) instead"
+        "torch.distributed.checkpoint keeps only one rank's state under each key, but a Stream has a different state "
+        "on each rank. Resuming will have to transform the other ranks' rows again, and will not be exact if the "
+        "Stream has changed. Save shardfeed.AllRanks(loader) instead."
     )
     return True

@@ -16,8 +16,8 @@ from .._options.workers import is_auto as is_auto  # Loader calls all of its che
 from .sampler import OwnSampler
 
 _INSTEAD = {
-    "generator": "write seed=generator.initial_seed(), the same on all ranks, or give the generator to a sampler",
-    "pin_memory_device": "write pin_memory=True, or device=",
+    "generator": "Pass seed=generator.initial_seed() (the same on all ranks), or pass the generator to a sampler.",
+    "pin_memory_device": "Use pin_memory=True or the device argument instead.",
 }
 _Function = TypeVar("_Function", bound=Callable[..., None])
 
@@ -38,7 +38,7 @@ def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, 
     more.pop("in_order", None)  # batches are always in order
     for name, advice in _INSTEAD.items():
         if more.pop(name, None):
-            raise TypeError(f"Loader has no {name}: {advice}")
+            raise TypeError(f"Loader does not support the {name} argument. {advice}")
     check_names(more, arguments.keys() - {"self", "options"})
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
     return {
@@ -52,7 +52,7 @@ def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, 
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
     if sampler is not None or batch_size != 1 or drop_last:
-        raise ValueError("batch_sampler makes the batches alone: leave out sampler, batch_size and drop_last")
+        raise ValueError("batch_sampler cannot be combined with sampler, batch_size or drop_last.")
     return OwnSampler(batch_sampler, None, False)
 
 
@@ -60,10 +60,11 @@ def check_overlap(has_sampler: bool, persistent: bool) -> None:
     """Refuse the options that overlap_epochs can't work with."""
     if has_sampler:
         raise ValueError(
-            "overlap_epochs needs the next epoch's order, which your sampler may change until then: leave out one of the two"
+            "overlap_epochs cannot be combined with a custom sampler, because the next epoch's order must be known "
+            "in advance. Remove one of the two arguments."
         )
     if not persistent:
-        raise ValueError("overlap_epochs needs workers that outlast an epoch: leave out persistent_workers=False")
+        raise ValueError("overlap_epochs requires persistent workers. Remove persistent_workers=False.")
 
 
 def advise_collate_rows(error: Exception) -> None:
@@ -76,7 +77,8 @@ def advise_collate_rows(error: Exception) -> None:
     }
     if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
         error.args = (
-            f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",
+            f"{str(error).removesuffix('.')}. For this dataset, collate_fn receives a dict of columns. "
+            "If your function expects a list of rows, pass it as collate_rows instead.",
         )
 
 
@@ -85,14 +87,14 @@ def import_library(as_: str) -> None:
     try:
         importlib.import_module(as_)
     except ImportError as error:
-        raise ImportError(f'Loader needs {as_} for its arrays: install {as_}, or use as_="numpy"') from error
+        raise ImportError(f'Loader requires {as_} to create batches. Install {as_}, or pass as_="numpy".') from error
 
 
 def context(given: object) -> str | None:
     """Return the start method of multiprocessing_context."""
     method = given.get_start_method() if hasattr(given, "get_start_method") else given
     if method not in (None, *multiprocessing.get_all_start_methods()):
-        raise ValueError(f'multiprocessing_context is {given!r}: use "fork", "spawn" or "forkserver"')
+        raise ValueError(f'multiprocessing_context must be "fork", "spawn" or "forkserver", but got {given!r}.')
     return None if method is None else str(method)
 
 
@@ -100,12 +102,12 @@ def check_drop_bad(source: Source, native: bool) -> None:
     """Raise ValueError if drop_bad=True doesn't work with the data or the other options."""
     if replaces_rows(source.data):
         raise ValueError(
-            "drop_bad=True can't drop the rows of a wrapped shardfeed.Dataset that has skip_bad, because that Dataset "
+            "drop_bad=True cannot drop rows of a wrapped shardfeed.Dataset that sets skip_bad, because that Dataset "
             "replaces them itself. Remove skip_bad from the Dataset, and pass it to the Loader."
         )
     if not source.skip_bad:
         raise ValueError(
-            "drop_bad=True needs a limit, but skip_bad is 0. Set skip_bad to the maximum number of rows that may be dropped."
+            "drop_bad=True requires skip_bad > 0. Set skip_bad to the maximum number of rows that may be dropped."
         )
     if native:
         raise ValueError("drop_bad=True is not supported with native=True. Remove native=True.")

@@ -67,8 +67,9 @@ def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> b
 def refusal(error: ValueError, file: str) -> ValueError:
     """Return the error for a state that doesn't fit. It names the file, since the program hasn't loaded the state itself."""
     return ValueError(
-        f"{error}. The state is from {file}. To skip batches without it, which may repeat some rows and leave out "
-        "others, delete that file and those of the other ranks"
+        f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
+        "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "
+        "or skipped."
     )
 
 
@@ -118,8 +119,9 @@ class Count:
             if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
                 give_warning = warn if self.skip else resumes.warn_unless_loop_skips
                 give_warning(
-                    f"the program goes on after {batch} batches of epoch {epoch}, but its Loader was saved after {state['batch']} of epoch "
-                    f"{state['epoch']}, so rows come again: give skip_first_batches the number of batches, not of optimizer steps"
+                    f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
+                    f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
+                    "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
                 )
             self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(saved["shift"])
@@ -152,7 +154,8 @@ class Count:
             ):  # programs may resume on other plain data
                 raise refusal(error, self._file) from None
             warn(
-                f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others"
+                "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
+                f"in this epoch. Cause: {error}"
             )
             return False
         return True

@@ -90,9 +90,10 @@ class Dealer:
         if not pool.wait([ticket]):
             if awaited := self._cause():
                 raise RuntimeError(
-                    f"the Loader timed out after {pool.timeout:g} s while it read files, waiting for {awaited}: raise timeout"
+                    f"The Loader timed out after {pool.timeout:g} s while reading files (waiting for {awaited}). "
+                    "Increase the timeout argument."
                 )
-            raise RuntimeError(f"the Loader timed out after {pool.timeout:g} s: {pool.hanging(ticket)}")
+            raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s. {pool.hanging(ticket)}")
         result = pool.take(ticket)
         pool.deliver(ticket)
         if isinstance(result, Failure):

@@ -220,13 +220,13 @@ class Loader:
         reading = arguments.reading(locals(), dict(options))
         require_unix()
         if as_ not in ("torch", "numpy", "jax"):
-            raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
+            raise ValueError(f'as_ must be "torch", "numpy" or "jax", but got {as_!r}.')
         if as_ != "torch" and (pin_memory or device is not None):
-            raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
+            raise ValueError(f'pin_memory and device apply only to PyTorch tensors, and cannot be combined with as_="{as_}".')
         flags = {"allow_changes": allow_changes, "native": native, "origins": origins, "overlap_epochs": overlap_epochs}
         for name, value in {**flags, "drop_bad": drop_bad}.items():
             if not isinstance(value, bool):
-                raise TypeError(f"{name} is {value!r}: use True or False")
+                raise TypeError(f"{name} must be True or False, but got {value!r}.")
         self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
@@ -246,8 +246,8 @@ class Loader:
         source = Source(data, reading, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
         if self._own is not None and source.is_stream:
             raise ValueError(
-                "a sampler needs row numbers, and a Stream has none: leave it out, since the Loader shuffles and shards by itself, "
-                "or use shardfeed.Dataset(path)"
+                "A sampler cannot be used with a Stream, which does not support indexing. Remove the sampler (the Loader shuffles and shards "
+                "the data itself), or use shardfeed.Dataset(path)."
             )
         if overlap_epochs:
             arguments.check_overlap(self._own is not None, bool(persistent_workers))
@@ -316,7 +316,7 @@ class Loader:
         """
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
         if epoch and is_endless(self._reader):
-            raise ValueError(f"epoch is {epoch}, and an endless Stream has only epoch 0: give the Stream a length, or use skip")
+            raise ValueError(f"Invalid epoch {epoch}: an endless Stream has only epoch 0. Set a length on the Stream, or use the skip argument.")
         return Loop(self._pass((epoch, skip)), self._reader.lifetime)
 
     def skip(self, batches: int) -> None:
@@ -444,7 +444,7 @@ class Loader:
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)
         if shows_stats:
-            times.show(name, "all passes so far", self.stats)
+            times.show(name, "all iterations so far", self.stats)
         return False
 
     def _begin_pass(self, named: Optional[Tuple[int, int]]) -> iteration.Start:
@@ -549,16 +549,16 @@ class Loader:
 
     def __getitem__(self, index: Any) -> NoReturn:
         raise TypeError(
-            "a Loader gives batches in their order: loop over it, without a DataLoader, since it reads ahead itself. "
-            "For the Trainer of transformers, return it from get_train_dataloader or get_eval_dataloader of a subclass"
+            "A Loader does not support indexing. Iterate over it directly instead of wrapping it in a DataLoader. "
+            "With transformers.Trainer, override get_train_dataloader or get_eval_dataloader to return the Loader."
         )
 
     def __len__(self) -> int:
         """Return the number of batches that this rank reads in an epoch."""
         if is_endless(self._reader):
             raise TypeError(
-                "the Loader has no len, since its Stream is endless: Stream(..., length=n) or mix(..., length=n) makes epochs of n rows. "
-                "Or count the steps, as with itertools.islice or max_steps"
+                "The Loader has no len() because its Stream is endless. Use Stream(..., length=n) or mix(..., length=n) for epochs of n rows, "
+                "or limit the number of steps with itertools.islice or max_steps."
             )
         self._locate()
         self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batches()
@@ -691,8 +691,8 @@ class Loader:
         # torch.distributed.checkpoint asks for the state of a new Loader before it loads one.
         if len(gathered) < ranks and self._differs_by_rank and (state["epoch"] or state["batch"]):
             raise ValueError(
-                f"the Loader has {ranks} ranks, and the states of only {len(gathered)} can be gathered: use a group of torch.distributed "
-                "that has them all, or save loader.state_dict() on each rank, and load the list"
+                f"The Loader has world size {ranks}, but states were gathered from only {len(gathered)} of the ranks. Use a process group "
+                "that contains all ranks, or save loader.state_dict() on each rank and load the list of states."
             )
         return state
 
@@ -778,7 +778,7 @@ class Loader:
     def _in_fixed_order(self) -> Loader:
         """Return a copy that reads the same batches in each epoch."""
         if has_streams(self._reader):
-            raise ValueError("overfit_batches needs the same rows in each epoch, and a Stream goes on: use shardfeed.Dataset(path) with a transform")
+            raise ValueError("overfit_batches is not supported with a Stream, which yields different rows in each epoch. Use shardfeed.Dataset(path) with a transform.")
         other = copy(self)
         other._position, other._own = Position(), self._own and self._own.frozen()
         other._reader.request = {**self._reader.request, "Order": "sequential"}
@@ -794,9 +794,9 @@ class Loader:
         if place != before and length not in (None, now) and self._own is None:
             self._length = None
             warn(
-                f"len(loader) was {length}, and has changed to {now} now that this is rank {place.rank} of "
-                f"{place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
-                "the ranks have started, or give the Loader rank and world_size"
+                f"len(loader) changed from {length} to {now} because this process is now rank {place.rank} of "
+                f"{place.world_size}. Compute anything that depends on the length, such as a learning rate schedule, after "
+                "initializing the process group, or pass rank and world_size to the Loader."
             )
 
     @property

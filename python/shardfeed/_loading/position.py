@@ -40,8 +40,8 @@ _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
 
 _UNFOLLOWED = (
-    "state_dict doesn't count the batches of loader.epoch(...), so a run that loads this state gets them again: "
-    "to skip batches, call loader.skip(n), and loop over the Loader itself"
+    "state_dict() does not track batches from loader.epoch(...), so they will be repeated when you resume from this "
+    "state. To skip batches, call loader.skip(n) and iterate over the Loader itself."
 )
 
 
@@ -96,8 +96,8 @@ class Position:
         if back and self._history:
             if back > len(self._history):
                 raise ValueError(
-                    f"back is {back}, and the Loader can go back {len(self._history)} calls of next: it remembers up to "
-                    f"{_HISTORY}, and none before load_state_dict"
+                    f"back={back} is out of range: the Loader can currently rewind at most {len(self._history)} calls "
+                    f"to next(). It keeps a history of up to {_HISTORY} calls, which load_state_dict() clears."
                 )
             step, state, settings, sampler_epoch, told = self._history[-back]
         if step is not None:
@@ -236,12 +236,12 @@ class Position:
         """Move the position forward by some batches. If that ends an epoch exactly, the position stays at its end."""
         state, length = self.state(reader), reader.table["batches"]
         if not length:
-            raise ValueError("the Loader has no batches to skip: its epochs are empty")
+            raise ValueError("Cannot skip batches because the Loader is empty.")
         state = _with_own_bookmarks(state)
         epoch, batch, _ = _resume(state, reader)
         epochs, last = divmod(batch + batches - 1, length)
         if epochs and is_endless(reader):
-            raise ValueError(f"batches is {batches}, which is more than a Stream can give: skip fewer")
+            raise ValueError(f"Cannot skip {batches} batches: this exceeds the maximum length of a Stream.")
         running = self._claim if self._claim is not None and self._claim.is_running else self.skipper
         self._load({**state, **_settings(reader, reader.place), "epoch": epoch + epochs, "batch": last + 1}, reader)
         self._history.clear()
@@ -252,12 +252,14 @@ class Position:
         """Do what skip does, for the user's sampler, whose epoch has length batches. It works only before an iteration."""
         if self.step is not None:
             raise RuntimeError(
-                "skip can't move your own sampler within a loop: call next on the iterator, or call skip after load_state_dict"
+                "skip() cannot be called during iteration when a custom sampler is used. Call next() on the iterator "
+                "to discard batches, or call skip() right after load_state_dict()."
             )
         epoch, batch, _ = self.start(reader)
         if length is not None and batch + batches > length:
             raise ValueError(
-                f"batches is {batches}, and your own sampler has {length - batch} left in epoch {epoch}: skip the others in the next"
+                f"Cannot skip {batches} batches: the custom sampler has only {length - batch} batches left in "
+                f"epoch {epoch}. Skip the rest in the next epoch."
             )
         self.move_to(epoch, batch + batches, reader)
 
@@ -294,7 +296,8 @@ class Position:
                 raise
         again = _resume({**state, "batch": 0}, reader)
         warn(
-            f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again"
+            f"The Loader was pickled after {state['batch']} batches with a different world size, "
+            f"so epoch {self.epoch} will restart from the beginning."
         )
         return again
 
@@ -307,8 +310,9 @@ class Position:
             return _resume(_with_own_bookmarks(state), reader)
         except ValueError as error:
             raise ValueError(
-                f"the Loader has given {state['batch']} batches of its Stream with another number of ranks, and can't go on from there "
-                f"({error}): start the ranks before the first batch, or make another Loader"
+                f"The Loader cannot continue its Stream, because the world size changed after {state['batch']} "
+                "batches. Initialize the process group before reading the first batch, or create a new Loader. "
+                f"Cause: {error}"
             ) from None
 
     def begin(
@@ -354,10 +358,10 @@ class Position:
         return other
 
     def _load(self, state: Mapping[str, Any], reader: Reader) -> State:
-        numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
+        numbers = {name: integer(f"state[{name!r}]", state[name], 0) for name in ("epoch", "batch")}
         numbers.update(
             {
-                name: integer(f"{name} of the state", state[name], 0, 2**64 - 1)
+                name: integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
                 for name in ("global_batch", "seed")
                 if name in state
             }
@@ -518,14 +522,14 @@ def _resume_own(then: State, now: State, ranks_may_follow: bool) -> tuple[int, i
     for name in "order", "seed":
         if then[name] != now[name]:
             raise ValueError(
-                f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}"
+                f"The state was saved with {name}={then[name]!r}, but this Loader has {name}={now[name]!r}."
             )
     # A state without a note is from an earlier release, whose world_size counted the whole device mesh.
     before_meshes = note == SamplerNote() and then["world_size"] == group_size()
     if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
         raise ValueError(
-            f"the state was saved on {then['world_size']} ranks, and now world_size is {now['world_size']}: with a sampler of your "
-            "own, resume on the same ranks, or at the start of an epoch"
+            f"The state was saved with world size {then['world_size']}, but the current world size is "
+            f"{now['world_size']}. With a custom sampler, resume with the same world size, or at the start of an epoch."
         )
     # Most checkpoints have the state of only one rank. That rank then checks the replay for its group.
     if note is not None and note.batch == then["batch"] and (in_group() or "indices" not in then):

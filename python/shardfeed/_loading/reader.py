@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 _NO_END = 2**62
 
 _CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
-_NO_CUDA = " A forked worker can't use CUDA: pass num_workers=0, which runs your code in this process."
+_NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."
 
 
 class Reader:
@@ -401,7 +401,7 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
         why: BaseException = feed.workers.why_ended(str(cause))
         return why
     if isinstance(error, WorkerEnded):
-        return RuntimeError("the workers of this loop have ended: start the loop again")
+        return RuntimeError("This iterator's workers have exited. Call iter(loader) again to restart them.")
     in_loop = feed.in_loop()
     failure: Failure = error if in_loop is None else in_loop.original(error)
     return failure.explained(_NO_CUDA if failure.trace and _CUDA_IN_FORK.search(str(failure.error)) else "")

@@ -38,7 +38,10 @@ from .starting import Workers
 
 Results = Generator[tuple[Step, Result], None, None]
 
-_MEMORY_WARNING = "%s Each worker has its own memory, and a resume loses it: let the result depend only on the row"
+_MEMORY_WARNING = (
+    "%s The transform's state is not shared between workers, and is lost when training resumes. "
+    "Make the transform's output depend only on the current row."
+)
 
 
 class Runner:
@@ -245,7 +248,7 @@ class Runner:
                 raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
             if row not in self._skipped:
                 self._skipped.add(row)
-                warn(f"skipping {failure}")
+                warn(f"Skipping {failure}")
 
 
 def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:

@@ -36,7 +36,7 @@ class OwnSampler:
 
     def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
         if not isinstance(sampler, Iterable):
-            raise TypeError(f"the sampler is of type {type(sampler).__name__}: use something that yields indices")
+            raise TypeError(f"The sampler must be an iterable of indices, but got {type(sampler).__name__}.")
         self._sampler: Any = sampler
         self._size, self._drop_last = size, drop_last
 
@@ -116,9 +116,9 @@ class OwnSampler:
         ):  # the state is from the epoch's end, and the sampler has the next order
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
-            f"the sampler's first {skip} batches differ from those before the state was saved, in epoch {epoch}: seed the sampler "
-            f"from the epoch, by sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) before each loop, keep the "
-            "batch size, and give each rank its own state"
+            f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Make the "
+            f"sampler deterministic by calling sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) "
+            "before each epoch, use the same batch size, and load each rank's own state."
         )
 
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
@@ -164,7 +164,8 @@ class OwnSampler:
             for given in map(_plain, self._sampler):
                 if not isinstance(given, Iterable):
                     raise TypeError(
-                        f"batch_sampler has yielded {given!r}: yield lists of indices, or pass it as sampler"
+                        f"batch_sampler must yield lists of indices, but yielded {given!r}. "
+                        "To yield single indices, use the sampler argument instead."
                     )
                 yield list(map(_plain, given))
             return

@@ -36,14 +36,14 @@ class Workers(NamedTuple):
         is_unexpected = self.method is None and not is_linux()  # the program may have been written for forks
         try:
             if method != "fork" and (may_fork or is_unexpected or not asked) and (obstacle := main_module.obstacle()):
-                raise TypeError(f"workers that start by {method} need {obstacle}")
+                raise TypeError(f"Workers that use the {method} start method require {obstacle}")
             return _start(spec, count, connect, method, new_pool())
         except TypeError as error:
             if may_fork:
                 return _start(spec, count, connect, "fork", new_pool())
             if asked:
                 raise
-            warn(f"the Loader runs your code without workers: {error}")
+            warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
 
 
@@ -54,8 +54,8 @@ def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Po
         pool.close()
         if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):
             raise TypeError(
-                f"workers that start by {method} need code that can be pickled: {error}: define it at the "
-                "top level of a module, or use the start method fork or num_workers=0"
+                f"The {method} start method requires picklable code, but pickling failed: {error}. Define your "
+                "functions and classes at the top level of a module, or use the fork start method or num_workers=0."
             ) from error
         raise
     return pool

@@ -86,14 +86,14 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
         return _of_rank(_checked(states), rank)
     states = [_of_rank(_checked(state), rank) for state in states]
     if not states:
-        raise ValueError(f"{caller} got an empty list: give it a state, or a list with the state of each rank")
+        raise ValueError(f"{caller} received an empty list. Pass a state dict, or a list with one state per rank.")
     first = states[0]
     for index, state in enumerate(states):
         name = difference(first, state)
         if name is not None:
             raise ValueError(
-                f"state {index} of the list has {name}={state.get(name)!r}, and state 0 has {first.get(name)!r}: "
-                f"give {caller} the states that all ranks of one run have saved after the same step"
+                f"State {index} in the list has {name}={state.get(name)!r}, but state 0 has {first.get(name)!r}. "
+                f"All states passed to {caller} must have been saved by the same run at the same step."
             )
     if any(BOOKMARKS in state for state in states):
         return {**first, BOOKMARKS: _all_bookmarks(states)}
@@ -112,13 +112,16 @@ def check_keys(state: Mapping[str, Any]) -> None:
         return
     for name, value in state.items():
         if isinstance(value, Mapping) and _POSITION <= value.keys():
-            raise NoStateError(f"the state is a whole checkpoint: pass checkpoint[{name!r}]")
+            raise NoStateError(
+                f"Expected a Loader state, but got a whole checkpoint. Pass checkpoint[{name!r}] instead."
+            )
     if "version" in state and "position" in state:
         raise NoStateError(
-            "the state is from a DataLoader: load it into a shardfeed.DataLoader, or start this Loader at an epoch with set_epoch"
+            "A state saved by a DataLoader cannot be loaded into a Loader. Load it into a shardfeed.DataLoader, "
+            "or call set_epoch() to start this Loader at the beginning of an epoch."
         )
     raise NoStateError(
-        f"the state has the keys {list(state)!s:.200}: pass what state_dict of a shardfeed.Loader returned"
+        f"Expected the result of shardfeed.Loader.state_dict(), but got a dict with the keys {list(state)!s:.200}."
     )
 
 
@@ -132,8 +135,8 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
         name = difference(first, state)
         if name is not None:
             raise ValueError(
-                f"rank {rank} has {name}={state.get(name)!r} in its state, and rank {first_rank} has {first.get(name)!r}: "
-                "all ranks must make the same Loader, and save after the same step"
+                f"The state of rank {rank} has {name}={state.get(name)!r}, but rank {first_rank} has "
+                f"{first.get(name)!r}. All ranks must create the same Loader and save at the same step."
             )
     if BOOKMARKS in first:
         return {**first, BOOKMARKS: _all_bookmarks(list(states.values()))}
@@ -151,8 +154,8 @@ def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
             note = note._replace(rank=state["rank"], batch=state["batch"], indices=state["indices"])
         if notes.setdefault(state["rank"], note.text()) != note.text():
             raise ValueError(
-                f"the Loader of process {process} has rank={state['rank']}, as an earlier one does, but its sampler has given other "
-                "indices: seed their samplers alike, or give each Loader its own rank"
+                f"Process {process} shares rank={state['rank']} with another process, but their samplers yielded "
+                "different indices. Use the same seed for both samplers, or pass a different rank to each Loader."
             )
     if len(set(notes.values())) == 1:
         return next(iter(notes.values()))
@@ -193,9 +196,7 @@ def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
 
 def _checked(state: object) -> Mapping[str, Any]:
     if not isinstance(state, Mapping):
-        raise TypeError(
-            f"the state is a {type(state).__name__}: use a result of state_dict, or a list with that of each rank"
-        )
+        raise TypeError(f"Expected a state dict or a list with one state per rank, but got {type(state).__name__}.")
     if not isinstance(state.get(BOOKMARKS, ""), str):
-        raise TypeError(f"the state has bookmarks={state[BOOKMARKS]!r}: use the text that state_dict has returned")
+        raise TypeError(f"state['bookmarks'] must be the string saved by state_dict(), but got {state[BOOKMARKS]!r}.")
     return state

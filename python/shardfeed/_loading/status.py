@@ -36,7 +36,7 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     if times.at_close is not None:
         return times.at_close
     calls = reader.running().connect()  # the loop may be in a call on the usual socket
-    calls.limit(_PATIENCE, lambda _: TimeoutError("the process that reads the data doesn't answer"), all_calls=True)
+    calls.limit(_PATIENCE, lambda _: TimeoutError("The reader process is not responding."), all_calls=True)
     with calls.socket:
         go = calls.call({"Stats": True})
     setup = Setup(
@@ -48,9 +48,9 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
     setup.collates_in_loop = times.collated > times.wait / 4
     if reader.request["OwnSampler"]:
-        setup.for_gaps = "leave out the sampler, and set overlap_epochs=True"
+        setup.for_gaps = "remove the custom sampler and set overlap_epochs=True"
     elif runner is not None and not runner.overlaps and not setup.streams:
-        setup.for_gaps = "set overlap_epochs=True, with persistent workers"
+        setup.for_gaps = "set overlap_epochs=True and use persistent workers"
     return times.stats(setup, go)
 
 

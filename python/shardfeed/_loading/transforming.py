@@ -74,7 +74,10 @@ class InWorkers:
             return error.with_traceback(None)
         finally:
             self.abort()
-        return RuntimeError(f"the workers of {self._task.doing} have lost their connection: start the loop again")
+        return RuntimeError(
+            f"The workers running {self._task.doing} lost their connection to the reader process. "
+            "Call iter(loader) again to restart them."
+        )
 
     def abort(self) -> None:
         """End the workers without keeping the loop waiting."""

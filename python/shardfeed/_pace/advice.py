@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from .meter import MOST_AHEAD
 
-GAPS = "each epoch begins with an empty queue"
-SLOW_SAMPLES = "slow samples hold up the queue while workers idle"
-WAITING = "loading mostly waits, as for storage"
-COMPUTING = "loading is busy computing"
-UNKNOWN = "of an unknown cause, since this system doesn't tell whether workers wait for storage or for a core"
-BURSTS = "the loop takes more batches at once than the queue holds, as for gradient accumulation"
+GAPS = "each epoch starts with an empty prefetch queue"
+SLOW_SAMPLES = "slow samples block the prefetch queue while other workers are idle"
+WAITING = "data loading is I/O-bound"
+COMPUTING = "data loading is CPU-bound"
+UNKNOWN = "of an unknown cause (this system does not report whether workers are waiting for I/O or for a CPU)"
+BURSTS = "the training loop requests more batches at once than are prefetched, as with gradient accumulation"
 SAMPLER = "the sampler is slow"
 NO_DATA = "some workers have no data"
 _MANY_ROWS = 32  # in flight, from which more workers get no more from a mount
@@ -65,13 +65,13 @@ class Setup:
 def diagnose(report: Report) -> tuple[str, str]:
     """Return the main cause of the wait or "", and a sentence without its end that names it."""
     text = (
-        f"The loop waited for data {100 * report.wait:.0f} % of its recent time, "
-        f"{100 * report.gaps:.0f} % between epochs, and {report.start:.1f} s at the start"
+        f"Training waited for data {100 * report.wait:.0f}% of the time in recent steps "
+        f"(plus {100 * report.gaps:.0f}% of the total time between epochs, and {report.start:.1f} s at startup)"
     )
     if report.wait + report.gaps < 0.05:
-        return "", f"{text}: loading is not the bottleneck"
+        return "", f"{text}: data loading is not the bottleneck"
     if report.is_short:
-        return "", f"{text}: there are too few batches to tell why"
+        return "", f"{text}: there are too few batches to determine the cause"
     if report.sampling > (report.wait + report.gaps) / 2:
         cause = SAMPLER
     elif report.workers and report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2:
@@ -94,26 +94,37 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
     if cause == GAPS:
         return setup.for_gaps
     if cause == SAMPLER:
-        return "it runs in the loop's own process, where no worker can help, so do its work once for each epoch, or in the Dataset"
+        return "the sampler runs in the main process, so do its expensive work once per epoch or in the Dataset"
     if cause == NO_DATA:
-        return f"only {report.workers - report.ended} of {report.workers} workers read, so give the data at least one shard for each"
+        active = report.workers - report.ended
+        return f"only {active} of {report.workers} workers are reading, so provide at least one shard per worker"
     if stage == "download" and not setup.streams:
-        return 'raise SHARDFEED_CACHE_SIZE until the data fits, and make sure that order is "streaming:auto"'
+        return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
     if report.is_in_loop() and setup.collates_in_loop:
-        return "collate_fn runs in the loop's own process, so do its work in transform or collate_rows, which run in num_workers others"
+        return (
+            "collate_fn runs in the main process, so move its work to transform or collate_rows, "
+            "which run in num_workers worker processes"
+        )
     if report.is_in_loop():
-        return "taking a batch over is work for the loop's own process, so use larger batches, with few arrays in place of many objects"
+        return (
+            "the main process is busy receiving batches, so use larger batches, "
+            "made of a few arrays instead of many objects"
+        )
     if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:
-        return f"the queue is deep, but each loop begins with an empty one: {setup.for_gaps}, or make the slowest samples faster"
+        return (
+            "the prefetch queue is large, but starts empty in each epoch, "
+            f"so {setup.for_gaps}, or speed up the slowest samples"
+        )
     if cause in (SLOW_SAMPLES, BURSTS):
-        return f"set prefetch_factor={4 * max(2, math.ceil(report.prefetch / report.workers))}, if the memory allows it"
+        factor = max(2, math.ceil(report.prefetch / report.workers))
+        return f"set prefetch_factor={4 * factor} if there is enough memory"
     if (
         cause == WAITING
         and stage == "gather"
         and not setup.streams
         and report.workers * report.batch_rows >= _MANY_ROWS
     ):
-        return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
+        return "rows are already read in parallel, so copy the data to a faster disk or file system"
     if cause in (WAITING, UNKNOWN):
         may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
         if stage == "user code" and may_read_ahead:
@@ -122,39 +133,42 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
     more = (
         f"set num_workers={int(setup.cores)}"
         if report.workers < int(setup.cores)
-        else "use more cores, and as many num_workers"
+        else "use more cores and increase num_workers to match"
     )
-    less = {"user code": "store the result of the steps that aren't random", "decode": "run shardfeed convert once"}
+    less = {"user code": "precompute the deterministic preprocessing steps", "decode": "run shardfeed convert once"}
     return f"{more}, or {setup.for_images or less.get(stage, 'read fewer columns in larger batches')}"
 
 
 def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     """Return the advice for a map-style Dataset that is blocked on I/O."""
     if report.read_ahead_is_ineffective:
-        return "a method that is marked with read_ahead isn't read ahead, so follow the warning about it"
+        return "a method decorated with read_ahead is not being prefetched, so see the earlier warning for the reason"
     threads = report.read_threads
     if not threads:
         otherwise = _for_waiting(report, setup)
-        return f"mark the Dataset's method that reads from storage with @shardfeed.read_ahead. Otherwise, {otherwise}"
+        return f"decorate the Dataset method that reads from storage with @shardfeed.read_ahead. Otherwise, {otherwise}"
     knows_one_batch = setup.auto or not report.workers
     known_rows = report.read_batch_size * (1 if knows_one_batch else report.prefetch_factor)
     if known_rows > threads:
         return (
-            f"try read_ahead(threads={2 * threads}) or more workers, and check that all reads are in the marked "
-            "method. If that doesn't help, the storage is the limit"
+            f"try read_ahead(threads={2 * threads}) or more workers, and check that all reads are in the decorated "
+            "method. If that does not help, storage is the bottleneck"
         )
-    problem = f"a worker knows only {known_rows} rows in advance, which can't keep {threads} read_ahead threads busy"
+    problem = f"each worker has only {known_rows} rows queued, too few to keep {threads} read_ahead threads busy"
     if not knows_one_batch:
         return f"{problem}. Set prefetch_factor={math.ceil(2 * threads / report.read_batch_size)}"
-    setting = 'Under "auto"' if setup.auto else "Without workers"
-    return f"{problem}. {setting}, only the current batch is read, so set num_workers and prefetch_factor to numbers"
+    setting = 'With num_workers="auto"' if setup.auto else "Without workers"
+    return f"{problem}. {setting}, only the current batch is queued, so set num_workers and prefetch_factor explicitly"
 
 
 def _for_waiting(report: Report, setup: Setup) -> str:
     if setup.streams:
-        return "raise num_workers and the Stream's lanes"
+        return "increase num_workers and the Stream's lanes argument"
     if report.lacks_memory:
-        return f"the memory allows no more workers than {report.workers}, so raise SHARDFEED_WORKER_BYTES if you can"
+        return f"the memory limit allows only {report.workers} workers, so increase SHARDFEED_WORKER_BYTES if possible"
     if setup.auto:
-        return f"the loader adds workers by itself, so if they stay at {report.workers}, use faster storage or a higher num_workers"
+        return (
+            f"workers are added automatically, so if their number stays at {report.workers}, "
+            "use faster storage or increase num_workers"
+        )
     return setup.for_waiting

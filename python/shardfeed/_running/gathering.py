@@ -35,7 +35,8 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
     group = dist.group.WORLD if group is None else group
     if dist.get_rank(group) < 0:
         raise ValueError(
-            f"rank {dist.get_rank()} isn't in the group that gathers the loader's states: give it a group of its own"
+            f"Rank {dist.get_rank()} is not a member of the process group used to gather the loader states. "
+            "Pass a group that contains this rank."
         )
     ranks = dist.get_process_group_ranks(group)
     if len(ranks) == 1:
@@ -69,7 +70,7 @@ def _call_the_roll(store: Any, number: int, rank: int, ranks: list[int], timeout
         return list(json.loads(store.get(verdict)))
     except RuntimeError as error:
         raise RuntimeError(
-            f"the ranks can't gather the loader's states, since rank 0 or the launcher may have ended ({error})"
+            f"Failed to gather the loader states. Rank 0 or the launcher (such as torchrun) may have exited: {error}"
         ) from None
 
 
@@ -107,7 +108,9 @@ def _describe(missing: list[int], size: int, timeout: float) -> str:
     names = ", ".join(map(str, missing[:_MOST_NAMED]))
     if len(missing) > _MOST_NAMED:
         names += f" and {len(missing) - _MOST_NAMED} more"
+    noun = "rank" if len(missing) == 1 else "ranks"
     return (
-        f"{'rank' if len(missing) == 1 else 'ranks'} {names} of {size} didn't join the gathering of the loader's states within the timeout "
-        f"of {timeout:g} s: all ranks must save after the same step, also if only one writes the file. If they do, raise the timeout"
+        f"Timed out after {timeout:g} s waiting for {noun} {names} of {size} while gathering the loader states. "
+        "All ranks must save at the same step, even if only one rank writes the file. "
+        "If they already do, increase the timeout."
     )

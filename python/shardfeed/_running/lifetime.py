@@ -18,8 +18,8 @@ from .._base.forks import after_fork
 _T = TypeVar("_T")
 
 OLD_ITERATOR = (
-    "this iterator began before load_state_dict, and can't go to the loaded position: "
-    "leave the loop, and start it again, or call iter(loader) for a new iterator"
+    "This iterator was started before load_state_dict() was called, and cannot move to the loaded position. "
+    "Restart the loop, or call iter(loader) to create a new iterator."
 )
 
 _PATIENCE = 2  # seconds that close waits for a thread. It may be in the user's code, which nothing can wake.
@@ -120,7 +120,7 @@ class Lifetime:
 
     def _error(self) -> RuntimeError:
         return RuntimeError(
-            f"the {self._name} is closed: make another one, and give it this one's state_dict() to go on from here"
+            f"The {self._name} is closed. To continue, create a new loader and load this loader's state_dict() into it."
         )
 
 

@@ -19,18 +19,19 @@ def place_in(mesh: Any) -> tuple[int, int]:
     """Return the number of this process in a mesh, counted along its last dimension first, and the size of the mesh."""
     is_mesh = isinstance(mesh, getattr(sys.modules.get("torch.distributed.device_mesh"), "DeviceMesh", ()))
     if not is_mesh:
-        raise TypeError(
-            f'mesh is a {type(mesh).__name__}: use the data-parallel part of a DeviceMesh, such as mesh["dp"]'
-        )
+        raise TypeError(f'mesh must be a data-parallel DeviceMesh, such as mesh["dp"], but got {type(mesh).__name__}.')
     for name, size in zip(mesh.mesh_dim_names or (), mesh.shape):
         if size > 1 and _words(name) & _MODEL_WORDS:
             raise ValueError(
-                f"mesh has the dimension {name!r}, and each of its ranks would get other rows: pass only the data-parallel "
-                'dimensions, such as mesh["dp"]. If you want that, pass rank and world_size instead'
+                f"mesh includes the model-parallel dimension {name!r}, whose ranks would each receive different rows. "
+                'Pass only the data-parallel dimensions, such as mesh["dp"]. '
+                "If different rows are intended, pass rank and world_size instead."
             )
     coordinate = mesh.get_coordinate()
     if coordinate is None:
-        raise ValueError("this process isn't in the mesh: pass the data-parallel mesh that has it")
+        raise ValueError(
+            "This process is not part of the mesh. Pass the data-parallel mesh that contains this process."
+        )
     rank = 0
     for index, size in zip(coordinate, mesh.shape):
         rank = rank * size + index

@@ -40,7 +40,7 @@ class Ranks:
     def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:
         if mesh is not None:
             if rank is not None or world_size is not None:
-                raise ValueError("mesh gives the rank and world_size: leave out either those or mesh")
+                raise ValueError("mesh cannot be combined with rank or world_size, because the mesh determines both.")
             rank, world_size = meshes.place_in(mesh)
             self._process = _of_torch()
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
@@ -54,10 +54,9 @@ class Ranks:
         """Return the rank and world size that this process has now."""
         if self._process is not None and _of_torch() not in (None, self._process):
             raise ValueError(
-                "the Loader has its rank from the mesh of rank {} of {}, and this is another process: ".format(
-                    *self._process
-                )
-                + "make a Loader on each rank, and give it the saved one's state_dict"
+                f"This Loader was created with the mesh of rank {self._process[0]} of {self._process[1]}, and cannot "
+                "be used with a different rank or world size. Create a new Loader on each rank, and load the "
+                "original Loader's state_dict() into it."
             )
         rank, size = self._rank, self._world_size
         group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
@@ -70,10 +69,10 @@ class Ranks:
         size = size or group[1] or 1
         if rank is None:
             if size not in (1, group[1]):
-                raise ValueError(f"world_size is {size}: say which rank this is, from 0 to {size - 1}")
+                raise ValueError(f"rank is required when world_size={size}. Pass a rank from 0 to {size - 1}.")
             rank = integer("rank", group[0], 0) if size == group[1] else 0
         if rank >= size:
-            raise ValueError(f"rank is {rank}: with world_size={size}, ranks are from 0 to {size - 1}")
+            raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
         self._last = Place(rank, size, known)
         return self._last
 
@@ -84,9 +83,9 @@ class Ranks:
         if self.find().world_size == group_size() and not _of_accelerate() and meshes.may_share_rows():
             self._has_warned = True
             warn(
-                "the program has a device mesh with several dimensions, but the Loader gives each process other rows. Ranks that are "
-                'tensor, context or pipeline parallel need the same ones: pass the data-parallel dimensions, as in mesh=mesh["dp"]. '
-                "If all are data-parallel, pass the whole mesh"
+                "The program uses a multi-dimensional device mesh, but the Loader yields different rows in every "
+                "process. Tensor-, context- and pipeline-parallel ranks must receive the same rows. Pass the "
+                'data-parallel dimensions, such as mesh=mesh["dp"], or the whole mesh if all are data-parallel.'
             )
 
 
@@ -114,9 +113,9 @@ def warn_if_launched() -> None:
     name = next((name for name in names if _count(name) > 1), "PMIX_RANK")
     if _count(name):
         warn(
-            f"{name} is {_count(name)}, so srun or mpirun has started several processes, but each reads all rows: "
-            "call init_process_group or jax.distributed.initialize before the loop, or give the Loader rank and "
-            "world_size. If each process is a run of its own, use rank=0, world_size=1"
+            f"srun or mpirun started several processes ({name} is {_count(name)}), but each process will read the "
+            "whole dataset. Call init_process_group or jax.distributed.initialize before the training loop, or pass "
+            "rank and world_size to the Loader. If the processes are independent runs, pass rank=0, world_size=1."
         )
 
 
@@ -235,7 +234,7 @@ def _of_torchrun() -> tuple[int, int] | None:
         return int(rank), int(size)
     except ValueError:
         raise ValueError(
-            f"RANK is {rank!r} and WORLD_SIZE is {size!r}: set both variables to integers, or unset them"
+            f"The environment variables RANK and WORLD_SIZE must be integers or unset, but got {rank!r} and {size!r}."
         ) from None
 
 

@@ -177,8 +177,8 @@ class Times:
         stage = max(stages, key=stages.__getitem__).replace("_", " ")
         cause, advice = diagnose(report)
         if cause:
-            advice += ": " + suggest_fix(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
-            advice += f". Batches need their time mostly for {stage}"
+            fix = suggest_fix(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
+            advice += f"; {fix}. The slowest loading stage is {stage}"
         totals = {
             "batches": self.batches,
             "wait_share": wait / (wait + self.work or 1),
@@ -261,8 +261,8 @@ class Times:
         if stage != "user code" or native is None or not (self.native.total and self.native.total.has_images):
             return ""
         if native["reason"]:
-            return f"let more of the work on images run natively ({native['reason']})"
-        return "store plain JPEG files, which Go doesn't leave to Python" if native["refused"] else ""
+            return f"let more of the image processing run natively ({native['reason']})"
+        return "store the images as plain JPEG files, which can be decoded natively" if native["refused"] else ""
 
     def show(self, loader: str, after: str, stats: Callable[[], Stats]) -> None:
         """Print the statistics, unless those of all batches so far have been printed. Ranks other than 0 print only if they wait."""
