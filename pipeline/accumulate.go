@@ -9,20 +9,20 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file implements Config.Accumulation. The sampler, the run state and the streams of a plan know
-// only the optimizer's steps. A stepSplitter divides this rank's share of such a step into the batches
-// that the loop gets. With a BatchSize of 4 and an Accumulation of 3, the sampler gives the rank 12
-// samples in each step, and batch 7 of the epoch has samples 4 to 7 of optimizer step 2.
+// This file implements gradient accumulation (Config.Accumulation). The sampler, the run state and the streams
+// work only in optimizer steps. A stepSplitter divides this rank's share of an optimizer step into the batches
+// that the training loop receives. For example, with a BatchSize of 4 and an Accumulation of 3, the rank gets 12
+// samples per optimizer step, and batch 7 of the epoch contains samples 4 to 7 of optimizer step 2.
 //
-// Cursors count batches. splitCursor turns one back into optimizer steps.
+// A cursor (a saved position) counts batches. splitCursor converts it back to optimizer steps.
 
 // stepSplitter divides the optimizer steps of a rank into batches. Its zero value leaves them whole.
 type stepSplitter struct {
 	accumulation.Shape
-	whole   int // the number of full optimizer steps in an epoch
-	last    int // the number of batches in the short step that follows them, or 0
-	size    int // of a batch
-	sampler sampler.Distributed
+	fullSteps   int // the number of full optimizer steps in an epoch
+	lastBatches int // the number of batches in the short step that follows them, or 0
+	size        int // the number of samples in a full batch
+	sampler     sampler.Distributed
 }
 
 func divideUp(a, b int) int { return (a + b - 1) / b }
@@ -30,7 +30,7 @@ func divideUp(a, b int) int { return (a + b - 1) / b }
 // accumulates reports whether an optimizer step has several batches.
 func (s stepSplitter) accumulates() bool { return s.Batches > 1 }
 
-// stepOf returns the optimizer step that has a batch.
+// stepOf returns the optimizer step that contains the batch with the given index.
 func (s stepSplitter) stepOf(index int) int { return index / max(1, s.Batches) }
 
 // stepsOf returns an upper bound on the number of optimizer steps that consecutive batches belong to.
@@ -47,29 +47,31 @@ func (s stepSplitter) batchesAt(stepAt func(int) batch.Step) func(index int) bat
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
 		number := s.stepOf(index)
-		kept := &recent[number%len(recent)]
-		step := kept.Load()
+		cached := &recent[number%len(recent)]
+		step := cached.Load()
 		if step == nil || step.Index != number {
 			step = new(stepAt(number))
-			kept.Store(step)
+			cached.Store(step)
 		}
 		return s.batchOf(*step, index)
 	}
 }
 
-// batchOf returns the batch with an index in the epoch. step is its optimizer step.
+// batchOf extracts one batch from an optimizer step. index is the index of the batch within the epoch.
 func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
-	samples, j := step.Samples, index%s.Batches
+	samples := step.Samples
+	j := index % s.Batches // the index of the batch within the optimizer step
+	// start returns the offset in samples at which batch j begins.
 	start := func(j int) int { return j * len(samples) / s.Batches }
-	if step.Index >= s.whole {
+	if step.Index >= s.fullSteps { // the short step at the end of the epoch
 		// A rank with fewer rows than batches repeats its last row, as padding.
-		missing := max(0, s.last-len(samples))
+		missing := max(0, s.lastBatches-len(samples))
 		samples = slices.Concat(samples, slices.Repeat(samples[len(samples)-1:], missing))
 		start = func(j int) int {
-			if j == s.last {
+			if j == s.lastBatches {
 				return len(samples)
 			}
-			return min(j*s.size, len(samples)-(s.last-j)) // each later batch needs a row
+			return min(j*s.size, len(samples)-(s.lastBatches-j)) // leave at least one row for each later batch
 		}
 	}
 	from, to := start(j), start(j+1)
@@ -77,14 +79,15 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
 }
 
-// splitCursor returns the cursor of a run's optimizer, which counts finished optimizer steps, and the
-// batches of the next one that are done. A cursor without accumulation is returned as it is.
+// splitCursor converts a cursor that counts batches to one that counts completed optimizer steps. within is the
+// number of batches already completed in the next optimizer step, and shape describes the accumulation settings
+// of the saved run. A cursor without accumulation is returned unchanged.
 func splitCursor(c sampler.Cursor) (optimizer sampler.Cursor, within int, shape accumulation.Shape, err error) {
 	optimizer = c
 	if shape, optimizer.Order, err = accumulation.Parse(c.Order); err != nil {
 		return c, 0, shape, err
 	}
-	if c.Step > 0 { // sampler.Distributed.Resume refuses a negative one
+	if c.Step > 0 { // a negative step is left for sampler.Distributed.Resume to reject
 		optimizer.Step, within = shape.Steps(c.Step)
 	}
 	return optimizer, within, shape, nil

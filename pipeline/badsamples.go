@@ -20,15 +20,16 @@ import (
 // skipper replaces the samples that can't be read, as far as Options.SkipBad allows. Several goroutines
 // may use it at once.
 //
-// A sample is lost if its whole shard is missing or damaged (shards.LostError). All rows of the shard
-// count against SkipBad at once, and view.Replacer chooses other samples before the step is read.
-// A sample is bad if it fails by itself (batch.SampleError), such as a damaged image. It counts once, and
+// A sample is "lost" if its whole shard is missing or corrupt (shards.LostError). All rows of the shard count
+// against SkipBad at once, and view.Replacer chooses replacements before the step is read.
+//
+// A sample is "bad" if it fails individually (batch.SampleError), as a corrupt image does. It counts once, and
 // the step is read again with the next allowed sample: see [Pipeline.Replacements].
 //
 // With Config.DropBad, samples of both kinds are left out instead: see dropbad.go.
 //
-// Both choices are independent of the rank and of the order in which failures are found. For that, read
-// starts a step again if any goroutine has found a new loss meanwhile.
+// The choice of replacement must not depend on the rank or on the order in which failures are found. To ensure
+// this, read restarts a step if any goroutine has discovered a lost shard in the meantime.
 type skipper struct {
 	*openData
 	batches  *batchReader
@@ -37,10 +38,10 @@ type skipper struct {
 	losses   atomic.Pointer[view.Losses]
 
 	mu    sync.RWMutex  // guards the fields below, and is held while losses changes
-	bad   int           // the number of single bad samples
-	known map[int]error // why each of them is bad
-	// origins has the file and row of each bad sample of a stream. Such a row has another sample
-	// number in each pass, and must count only once.
+	bad   int           // the number of distinct bad samples so far
+	known map[int]error // the error of each bad sample, by sample number
+	// origins records the file and row of each bad sample of a stream. A stream's row gets a different sample
+	// number in each pass over the files, but must count only once.
 	origins map[string]bool
 	// lostShards has the cause of each loss, for batch.Batch.Dropped.
 	lostShards []lostShard
@@ -58,7 +59,8 @@ func newSkipper(batches *batchReader) *skipper {
 	return s
 }
 
-// read returns the batch of a step. It also returns the resolved step, with its lost samples replaced.
+// read returns the batch of a step. It also returns the step as it was read, with buckets expanded into rows and
+// lost samples replaced.
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	step, err := s.batches.resolve(ctx, step) // bad rows are replaced, not their buckets
 	if err != nil {
@@ -79,14 +81,15 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 		if s.losses.Load() == known {
 			return b, replaced, err
 		}
-		if err == nil { // the batch may have replaced a newly lost sample by the rule for bad ones
+		// A shard was lost during the read. Retry, because its samples may have been replaced as if they were bad.
+		if err == nil {
 			b.Release()
 		}
 	}
 }
 
-// replaceLost replaces the lost samples of a step. With Config.DropBad and in an evaluation, readGood leaves
-// them out instead.
+// replaceLost replaces the lost samples of a step. It does nothing with Config.DropBad or during evaluation
+// (skipping.EachOnce), because readGood drops those samples instead.
 func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.Losses) (batch.Step, error) {
 	if s.cfg.DropBad || skipping.EachOnce(ctx) {
 		return step, nil
@@ -101,13 +104,18 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	}
 	drops := s.cfg.DropBad && !skipping.EachOnce(ctx) // the trainer's evaluation needs a row in each batch
 	var allowed *view.Allowed
+	// read returns a SampleError only for a sample that should be skipped. It also sets allowed at that point,
+	// so that steps without bad samples never compute it.
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		b, err := s.readUnlessKnownBad(ctx, step, lost)
 		bad, ok := errors.AsType[*batch.SampleError](err)
 		if !ok {
 			return b, err
 		}
-		if s.reader.Loss(err) != nil || bad.Sample >= s.reader.Rows() || fault.IsPassing(err) {
+		isLost := s.reader.Loss(err) != nil
+		outOfRange := bad.Sample >= s.reader.Rows()
+		isTransient := fault.IsPassing(err)
+		if isLost || outOfRange || isTransient {
 			return nil, notBadSample{err}
 		}
 		if drops {
@@ -122,18 +130,21 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	if drops {
 		return s.readDropping(ctx, step, read)
 	}
-	others := func(_, sample int) iter.Seq[int] {
+	replacements := func(_, sample int) iter.Seq[int] {
 		candidates := allowed.After(sample)
 		if s.cfg.Whole {
 			candidates = s.allowed.after(allowed, sample)
 		}
 		return filterSamples(candidates, func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
 	}
-	limited := ctx    // not for the program's code, which may replace samples of its own
-	if !s.cfg.Whole { // Python's workers ask for any rows, and need one for each
+	// Make replacements respect the bucket size limit. The limit goes in a separate context so that it does not
+	// reach user code, which may do its own replacing. It does not apply with Options.Whole, because Python's
+	// workers request arbitrary rows and require exactly one result for each.
+	limited := ctx
+	if !s.cfg.Whole {
 		limited = grouplimit.With(ctx, func() *grouplimit.Limit { return allowed.Limit })
 	}
-	b, err := batch.ReplaceBadFrom(read, others, s.addBad)(limited, step)
+	b, err := batch.ReplaceBadFrom(read, replacements, s.addBad)(limited, step)
 	return b, unwrapNotBadSample(err)
 }
 
@@ -206,7 +217,8 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	return nil
 }
 
-// addLoss counts the rows of a lost file. If they can't be replaced, it returns what the user can do.
+// addLoss counts the rows of a lost file against SkipBad. If they cannot be skipped, it returns an error with
+// advice for the user.
 func (s *skipper) addLoss(lost *shards.LostError) error {
 	if s.hasBuckets() {
 		return errors.New(view.BucketsNeedAll)
@@ -235,20 +247,21 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 		s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v",
 			lost.End-lost.First, lost))
 	}
-	s.losses.Store(after) // after the warning, since other reads then replace these rows at once
+	s.losses.Store(after) // must follow the warning, because other reads start replacing these rows immediately
 	if p := s.batches.plan.Load(); p.steps > 0 && !s.own {
-		// The cache would evict the replacements first, since the plan doesn't have them.
-		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on an error, it follows the old steps
+		// Tell the cache about the replacement rows. Otherwise it would consider them unused and evict them
+		// first.
+		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on failure, the cache keeps using the previous steps
 	}
 	return nil
 }
 
-// replacing returns the steps of a plan with the replacements of the lost samples.
+// replacing wraps a sequence of steps so that their lost samples are replaced.
 func (s *skipper) replacing(steps func(epoch, skip int) iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for step := range steps(epoch, skip) {
-				step, _ = s.replaceLost(context.Background(), step, s.losses.Load()) // read returns the error
+				step, _ = s.replaceLost(context.Background(), step, s.losses.Load()) // read reports any error when it reaches this step
 				if !yield(step) {
 					return
 				}

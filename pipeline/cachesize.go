@@ -18,6 +18,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file checks that the disk cache is large enough for the shards that are in use at the same time, and
+// builds the advice for the user if it is not.
+
 // follow tells the tables which rows the plan will read, so that they fetch shards ahead of the loop and
 // evict those that are needed last. It also checks the size of the cache.
 //
@@ -43,17 +46,17 @@ func (d *openData) follow(p *plan) error {
 	return nil
 }
 
-// cacheAdvisor compares the cache's budget with what all sources and local ranks read at the same time.
-// If the cache is too small, it advises a larger size or another order.
+// cacheAdvisor compares the cache size limit with the data that all sources and local ranks read at the same
+// time. If the cache is too small, it recommends a larger size or a different sampling order.
 type cacheAdvisor struct {
 	data    *openData
 	sampler sampler.Distributed
-	tables  []footprint.Table // as in view.Set.Tables; nil for those that need no room
-	fetched []footprint.Table // those that aren't nil
+	tables  []footprint.Table // one entry per table in view.Set.Tables; nil if the table does not use the cache
+	fetched []footprint.Table // the non-nil entries of tables
 
 	warnedPeak atomic.Int64 // the cacheDemand.peak that check has warned of, or 0
-	// firstShortage measures and explains the demand once, when a table first runs short. By then the
-	// true sizes of some shards are known, and the other ranks have opened the data.
+	// firstShortage measures and explains the demand once, when a table first runs out of cache space. By then
+	// the actual sizes of some shards are known, and the other ranks have opened the dataset.
 	firstShortage func() (cacheDemand, string)
 }
 
@@ -76,9 +79,10 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 		}
 	}
 	a.firstShortage = sync.OnceValues(func() (cacheDemand, string) {
-		ranks := max(d.cfg.localRanks(), min(1+a.fetched[0].Peers(), d.cfg.World))
-		n := a.measure(footprint.NewMeter(a.tables), ranks)
-		return n, a.explain(n)
+		observedRanks := min(1+a.fetched[0].Peers(), d.cfg.World) // this process and those that share its cache
+		ranks := max(d.cfg.localRanks(), observedRanks)
+		demand := a.measure(footprint.NewMeter(a.tables), ranks)
+		return demand, a.explain(demand)
 	})
 	for _, t := range a.fetched {
 		t.OnShortage(a.warn)
@@ -86,8 +90,8 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 	return a
 }
 
-// warn reports a problem that a table has met. It doesn't repeat check's warning of slow reading, unless
-// the demand turns out over a quarter larger.
+// warn reports that a table has run out of cache space. If check has already warned about slow reading, that
+// warning is repeated only if the demand has grown by more than 25%.
 func (a *cacheAdvisor) warn(problem string) {
 	n, explanation := a.firstShortage()
 	if warned := a.warnedPeak.Load(); problem != footprint.Slow || n.peak > warned+warned/4 {
@@ -110,7 +114,7 @@ func (a *cacheAdvisor) check() {
 	}
 }
 
-// measure returns the demand of so many ranks on this machine in the first epoch.
+// measure returns the cache demand of the given number of ranks on this machine in the first epoch.
 func (a *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
 	n := cacheDemand{ranks: ranks, meter: meter}
 	n.peak = n.meter.Peak(machineSteps(a.sampler, ranks), a.data.reader.Needs)
@@ -118,8 +122,8 @@ func (a *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
 	return n
 }
 
-// machineSteps yields the samples that some neighbouring ranks read together in each step of the
-// first epoch. The rank of d is one of them.
+// machineSteps yields, for each step of the first epoch, the samples of all ranks on this machine. It assumes
+// that each machine runs the given number of consecutive ranks.
 func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		var nexts []func() (batch.Step, bool)
@@ -143,10 +147,10 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 	}
 }
 
-// enough returns a cache size that suits a peak: it also has room for the shards that come next.
+// enough returns the recommended cache size for a peak demand, including space for prefetched shards.
 func (n cacheDemand) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
 
-// explain gives the sizes and the advice that follow a problem.
+// explain returns the part of a warning that states the required size, the limit and the advice.
 func (a *cacheAdvisor) explain(n cacheDemand) string {
 	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
 		plural(n.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(n.peak), n.budget, a.advice(n))

@@ -6,19 +6,20 @@ import (
 	"sync"
 )
 
-// ErrClosed is the cause of the error that loops and reads get after [Pipeline.Close]. Test for it
-// with errors.Is.
+// ErrClosed is returned by iterations and reads after [Pipeline.Close]. It may be wrapped, so test for it with
+// errors.Is.
 var ErrClosed = errors.New("pipeline: the pipeline is closed")
 
-// activeReads has the loops and reads that Close must end. context.AfterFunc would end them only some
-// time later, so a loop could get another batch after Close, or the error of a closed file.
+// activeReads tracks the running iterations and reads, so that Close can cancel them synchronously.
+// context.AfterFunc would cancel them asynchronously, so an iteration could still receive a batch, or a "file
+// closed" error, after Close.
 type activeReads struct {
 	mu      sync.Mutex
 	closed  bool
 	cancels map[context.Context]context.CancelCauseFunc
 }
 
-// begin returns a context that also ends with close. The caller passes it to end.
+// begin returns a child of ctx that close cancels. The caller must pass it to end when done.
 func (a *activeReads) begin(ctx context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(ctx)
 	a.mu.Lock()

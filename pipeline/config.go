@@ -16,85 +16,93 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// StreamingAuto is the Config.Order for remote data. It is "streaming" with an automatic number of
-// lanes, which the cursor records. It has nothing to do with a [Stream].
+// StreamingAuto is the recommended Config.Order for remote data. It is the "streaming" order with an
+// automatically chosen number of lanes, which the cursor records. A lane is a sequence of shards that are read
+// one at a time. This order is unrelated to [Stream].
 //
 // More lanes shuffle better, but the first batch must wait for a shard of each lane. So the order adds
 // lanes until that batch would need over a quarter of a machine's share of the data, or over 2 GB on
 // one rank.
 //
-// The choice goes by the stored size of the largest shards, and ignores the cache, so that all ranks choose
-// alike. A new run on another number of ranks may choose other lanes, and then reads in another order. A
+// The choice is based on the stored size of the largest shards and ignores the cache, so that all ranks agree. A
+// new run with a different world size may choose a different number of lanes, and therefore a different order. A
 // mixture divides the lanes among its sources by weight, and gives each at least one.
 const StreamingAuto = runstate.Auto
 
-// Config describes a Pipeline. The zero Config gives one rank all rows, shuffled, one at a time.
+// Config configures a Pipeline. The zero Config reads all rows on a single rank, shuffled, with a batch size of
+// 1.
 type Config struct {
 	// BatchSize is the number of samples that this rank reads in a step. 0 means 1.
 	BatchSize int
-	// GlobalBatch is the number of samples that all ranks together read in a step. Set it
-	// instead of BatchSize to keep the steps if the number of ranks changes.
+	// GlobalBatch is the number of samples that all ranks together read in a step. Set it instead of BatchSize
+	// so that each step contains the same samples if the number of ranks changes.
 	GlobalBatch int
-	// Accumulation is the number of batches whose gradients the loop adds up for one optimizer step.
-	// 0 means 1. The order then belongs to the optimizer's batch, which is BatchSize × World ×
-	// Accumulation, or GlobalBatch. So an optimizer step has the same samples however that is split.
-	// Steps, Epochs, Cursor and Resume count batches, and all ranks have equally many: with the Tail
-	// Uneven, a rank that has too few samples for that gets padding.
+	// Accumulation is the number of gradient accumulation steps, that is, batches per optimizer step. 0 means 1.
+	// The global batch is then BatchSize × World × Accumulation, or GlobalBatch if that is set. An optimizer
+	// step contains the same samples however its global batch is divided.
 	//
-	// A cursor from within an optimizer step resumes only with the same three numbers and data.
-	// Sampler and [Dataset.Bucket] are refused.
+	// Steps, Epochs, Cursor and Resume count batches. All ranks get the same number of batches, so even with
+	// sampler.Uneven, a rank that has too few samples is padded.
+	//
+	// To resume in the middle of an optimizer step, the batch size, World, Accumulation and the dataset must be
+	// unchanged. Accumulation cannot be combined with Sampler or [Dataset.Bucket].
 	Accumulation int
 	// Rank is the rank of this process, from 0 to World-1. A World of 0 means 1.
 	Rank, World int
-	// LocalRanks is the number of ranks that share this machine. 0 means $LOCAL_WORLD_SIZE,
-	// or 1. They divide its cores, for decoding and for the default of Workers. It changes no batch.
+	// LocalRanks is the number of ranks that share this machine. 0 means $LOCAL_WORLD_SIZE, or 1 if that is
+	// unset. It determines this rank's share of the cores, for decoding and for the default of Workers. It does
+	// not affect the contents of the batches.
 	LocalRanks int
 
 	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
 	// than memory or the cache, "streaming:auto" if several machines download it, "torch" or
 	// "sequential". See sampler.ForBatch for the others, and docs/concepts/orders.md.
 	Order string
-	// Sampler returns any other order, such as sampler.Weighted. It gets the number of samples
-	// in each shard. Set it instead of Order.
+	// Sampler creates a custom sampling order, such as sampler.Weighted. It receives the number of samples in
+	// each shard. Set it instead of Order.
 	Sampler func(shards []int) (sampler.Order, error)
 	// Seed selects the order, and the random crops and flips. It must be the same on all ranks.
 	Seed uint64
 	// Tail says how an epoch ends if its samples don't divide evenly among the ranks.
 	Tail sampler.Tail
-	// DropLast omits the last step of an epoch on all ranks if it is short on any.
+	// DropLast omits the last step of an epoch on all ranks if any rank's batch would be incomplete.
 	DropLast bool
-	// Select restricts the data to some rows: sample i is row Select[i]. nil means all rows.
-	// Unlike [Dataset.Select], it isn't part of a cursor, so a resume doesn't notice another
-	// selection. Use it only for [New], or if the selection may be empty.
+	// Select restricts the dataset to the given rows: sample i is row Select[i]. nil means all rows. Unlike
+	// [Dataset.Select], it is not recorded in cursors, so Resume cannot detect a changed selection. Use it only
+	// with [New], or if the selection may be empty.
 	Select []int
-	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
-	// length or other sources, or files were appended between epochs. Each source keeps its position.
+	// AllowChanges lets [Pipeline.Resume] continue a run after the weights, length or sources of a mixture have
+	// changed, or after files were appended between epochs. Each source keeps its position. The option is
+	// required only for the first resume after the change.
 	//
-	// New weights hold from the next step on. An epoch goes on to its new length, or ends at once if it is
-	// past that. An added source begins with its first row, and a removed one keeps its position in case it
-	// is added again. Unless the mixture has names or a [Stream], sources can only be added at the end. A
-	// source with appended files first finishes its old rows. The new files must sort after the old ones,
-	// and can't be under a selection, a split or row weights, since the old rows would move. Only the
-	// outermost mixture can change. Later resumes don't need the option.
+	//   - New weights apply from the next step.
+	//   - The current epoch continues to its new length, or ends immediately if it is already past that length.
+	//   - An added source starts at its first row. Sources can be added only at the end, unless the mixture has
+	//     named sources or contains a [Stream].
+	//   - A removed source keeps its position in case it is added again.
+	//   - A source with appended files first finishes its old rows. The new files must sort after the old ones.
+	//     The source cannot use a selection, a split or row weights, because the old rows would be renumbered.
+	//   - Only the outermost mixture can change.
 	//
-	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
-	// the cursors of all ranks. It goes on with the stored rows that haven't come, and also takes
-	// another Streaming.Lanes. If cursors are missing, it goes on near their place, with a warning.
-	// To detect a change, each rank also reads and transforms a window of up to 8 lanes of other ranks.
-	// So set the option only if you need it.
+	// For a [Stream], you may also change the transform, the packed length or Streaming.Lanes, or replace a
+	// file. Given the cursors of all ranks, the stream continues with the input rows that have not been
+	// delivered yet. If cursors are missing, it resumes at an approximate position, with a warning. To detect
+	// changes, each rank also reads and transforms one shuffle window from up to 8 lanes of other ranks, so set
+	// the option only when you need it.
 	AllowChanges bool
 	// Origins gives each batch its batch.Batch.Origins, which locate each row's documents in the files.
 	//
-	// Origins cost an extra read if a file, or a small file beside it, has had bad rows. The cache doesn't
-	// record which rows those were, so each process reads the file again for its first origin.
+	// Origins cost an extra read if bad rows were skipped in a file, or in a small neighboring file. The cache
+	// does not record which rows were skipped, so each process rereads the file the first time it needs an
+	// origin.
 	Origins bool
 
 	// Options say how to read the files. Open sets their Context.
 	//
-	// Options.SkipBad also allows that many samples to fail later, such as damaged images. Each is
-	// replaced as [Pipeline.Replacements] says, and Options.Skipped gets a *batch.SampleError. A failure of
-	// the machine or the network is no bad sample. SkipBad also covers the rows of lost shards: see
-	// shards.LostError.
+	// Options.SkipBad is also the number of samples that may fail while batches are read, such as corrupt
+	// images. Each is replaced as described in [Pipeline.Replacements], and reported to Options.Skipped as a
+	// *batch.SampleError. The rows of missing or corrupt shards count too: see shards.LostError. System and
+	// network failures are never treated as bad samples.
 	shards.Options
 	// DropBad leaves a bad sample out of its batch instead of replacing it, so that no sample is read twice,
 	// as batch inference needs. batch.Batch.Dropped lists such samples with their errors, including the rows
@@ -108,34 +116,34 @@ type Config struct {
 	DropBad bool
 	// Images says how to decode the columns of image files.
 	Images Images
-	// Transform changes each batch before the loop gets it. Several goroutines call it at once.
-	// It returns b or a new batch, and releases neither. To mark a sample as bad, it returns a
-	// *batch.SampleError with a number from b.Samples.
+	// Transform modifies each batch before the training loop receives it. It is called concurrently. It returns
+	// b or a new batch, and must not release either. To mark a sample as bad, it returns a *batch.SampleError
+	// with a number from b.Samples.
 	//
-	// It may drop, repeat and reorder rows. The result keeps the position of b, and the sources and
-	// nulls of its samples. Padding must stay last, or it counts as data, with a warning. A new batch
-	// is copied to the memory of Options.Alloc, unless batch.New has made it there.
+	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
+	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A
+	// new batch is copied to memory from Options.Alloc, unless batch.New has already allocated it there.
 	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
 
 	// Workers is the number of batches that are read at once. 0 means this rank's share of GOMAXPROCS.
 	Workers int
-	// Prefetch is the number of batches that are read ahead of the loop. 0 means two for each
-	// worker, or up to 32 small ones. Beyond 4 batches, images get at most 1 GiB.
+	// Prefetch is the number of batches that are read ahead of the training loop. 0 means two per worker, or up
+	// to 32 if batches are small. For images, the default is limited to 1 GiB or 4 batches, whichever is more.
 	//
-	// That default doubles, up to 16 for each worker, whenever the loop waits although workers have idled.
-	// It doesn't for a [Stream], a pinned.Pool with a limit, or the program's own allocator.
+	// The default doubles, up to 16 per worker, whenever the training loop waits for data although workers have
+	// been idle. It stays fixed for a [Stream], a pinned.Pool with a limit, or a custom allocator.
 	Prefetch int
-	// PrefetchBytes limits the memory of the batches ahead as that default grows. 0 means 256 MiB.
+	// PrefetchBytes is the memory limit up to which the default Prefetch may grow. 0 means 256 MiB.
 	PrefetchBytes int
-	// AutoWorkers starts with Workers, and adds more while the loop waits and they help: see
-	// loader.Config. The transforms of a [Stream] keep their number.
+	// AutoWorkers starts with Workers, and adds workers as long as that reduces the time spent waiting for data:
+	// see loader.Config. It does not change the concurrency of a [Stream]'s transform.
 	AutoWorkers bool
 }
 
-// maxPrefetch is the most batches that are read ahead. Each takes memory.
+// maxPrefetch is the upper limit for Config.Prefetch and Config.Workers.
 const maxPrefetch = 4096
 
-// prepare sets defaults, and checks the options that don't concern the plan.
+// prepare sets defaults and validates the options. checkPlanOptions validates the batch size, ranks and order.
 func (c *Config) prepare() error {
 	c.Workers = cmp.Or(c.Workers, cores.OfRank(c.localRanks()))
 	if c.Warn == nil {

@@ -13,14 +13,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Consumption is what all ranks have delivered of one source since their run began. A number is -1 if
-// the cursors can't tell it.
+// Consumption reports how much of one source all ranks have consumed since the run began. A count is -1 if it
+// cannot be determined from the cursors.
 type Consumption struct {
-	Name string // or "", if the source has none
-	// Rows are packed ones if the source is packed. Rows that pad the last step of an epoch don't count.
+	Name string // the name of the source, or "" if it has none
+	// Rows is the number of rows delivered, or of packed rows if the source is packed. It excludes rows that pad
+	// the last step of an epoch.
 	Rows int
-	// Passes is the number of passes that the slowest lane of a [Stream] has completed. For other
-	// data, it is how often all rows were delivered. It is not the number of epochs.
+	// Passes is the number of complete passes over the source, which may differ from the number of epochs. For a
+	// [Stream], it is the count of the slowest lane (see Streaming.Lanes).
 	Passes int
 
 	// Packed says that the source is a packed Stream. Only then are Tokens and Padding set.
@@ -32,22 +33,27 @@ type Consumption struct {
 	// LeftOut is the number of documents that these changes have left out, whole or in part.
 	Changed bool
 	LeftOut int
-	// TooLong is the number of documents that Packing.TooLong has left out. In a Stream, a document counts
-	// once the first row of its window has come. For other data, it counts all, but is 0 beside a Stream.
+	// TooLong is the number of documents that Packing.TooLong has dropped. In a Stream, a document counts once
+	// the first row of its shuffle window has been delivered. For other sources, it is the total for the whole
+	// source, or 0 if the source is mixed with a Stream.
 	TooLong int
 }
 
-// unknown is a number that cursors can't tell.
+// unknown marks a count that cannot be determined from the cursors.
 const unknown = -1
 
-// Consumed returns what a run has delivered of each source that it has had, in the order in which they
-// were added. It takes the cursors that all ranks have saved after one step, or their [JoinCursors], and
-// opens no data. Sources without names have the order of the present mixture, as in batch.Batch.Sources,
-// and the removed ones follow.
+// Consumed reports how much of each source a run has consumed, without opening any data. Pass the cursors that
+// all ranks saved after the same step, or the result of [JoinCursors].
 //
-// With a [Stream], skipped steps don't count. Tokens are unknown in a run that is older than their
-// counts, or that was once resumed without the cursor of a rank. Without a Stream, one cursor is enough, but
-// it has only a position: all rows before that count, also those that were skipped or dropped.
+// The result includes removed sources. Named sources are listed in the order in which they were added. Unnamed
+// sources are listed in the order of the current mixture, as in batch.Batch.Sources, followed by the removed
+// ones.
+//
+// Without a [Stream], one cursor is enough. It records only a position, so all rows before that position count,
+// including skipped and dropped ones.
+//
+// With a Stream, skipped steps do not count. Tokens is unknown if the run was started by a release that did not
+// count tokens, or was ever resumed without the cursors of all ranks.
 func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	c, err := JoinCursors(cursors...)
 	switch {
@@ -55,7 +61,7 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 		return nil, err
 	case c == sampler.Cursor{}:
 		return nil, errors.New("pipeline: the cursor is empty; pass a cursor returned by Pipeline.Cursor")
-	case c.Global < 1 || c.Epoch < 0 || c.Step < 0 || c.Step > math.MaxInt/c.Global:
+	case !hasValidPosition(c):
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
 			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
@@ -71,8 +77,16 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	return consumedCounted(optimizer, c.Global/shape.Batches*within)
 }
 
-// consumedCounted is Consumed for a run without streams. c counts optimizer steps, and within is the
-// number of rows that were delivered of the next one.
+// hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
+func hasValidPosition(c sampler.Cursor) bool {
+	if c.Epoch < 0 || c.Step < 0 {
+		return false
+	}
+	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
+}
+
+// consumedCounted implements Consumed for a run without streams. c counts completed optimizer steps, and
+// within is the number of rows already delivered from the next optimizer step.
 func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, err
@@ -114,7 +128,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
-		if source.Lanes > 0 {
+		if source.Lanes > 0 { // the source is a stream
 			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), passed[id])
 			all[id].Passes, all[id].LeftOut, all[id].TooLong = summary.Passes, summary.LeftOut, summary.TooLong
 			all[id].Changed = slices.Contains(marks.Changed, id)
@@ -131,7 +145,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	return presentFirst(all, run.Mixed), nil
 }
 
-// presentFirst returns the sources with some IDs in that order, followed by the others.
+// presentFirst reorders all, which is indexed by source ID, so that the IDs in present come first.
 func presentFirst(all []Consumption, present []int) (sorted []Consumption) {
 	for _, id := range present {
 		sorted = append(sorted, all[id])
@@ -144,7 +158,7 @@ func presentFirst(all []Consumption, present []int) (sorted []Consumption) {
 	return sorted
 }
 
-// checkRanks fails unless each rank has saved its counts exactly once, or none has any.
+// checkRanks verifies that there is exactly one set of counts per rank. A run without any counts is also valid.
 func (r savedRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil
@@ -171,10 +185,11 @@ func (r savedRun) rows() []Consumption {
 	all := make([]Consumption, len(counts))
 	for id, count := range counts {
 		all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
+		// If a rank's counts were lost, fall back to All, the row count that follows from the position alone.
 		if count.Lost {
 			all[id] = Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}
 		}
-		if count.Lost && r.within > 0 { // All has the whole optimizer step
+		if count.Lost && r.within > 0 { // All would include the undelivered rest of the optimizer step
 			all[id].Rows = unknown
 		}
 	}

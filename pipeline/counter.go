@@ -18,13 +18,13 @@ import (
 // counter counts the rows and tokens that a pipeline with streams delivers, for [Consumed]. Package
 // tally explains the method. A pipeline without streams has a nil counter.
 //
-// If Resume changes no step, the pipeline keeps its counter, because the steps that were read ahead
-// aren't read, and so aren't recorded, again.
+// Steps are recorded when they are prefetched. If Resume leaves the steps unchanged, prefetched steps are not
+// read again, so the pipeline must keep its existing counter.
 type counter struct {
 	*tally.History
 	data   *openData
 	plan   *plan
-	inUse  atomic.Pointer[plan] // the loader's plan: it has the same steps, and caches the recent ones
+	inUse  atomic.Pointer[plan] // the loader's equivalent of plan, whose cache of recent steps is reused
 	latest atomic.Pointer[epochSteps]
 
 	// uncounted is the start and the end of the steps that recount must count, or nil.
@@ -45,11 +45,16 @@ func newCounter(data *openData, of *plan) *counter {
 // count records a step that is being read. It ignores a step that isn't the plan's, such as one with
 // replaced samples. c may be nil.
 //
-// The tokens of a packed row are known only once the stream has made it, so batchReader.await counts
-// packed steps. batchReader.resolve counts the others, since it also sees the steps that only Python's
-// workers read.
+// For packed data, count is called from batchReader.await, because token counts are known only after the stream
+// has produced the rows. Otherwise it is called from batchReader.resolve, which also sees the steps that
+// Python's workers read.
 func (c *counter) count(ctx context.Context, step batch.Step) error {
-	if c == nil || step.Epoch < 0 || step.Index < 0 || step.Index >= c.Steps || step.Epoch > 0 && c.data.set.Endless() {
+	if c == nil {
+		return nil
+	}
+	validEpoch := step.Epoch == 0 || step.Epoch > 0 && !c.data.set.Endless()
+	validIndex := step.Index >= 0 && step.Index < c.Steps
+	if !validEpoch || !validIndex {
 		return nil
 	}
 	if err := c.recount(ctx); err != nil {
@@ -82,8 +87,9 @@ func (c *counter) step(at tally.Position) batch.Step {
 	return steps.at(at.Step)
 }
 
-// recount counts the steps that were delivered after the saved counts and before the saved cursor: see
-// tally.RankCounts.Since. That costs little, since the lanes have to make those rows again anyway.
+// recount brings the counts up to date after a resume. Saved counts can lag behind the saved position (see
+// tally.RankCounts.Since), so the steps in between are counted again. This is cheap, because the streams have to
+// regenerate those rows anyway.
 func (c *counter) recount(ctx context.Context) error {
 	if c.uncounted.Load() == nil {
 		return nil
@@ -104,7 +110,7 @@ func (c *counter) recount(ctx context.Context) error {
 }
 
 func (c *counter) record(ctx context.Context, step batch.Step) error {
-	if slices.Contains(step.Samples, -1) { // it is before the last change of the run
+	if slices.Contains(step.Samples, -1) { // the step precedes the run's last change, so its samples are unknown
 		return nil
 	}
 	if c.data.set.Packed() {
@@ -140,14 +146,14 @@ func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, e
 	return share, nil
 }
 
-// countsAfter returns the word among the bookmarks of a cursor that has this rank's counts after a step.
+// countsAfter returns this rank's counts after a step, encoded for sampler.Cursor.Bookmarks.
 func (c *counter) countsAfter(after batch.Step) string {
 	own := tally.RankCounts{Rank: c.data.cfg.Rank, World: max(1, c.data.cfg.World)}
 	own.Counts = c.At(c.Position(after.Epoch, after.Index+1))
 	return own.String()
 }
 
-// delivering wraps the batches of a loop, and notes each one that the loop gets. c may be nil.
+// delivering wraps batches, and marks each one as delivered when the training loop receives it. c may be nil.
 func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
 	if c == nil {
 		return batches
@@ -164,9 +170,9 @@ func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*
 	}
 }
 
-// prepareResume reads the counts of a saved cursor, and changes nothing. next is the plan that goes on
-// from the cursor, at an epoch and a step. Once the pipeline has adopted that plan, it calls commit,
-// which returns the counter to use from then on. c is nil without streams.
+// prepareResume reads the counts from a saved cursor without applying them. The run will continue with plan
+// next, at the given epoch and step. After switching to that plan, the caller calls commit, which applies the
+// counts and returns the counter to use from then on. c may be nil.
 func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step int) (commit func() *counter, err error) {
 	if c == nil {
 		return func() *counter { return nil }, nil
@@ -176,7 +182,8 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 		c = newCounter(c.data, next)
 	}
 	at := c.Position(epoch, step)
-	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
+	rank := c.data.cfg.Rank
+	world := max(1, c.data.cfg.World)
 	var counts tally.Counts // stays nil if an earlier release has saved the cursor without counts
 	var uncounted *[2]tally.Position
 	if saved == (sampler.Cursor{}) {
@@ -186,7 +193,8 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 	} else if len(run.counts) > 0 {
 		own := run.counts[0]
 		isOwn := len(run.counts) == 1 && own.Rank == rank && own.World == world
-		if own.Since != nil && isOwn && saved.Order == now.Order && saved.Global == now.Global {
+		sameSteps := saved.Order == now.Order && saved.Global == now.Global
+		if own.Since != nil && isOwn && sameSteps {
 			// The counts are older than the cursor, but this rank can count the missing steps again.
 			uncounted = &[2]tally.Position{c.Position(own.Since.Epoch, own.Since.Step), at}
 			at = uncounted[0]
@@ -203,14 +211,15 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 	}, nil
 }
 
-// savedRun is what a cursor says of a run with streams.
+// savedRun is the parsed cursor of a run with streams.
 type savedRun struct {
 	streamstate.State
-	rank   *sampler.EndlessRank // knows the rows of each source and lane, but no samples
+	rank   *sampler.EndlessRank // used only to compute row counts per source and lane
 	at     tally.Position
 	counts tally.RunCounts
 
-	optimizer sampler.Cursor // see splitCursor
+	// These fields are the results of splitCursor.
+	optimizer sampler.Cursor
 	within    int
 	shape     accumulation.Shape
 }
@@ -232,7 +241,7 @@ func readRun(c sampler.Cursor) (r savedRun, err error) {
 	return r, err
 }
 
-// taken is tally.Plan.Taken.
+// taken returns the number of rows drawn from each source before a position: see tally.Plan.Taken.
 func (r savedRun) taken(at tally.Position) []int {
 	return r.rank.Taken(at.Epoch, divideUp(at.Step, r.shape.Batches))
 }

@@ -12,19 +12,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Dataset describes samples: [Files], [Own] data or a [Stream], and operations on them. Operations compose, and copy no
-// data. Nothing is read until [Dataset.Open], which also reports wrong arguments.
+// Dataset describes a set of samples. Create one with [Files], [Own] or [Stream], and derive others with
+// operations such as Split and Pack. Operations can be chained, and copy no data. Nothing is read until
+// [Dataset.Open], which also reports invalid arguments.
 //
-// Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted
-// after them see the same draw in every epoch, and so do Pack and Bucket after Weighted.
+// Weighted and Mix draw different samples in each epoch, so call them last. Calling Select, Split or Weighted
+// after either of them freezes one draw for all epochs. So does calling Pack or Bucket after Weighted.
 //
-// Select, Split and Weighted depend on the numbers of rows, so their results always read the same
-// files: those that the Dataset had at its last Open, or else those of their own first Open. Files
-// that are added later are left out with a warning. A changed or removed file is an error.
+// Select, Split and Weighted depend on row numbers, so they freeze the list of files. They use the list from the
+// original Dataset's last Open or, if it was never opened, from their own first Open. Files that are added later
+// are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
 	// open returns the top of the tree of views. common has the defaults for the options of all tables.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
-	frozen func() Dataset // returns a Dataset that always reads the same files; nil if this one serves
+	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
@@ -44,12 +45,12 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 	return side(false), side(true)
 }
 
-// SplitShards is like [Dataset.Split], but keeps each shard whole, so reading one part of remote data
-// downloads nothing of the other. A shard is what can be fetched alone: see shards.Table.Units.
-// The parts come close to the fraction, and Open warns if they miss it by much.
+// SplitShards is like [Dataset.Split], but keeps each shard whole, so that reading one split of remote data does
+// not download the other. Here, a shard is the smallest unit that can be fetched separately: see
+// shards.Table.Units. The fraction is approximate, and Open warns if the result is far off.
 //
-// If sizes isn't nil, it replaces the shards. It has the length of each run of consecutive samples
-// that must stay whole, such as an episode.
+// To keep other groups whole instead of shards, such as episodes, pass sizes. It lists the length of each group
+// of consecutive samples.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
 	d = freeze(d).refusingStreams("split", splitStreams)
 	// Options can change how tiny files are joined into shards. Both sides must use the shards of
@@ -80,19 +81,18 @@ func (d Dataset) Weighted(weights []float64, length int) Dataset {
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
-// Concat returns the samples of several data sets, in the order given. They need the same columns.
-// The Sources of a batch give the data set of each row.
+// Concat concatenates datasets, which must have the same columns. The Sources field of a batch identifies the
+// dataset of each row.
 func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Concat) }
 
-// Mix draws length samples in each epoch from several data sets, by weight, as sampler.Mixture
-// does. A length of 0 means as many as they have together. For packed data sets, the weights are
-// shares of tokens. The samples of a batch are numbered as in [Concat]. If one set is an endless
-// [Stream], a length of 0 makes the mixture endless.
+// Mix draws length samples in each epoch from several datasets, by weight, as sampler.Mixture does. A length of
+// 0 means the sum of their lengths, which is endless if one of them is an endless [Stream]. For packed datasets,
+// the weights are proportions of tokens. The samples of a batch are numbered as in [Concat].
 func Mix(sets []Dataset, weights []float64, length int) Dataset {
 	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, nil, weights, length) })
 }
 
-// Source is a data set in a mixture with names.
+// Source is a named, weighted dataset for [MixNamed].
 type Source struct {
 	Name   string
 	Data   Dataset
@@ -115,13 +115,13 @@ func MixNamed(sources []Source, length int) Dataset {
 
 // Packing says how to pack documents into rows.
 //
-// Columns with a value for each token are packed with the tokens. A document or a mixed source may lack one
-// if Options.Fill names it, and its tokens then get that value. token_type_ids and mm_token_type_ids get 0
-// by default. A stream's transform returns an empty list for such a document, or leaves out the column.
+// Per-token columns are packed along with the tokens. If some documents or sources do not have such a column,
+// set its default value in Options.Fill. token_type_ids and mm_token_type_ids default to 0. For such documents,
+// a stream's transform should return an empty list or omit the column.
 type Packing struct {
 	// Length is the number of tokens in a row.
 	Length int
-	// Column has the tokens. The default is input_ids, tokens, or the only list of integers.
+	// Column names the token column. The default is input_ids, tokens, or the only column of integer lists.
 	Column string
 	// Strategy is "best_fit" (the default), which splits only documents that are longer than a
 	// row, or "concat", which joins all documents and splits them at the end of each row.
@@ -131,13 +131,14 @@ type Packing struct {
 	// LossMask names a column with a number for each token, such as completion_mask. If a token's number is
 	// 0, its label becomes -100.
 	LossMask string
-	// Flatten is for models that take a batch as one sequence. Batches get the column seq_idx
-	// (int32), which numbers their documents from 0. Python gives all columns one row.
+	// Flatten is for models that treat a batch as one sequence. It adds the column seq_idx (int32), which
+	// numbers the documents of a batch from 0. In Python, each column is also reshaped to a single row.
 	Flatten bool
-	// Keep names columns that don't have a value for each token: Keep("pixel_values"). A batch has each
-	// as a ragged column, with the items of its documents in their order. A document may have none, and
-	// a single number is one item. The type and the other axes must be the same in all documents. A
-	// stream's transform may leave out the column, so take these from each batch that has items.
+	// Keep names columns to include although they do not have one value per token, as in Keep("pixel_values").
+	// Each becomes a ragged column that concatenates the items of the documents in order. A document may have no
+	// items, and a scalar counts as one item. The type and all dimensions but the first must be the same in all
+	// documents. Because a stream's transform may omit the column, rely on its type and shape only in batches
+	// where it has items.
 	//
 	// If Keep names position_ids, that column replaces the positions that count from 0. It has an item
 	// for each token. If an item has several numbers, a packed row has the shape [numbers, Length].
@@ -149,10 +150,10 @@ type Packing struct {
 	TooLong string
 }
 
-// KeptColumns is a list of names for [Packing]. Unlike a slice, it leaves a Packing comparable.
+// KeptColumns is a list of column names for Packing.Keep. It is not a slice, so that [Packing] stays comparable.
 type KeptColumns struct{ text string } // each name follows a zero byte
 
-// Keep returns the KeptColumns with some names.
+// Keep returns a KeptColumns with the given names.
 func Keep(names ...string) (k KeptColumns) {
 	for _, name := range names {
 		k.text += "\x00" + name
@@ -163,14 +164,17 @@ func Keep(names ...string) (k KeptColumns) {
 // Names returns the arguments of [Keep].
 func (k KeptColumns) Names() []string { return strings.Split(k.text, "\x00")[1:] }
 
-// Pack returns rows of several documents. Batches have the columns input_ids, labels and
-// position_ids (int64), and those of the data with a value for each token. The values of
-// cu_seq_lens_q and cu_seq_lens_k (int32, ragged) are the offsets of all documents in the batch,
-// and each row of max_length_q and max_length_k (int32) has the length of the longest. The
-// padding of a row counts as a document. See docs/guides/datasets.md.
+// Pack joins documents into rows of a fixed length, to reduce padding. Batches have these columns:
+//
+//   - input_ids, labels and position_ids (int64), and the dataset's other per-token columns.
+//   - cu_seq_lens_q and cu_seq_lens_k (int32, ragged): the offsets of all documents in the batch.
+//   - max_length_q and max_length_k (int32): the length of the longest document, repeated in each row.
+//
+// The padding at the end of a row counts as a document. See docs/guides/datasets.md.
 func (d Dataset) Pack(p Packing) Dataset {
 	packing := view.Packing{Length: p.Length, Column: p.Column, Strategy: p.Strategy, Pad: p.Pad, LossMask: p.LossMask, Flatten: p.Flatten}
-	packing.Keep, packing.TooLong = p.Keep.Names(), p.TooLong
+	packing.Keep = p.Keep.Names()
+	packing.TooLong = p.TooLong
 	use := view.Packed
 	if len(packing.Keep) > 0 {
 		use = view.Kept
@@ -178,10 +182,11 @@ func (d Dataset) Pack(p Packing) Dataset {
 	return d.then(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
 }
 
-// Bucket returns groups of rows that have similar lengths in a column, and at most this many tokens
-// after padding. column has the default of Packing.Column. Config.BatchSize counts these groups.
-// A batch has their rows, padded, and the column attention_mask. The limit includes the padding of
-// Options.PadMultiple.
+// Bucket groups rows of similar length into buckets, to reduce padding. A bucket has at most the given number of
+// tokens after padding, including any padding from Options.PadMultiple. column names the token column, with the
+// same default as Packing.Column.
+//
+// Config.BatchSize then counts buckets. A batch contains their padded rows and an attention_mask column.
 func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
 }
@@ -190,8 +195,8 @@ func (d Dataset) Bucket(tokens int, column string) Dataset {
 type Bucketing struct {
 	// Size is the limit for a bucket's number of rows times the length of its longest row.
 	Size float64
-	// Column has the length of each row as a number, such as seconds of audio. It needn't be among
-	// the columns of the batches. It may also have lists, as for [Dataset.Bucket].
+	// Column names a numeric column with the length of each row, such as seconds of audio. It does not have to
+	// be included in the batches. It may also be a list column, as for [Dataset.Bucket].
 	Column string
 	// Lengths has the length of each row, in place of Column. The caller must not change it afterwards.
 	Lengths []float64
@@ -213,7 +218,7 @@ func (d Dataset) refusingStreams(operation, instead string) Dataset {
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, instead) })
 }
 
-// freeze returns a Dataset that always reads the same files, so that the numbers of its rows stay.
+// freeze returns a Dataset that always reads the same files, so that its row numbers are stable.
 func freeze(d Dataset) Dataset {
 	if d.frozen == nil {
 		return d
@@ -221,14 +226,14 @@ func freeze(d Dataset) Dataset {
 	return d.frozen()
 }
 
-// then is compose for one data set.
+// then is compose for one dataset.
 func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
-// compose returns the result of an operation on some data sets, which it opens in parallel. need is
-// how the operation uses their tables. Each table is opened for the highest need of all operations
-// above it.
+// compose returns a Dataset that opens sets in parallel and applies operation to them. need states how the
+// operation uses the underlying tables. If operations are chained, a table is opened with the highest view.Use
+// among them.
 func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {

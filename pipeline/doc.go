@@ -1,4 +1,4 @@
-// Package pipeline turns a data set into the batches of one rank. Most programs need only [Open]
+// Package pipeline turns a dataset into the batches of one rank. Most programs need only [Open]
 // with a [Config], and the methods From, Cursor, Stats and Close of its [Pipeline]:
 //
 //	data, err := pipeline.Open(ctx, "train/*.parquet", pipeline.Config{BatchSize: 64})
@@ -14,33 +14,32 @@
 //		cursor = data.Cursor(b.Step) // save it with the model
 //	}
 //
-// Every rank opens the same data with the same Config, apart from Config.Rank, and loops over
-// [Pipeline.Epochs]. The ranks never talk to each other: each computes its own share of every step.
-// To continue a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.From].
-// Remote data is fetched ahead of the loop. If the cache is too small for all of it, it keeps the
-// shards that are needed next.
+// Every rank (training process) opens the same dataset with the same Config, apart from Config.Rank, and
+// iterates over [Pipeline.Epochs]. The ranks never communicate: each computes its own share of every step. To
+// resume a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.From]. Remote data is
+// prefetched into a disk cache. If the dataset does not fit, the cache keeps the shards that are needed next.
 //
 // # Common jobs
 //
 // A [Dataset] describes the samples before they are opened. Start with [Files], or with [Own] for
-// the program's own data. The examples show these jobs:
+// custom data. The examples show these jobs:
 //
 //   - [Dataset.Split] holds out rows for a test.
 //   - [Mix] draws from several sources by weight.
 //   - [Dataset.Pack] joins documents into rows of one length.
 //   - [Dataset.Bucket] makes batches of rows that have similar lengths.
-//   - [Stream] filters, tokenizes and packs files that were never counted.
-//   - In [Config], Pad and PadMultiple pad lists, Images decodes photos, and Transform runs your own
+//   - [Stream] filters, tokenizes and packs files on the fly, without counting their rows first.
+//   - In [Config], Pad and PadMultiple pad lists, Images decodes images, and Transform runs your own
 //     code on each batch.
 //
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
 //
-// [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
+// [New] takes custom data. If that is all you read, the packages sampler, batch and loader
 // do the same job in a far smaller binary: see the examples of package loader.
 //
-// The names that are marked as deprecated are plumbing for Python's Loader and trainer/loop. They
-// keep working. The mark only makes documentation tools fold them away.
+// The names that are marked as deprecated exist to support Python's Loader and trainer/loop. They will keep
+// working. They are marked only so that documentation tools hide them.
 //
 // # How a batch is made
 //

@@ -12,10 +12,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// This file implements Config.DropBad. It leaves out bad samples as an evaluation does, with one
-// difference. An evaluation fills a step without any good sample with a row of padding. Here that step
-// stays empty, because the data may have no good sample, and a search for one would count the bad
-// samples of other steps against Options.SkipBad.
+// This file implements Config.DropBad, which removes unreadable samples from a batch instead of replacing them.
+// It reuses the evaluation mode of batch.ReplaceBadFrom (skipping.WithEachOnce), which also drops samples.
+//
+// The two differ when all samples of a step are bad. Evaluation adds a padding row, but DropBad returns an empty
+// batch. Searching for a good padding row might fail, and would count the bad samples of other steps against
+// Options.SkipBad.
 
 // checkDropBad fails if Config.DropBad is set for data that doesn't support it.
 func (d *openData) checkDropBad() error {
@@ -35,11 +37,11 @@ func (d *openData) checkDropBad() error {
 	return fault.Optionf("pipeline: Config.DropBad is not supported with %s; remove that option, or read the files as a plain Dataset", kind)
 }
 
-// noSample is the padding that batch.ReplaceBadFrom is offered for a step without any good sample.
-// It is never read.
+// noSample is a placeholder that is passed to batch.ReplaceBadFrom when it asks for a padding row. readDropping
+// recognizes it and reads an empty step instead.
 const noSample = -1
 
-// readDropping reads a step without its bad and lost samples, and lists those in the batch.
+// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped.
 func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(context.Context, batch.Step) (*batch.Batch, error)) (*batch.Batch, error) {
 	readKept := func(ctx context.Context, kept batch.Step) (*batch.Batch, error) {
 		if kept.Padded == 1 && slices.Equal(kept.Samples, []int{noSample}) {
@@ -65,7 +67,7 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(c
 	return b, nil
 }
 
-// lostShard has the samples of one lost shard, and the error that has reported the loss.
+// lostShard records the samples of a missing or corrupt shard, and the error that reported it.
 type lostShard struct {
 	samples *view.Losses
 	cause   error

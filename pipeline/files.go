@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Files returns the rows of a file, directory, pattern or URL: see shards.Open. Config.Options has
-// the defaults for the options that are zero.
+// Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
+// of opts default to the values in Config.Options.
 func Files(path string, opts shards.Options) Dataset {
 	return files{path: path, opts: opts, latest: new(snapshot)}.dataset()
 }
@@ -79,6 +79,7 @@ func (f files) options(common shards.Options) shards.Options {
 			v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
 		}
 	}
-	all.Context, all.Alloc = common.Context, common.Alloc
+	all.Context = common.Context
+	all.Alloc = common.Alloc
 	return orderedopen.Hooks(all)
 }

@@ -10,13 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// Images says how to decode image files. By default they become RGB pixels of type uint8. They are
-// turned upright as their EXIF data says. Random choices depend only on the seed, the epoch and
-// the sample, and after Weighted or Mix on the step. The images of a row that have the same random
-// crop and aspect ratio show the same part, in any resolution.
+// Images configures how image files are decoded. By default, they become RGB pixels of type uint8, rotated
+// according to their EXIF orientation.
+//
+// Random augmentations depend only on the seed, the epoch and the sample, and also on the step after Weighted or
+// Mix. Images in one row that have the same random crop settings and aspect ratio are cropped to the same
+// region, even if their resolutions differ.
 type Images struct {
-	// Height and Width are the size of all images. If they are 0, each keeps its size: the column
-	// is ragged, and a column such as "image:size" has each height and width.
+	// Height and Width set the output size. If they are 0, each image keeps its size. The column is then ragged,
+	// and an extra column such as "image:size" contains the height and width of each image.
 	Height, Width int
 	// Crop chooses the part that is resized: "center" (the default), "random" as torchvision's
 	// RandomResizedCrop, or "whole". With "none", an image of another size is an error.
@@ -29,7 +31,7 @@ type Images struct {
 	// Flip flips half of the images horizontally.
 	Flip bool
 
-	// Planar, Interpolation, Mode, Type, Mean and Std are those of images.Decoder.
+	// Planar, Interpolation, Mode, Type, Mean and Std have the same meaning as in images.Decoder.
 	Planar        bool
 	Interpolation images.Interpolation
 	Mode          images.Mode
@@ -37,18 +39,19 @@ type Images struct {
 	Mean, Std     []float64
 
 	// Augment runs after the crop and the flip, as images.Decoder.Augment does. Each column has
-	// its own random choices. Operations that move pixels, such as RandAugment, are refused if
+	// its own random choices. Operations that move pixels, such as RandAugment, are rejected if
 	// the rows also have masks, coordinates or other images.
 	Augment augment.List `json:",omitempty"`
 
 	// Encoded leaves the files in the batches, for a program that decodes them itself.
 	Encoded bool
-	// Columns replaces all other fields for the columns that it names. It may also name a column of
-	// bytes that are image files.
+	// Columns sets options per column. An entry overrides all other fields for its column. It may also name a
+	// binary column that contains image files.
 	//
-	// A column in the mode images.Labels may have files or arrays. It gets the crop and the flip of
-	// the row's photo, and its size unless it has one. Of several other columns of images, the photo
-	// is the first that is resized or flipped. Names such as "depth" come last.
+	// A column in the mode images.Labels, such as a segmentation mask, may contain files or arrays. It is
+	// cropped and flipped like the row's main image, and has the same size unless you set one. The main image is
+	// the first other image column that is resized or flipped. Columns with names such as "depth" are considered
+	// last.
 	Columns map[string]Images
 }
 
@@ -84,7 +87,7 @@ func (im Images) options() imaging.Options {
 		Columns:       map[string]imaging.Options{},
 	}
 	for name, column := range im.Columns {
-		column.Columns = nil // they have no meaning within a column
+		column.Columns = nil // nested per-column options are ignored
 		o.Columns[name] = column.options()
 	}
 	return o

@@ -16,9 +16,9 @@ import (
 // so none of them needs the Pipeline itself. It doesn't change after Open or New.
 type openData struct {
 	cfg    Config       // with its defaults
-	set    *view.Set    // the top of the tree of views, whose samples the plan orders
-	reader *view.Reader // copies the rows of those samples into batches
-	own    bool         // whether it is the program's own Data, from New
+	set    *view.Set    // with defaults applied
+	reader *view.Reader // the dataset after all operations, such as Select and Mix
+	own    bool         // whether the pipeline was created by New, from custom Data
 
 	transforms *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
 }
@@ -34,12 +34,14 @@ func (d *openData) firstTable() *shards.Table {
 // hasBuckets reports whether the samples of the plan are buckets of rows.
 func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
 
-// hasForeign reports whether a stream has a Streaming.Foreign transform.
+// hasForeign reports whether a stream's transform runs in another process: see Streaming.Foreign.
 func (d *openData) hasForeign() bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
-// arrange gives the streams the order and the bookmarks of a plan.
+// arrange configures each stream for a plan: its order, how many rows it buffers, and where it resumes. A stream
+// is read in lanes, each of which is a sequence of files. The global batch is divided into slots that draw their
+// rows from the lanes: see sampler.Endless.
 func (d *openData) arrange(to *plan) {
 	if to.stream == nil {
 		return
@@ -51,16 +53,16 @@ func (d *openData) arrange(to *plan) {
 	if d.transforms == nil {
 		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
-
-	if d.set.Keeps() { // rows may be large, so the lanes hold no more than the loader can ask for
-		steps = to.splitter.stepsOf(d.cfg.Prefetch)
+	stepsInFlight := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4)
+	if d.set.Keeps() { // with Packing.Keep, rows may be large, so buffer no more than the loader can request
+		stepsInFlight = to.splitter.stepsOf(d.cfg.Prefetch)
 	}
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
-		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
-		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
+		rowsInFlight := stepsInFlight * to.sampler.Global * part.Weight / to.stream.weights()
+		// slack is the number of rows that a lane must keep available, because they are requested out of order.
+		slack := rowsInFlight/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
 		if d.set.Keeps() && len(to.stream.Components) == 1 { // without a mixture, no slot gets far ahead
 			slack -= 3 * to.stream.Slots / lanes
 		}
@@ -75,7 +77,7 @@ func (d *openData) arrange(to *plan) {
 // imageFileName matches the names of image files.
 var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
-// fileOf names the file that has one column of a sample, for errors.
+// fileOf returns the name of the file that stores one column of a sample, for error messages.
 func (d *openData) fileOf(sample int, column string) string {
 	name := d.reader.ValueFile(column, sample)
 	if name != "" {

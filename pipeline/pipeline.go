@@ -19,20 +19,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Pipeline reads the batches of one rank. Several goroutines and loops may use it at once.
+// Pipeline reads the batches of one rank (training process). Create one with [Open], [Dataset.Open] or [New]. It
+// is safe for concurrent use.
 type Pipeline struct {
-	// Opening sets these.
+	// These fields are set by Open or New.
 	openData
-	columns []shards.Column       // of the batches, before Config.Transform
+	columns []shards.Column       // the columns of the batches before Config.Transform
 	images  *imaging.BatchDecoder // nil after New, and if only a stream's transform sees images
 	cancel  context.CancelFunc    // frees the contexts of the sources; nil after New
 
 	// The plan says which samples each step has.
-	fresh    *plan // of a run that begins
+	fresh    *plan // the plan for a run that starts from the beginning
 	current  currentPlan
-	resuming sync.Mutex // is held while Resume replaces current
+	resuming sync.Mutex // held while Resume replaces current
 
-	// The loader's workers call the skipper, which calls batches.
+	// The loader's workers call skipper, which replaces bad samples and uses batches to read the rows.
 	loader  *loader.Loader[*batch.Batch]
 	skipper *skipper
 	batches batchReader
@@ -45,19 +46,19 @@ type Pipeline struct {
 
 // Opening.
 
-// Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
-// closes it. ctx must last until then, since it also ends the work in the background.
+// Open returns a pipeline for a file, directory, glob pattern or URL: see shards.Open. The caller must close the
+// pipeline. Canceling ctx stops background work, so ctx must stay valid until then.
 func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 	return Files(path, shards.Options{}).Open(ctx, cfg)
 }
 
-// Open returns a pipeline for the data set, as the function [Open] does.
+// Open returns a pipeline for the dataset, as the function [Open] does.
 func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {
 		return nil, err
 	}
-	if ctx, err = inflight.With(ctx); err != nil { // all sources share one bound
+	if ctx, err = inflight.With(ctx); err != nil { // all sources share one limit on downloads in flight
 		return nil, err
 	}
 	ctx, p.cancel = context.WithCancel(cores.With(ctx, cores.OfRank(cfg.localRanks())))
@@ -84,8 +85,9 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// New returns a pipeline for the program's own data. It refuses FillText and Images. Of
-// Config.Options, it uses only SkipBad, Skipped and Alloc. To pad, split, mix or pack the data, use [Own].
+// New returns a pipeline for a custom dataset. To pad, split, mix or pack the data, use [Own] instead.
+//
+// New uses only the SkipBad, Skipped and Alloc fields of Config.Options. Setting FillText or Images is an error.
 func New(data Data, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {
@@ -133,16 +135,19 @@ func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	}
 	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, fault.Optionf("pipeline: Config.Select index %d is out of range: the dataset has %d rows", c.Select[i], s.Len())
-	} else if c.Select != nil {
+	}
+	if c.Select != nil {
 		return s.Pick(c.Select), nil
-	} else if c.Sampler != nil {
+	}
+	if c.Sampler != nil {
 		return s.Fixed(), nil
 	}
 	return s, nil
 }
 
-// switchableAllocator is the allocator of the tables. They need one when they are opened, but only their
-// columns tell whether their batches are the final ones. It may be switched until the first batch is read.
+// switchableAllocator lets the tables' allocator be replaced until the first batch is read. Tables require an
+// allocator when they are opened, but the right one depends on whether they turn out to contain images: see
+// addImages.
 type switchableAllocator struct{ batch.Allocator }
 
 // Unlimited asks the current allocator: see batch.Batch.Unlimited.
@@ -151,7 +156,8 @@ func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
 	return ok && a.Unlimited(s.Allocator)
 }
 
-// describe finds the columns of the batches. With a foreign transform, it leaves that to Describe.
+// describe determines the columns of the batches. If a transform runs in another process (Streaming.Foreign),
+// this is deferred until Describe is called.
 func (p *Pipeline) describe(ctx context.Context, tableAlloc *switchableAllocator) error {
 	if !p.set.HasStreams() {
 		return p.addImages(tableAlloc)
@@ -197,9 +203,9 @@ func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	return nil
 }
 
-// Close ends the work in the background and closes the files. It may be called twice, and from any
-// goroutine. Running and later loops and reads fail with [ErrClosed]. Close cancels the context of the
-// program's own Read and Transform, and their loop waits for them to return.
+// Close stops background work and closes the files. It may be called more than once, and from any goroutine.
+// Current and future iterations and reads fail with [ErrClosed]. Close cancels the context passed to Data.Read
+// and Config.Transform, and an iteration ends only after those calls have returned.
 func (p *Pipeline) Close() error {
 	p.active.close()
 	if p.cancel != nil {
@@ -210,7 +216,7 @@ func (p *Pipeline) Close() error {
 
 // Planning.
 
-// assemble makes the plan of a run that begins, and the loader that reads its steps.
+// assemble creates the plan for a new run, and the loader that reads its steps.
 func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Accumulation > 1 && p.hasBuckets() {
 		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
@@ -246,28 +252,29 @@ func (p *Pipeline) assemble() (err error) {
 
 func (p *Pipeline) plan() *plan { return p.current.Load() }
 
-// Plan returns the steps of this rank, without reading them. It is not the plan of [Dataset.Pack].
+// Plan returns the samples that this rank reads in each step, without reading them. It does not describe how
+// [Dataset.Pack] assigns documents to rows.
 func (p *Pipeline) Plan() loader.Plan { return p.plan() }
 
 // Steps returns the number of batches that this rank reads in an epoch.
 func (p *Pipeline) Steps() int { return p.plan().steps }
 
-// Sampler returns the sampler of this rank. It doesn't know Config.DropLast. With
-// Config.Accumulation, its steps are those of the optimizer.
+// Sampler returns the sampler of this rank, which does not apply Config.DropLast. With Config.Accumulation, its
+// steps are optimizer steps.
 func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }
 
 // LoaderConfig returns the Config of the pipeline's loader. Pass it to loader.New, with [Pipeline.Plan] and
-// [Pipeline.Read], to make a loader of the program's own that shares the pipeline's pace.
+// [Pipeline.Read], to create a custom loader that shares the pipeline's tuning of workers and prefetching.
 func (p *Pipeline) LoaderConfig() loader.Config { return p.loader.Config() }
 
-// Prefetch returns Config.Workers and Config.Prefetch with the defaults at which they start. It fetches
-// nothing. A loader with this Config keeps both fixed.
+// Prefetch returns the initial values of Config.Workers and Config.Prefetch, with defaults applied. It does not
+// fetch anything. A loader with this Config keeps both values fixed.
 func (p *Pipeline) Prefetch() loader.Config {
 	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
 }
 
 func (p *Pipeline) defaultPrefetch() int {
-	if p.set.Keeps() { // a batch may have hundreds of megabytes of pixels, which are only copied
+	if p.set.Keeps() { // with Packing.Keep, a batch may be hundreds of megabytes, but is cheap to build
 		return 4
 	}
 	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
@@ -277,7 +284,8 @@ func (p *Pipeline) defaultPrefetch() int {
 		small = 32 << 20
 	}
 	n := max(2*p.cfg.Workers, min(32, batchesIn(small)))
-	if len(p.batches.processors) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
+	onlyDecodesImages := len(p.batches.processors) > 0 && p.cfg.Transform == nil
+	if onlyDecodesImages { // one batch of images already keeps all cores busy
 		n = min(n, max(4, batchesIn(1<<30)))
 	}
 	return n
@@ -285,7 +293,7 @@ func (p *Pipeline) defaultPrefetch() int {
 
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
-	const unknown = 1 << 19 // about a photo
+	const unknown = 1 << 19 // the fallback estimate: roughly one decoded image
 	table := p.firstTable()
 	if table == nil || p.hasBuckets() || p.undescribed != nil {
 		return unknown
@@ -306,13 +314,13 @@ func (p *Pipeline) rowBytes() int {
 
 // Reading.
 
-// Epoch yields the batches of one epoch without the first skip: see [Pipeline.Epochs].
+// Epoch yields the batches of one epoch, omitting the first skip batches: see [Pipeline.Epochs].
 func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return p.Epochs(ctx, epoch, skip, epoch+1)
 }
 
-// Epochs yields the batches of the epochs from first to end-1, without the first skip of epoch
-// first. A batch is valid until the loop's body returns. An error is the last item.
+// Epochs yields the batches of epochs first to end-1. It omits the first skip batches of the first epoch. A
+// batch is valid until the loop body returns. Iteration stops after an error.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		ctx := p.active.begin(ctx)
@@ -322,22 +330,22 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 	}
 }
 
-// Read returns the batch of any step, without prefetching. The caller releases it. If a sample
-// can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.
+// Read returns the batch of any step, without prefetching. The caller must release the batch. The error is a
+// *batch.SampleError if a sample cannot be read, or a *shards.LostError if its file is missing or corrupt.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.ReadReplaced(ctx, step)
 	return b, err
 }
 
-// fetch is Read for the loops of Epochs, whose context already ends with Close.
+// fetch is the variant of Read that Epochs uses. Its context is already registered for cancellation by Close.
 func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.skipper.read(ctx, step)
 	return b, err
 }
 
-// Seek tells the streams that a loop begins with a step. It warns if reaching that step is slow, and lets
-// lanes that have failed try again. Unlike io.Seeker, it sets no position: each call of Read names its
-// step. Epoch and Epochs call it, and a program with a loader of its own should.
+// Seek notifies the streams that an iteration will start at the given step. It warns if reaching that step is
+// slow, and lets failed stream lanes retry. Epoch and Epochs call it automatically, so call it only if you use a
+// custom loader. Unlike io.Seeker, it does not set a position, because each call to Read specifies its step.
 func (p *Pipeline) Seek(epoch, skip int) { p.seekStreams(p.plan(), epoch, skip) }
 
 // Resuming.
@@ -355,9 +363,9 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	return c
 }
 
-// From yields the batches that follow a cursor, until the run has had a number of epochs in all. The
-// zero Cursor is the start of a run. Each loop over the result calls [Pipeline.Resume] and then
-// [Pipeline.Epochs]. If the cursor doesn't fit the data, that error is the only item.
+// From resumes from a cursor, and yields batches until the run has completed the given total number of epochs.
+// The zero Cursor starts a new run. Each iteration over the result calls [Pipeline.Resume] and then
+// [Pipeline.Epochs]. If the cursor does not match the dataset, From yields only an error.
 func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		epoch, skip, err := p.Resume(c)
@@ -369,13 +377,12 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 	}
 }
 
-// Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
-// and the global batch may have changed: see sampler.Distributed.Resume. A [Stream] goes on with any
-// global batch. With Config.AllowChanges, the data may have changed too. The zero Cursor is the start
-// of a run.
+// Resume returns the arguments for Epochs that continue a run from a cursor. The zero Cursor starts a new run.
+// The number of ranks and the global batch size may have changed: see sampler.Distributed.Resume. A [Stream] can
+// resume with any global batch size. With Config.AllowChanges, the dataset may have changed too.
 //
-// The pipeline takes over what the cursor records: the lanes of "streaming:auto", and the stages of a
-// mixture that has changed. So call Resume before Epochs, Plan and Sampler. If it fails, nothing changes.
+// Call Resume before Epochs, Plan and Sampler, because it also restores settings from the cursor: the lanes
+// chosen by "streaming:auto", and the history of changes to a mixture. If it fails, the pipeline is unchanged.
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resuming.Lock()
 	defer p.resuming.Unlock()

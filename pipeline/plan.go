@@ -20,17 +20,17 @@ import (
 // plan says which samples this rank reads in each step of each epoch. It computes them from the seed,
 // and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
 type plan struct {
-	recent recentSteps // only with streams
+	recent recentSteps // used only with streams
 
-	runState runstate.State
+	runState runstate.State // the sampling order and its history, as cursors record them
 	sampler  sampler.Distributed
 	batches  batch.Plan
-	steps    int          // in an epoch, after Config.DropLast and Config.Accumulation
+	steps    int          // batches per epoch, after Config.DropLast and Config.Accumulation
 	splitter stepSplitter // for Config.Accumulation
 	stream   *streamPlan  // is set instead of runState if there are streams
 }
 
-// newPlan returns the plan of a run that begins.
+// newPlan returns the plan for a run that starts from the beginning.
 func newPlan(c Config, s *view.Set) (*plan, error) {
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
@@ -55,7 +55,7 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 // checkPlanOptions reports mistakes in the batch size, the ranks and the order before any data is
 // opened. It makes a plan for empty data.
 func checkPlanOptions(c Config) error {
-	c.Sampler = nil // the program's function gets only real shards
+	c.Sampler = nil // do not call the user's function with placeholder data
 	_, err := newPlan(c, new(view.Set))
 	return err
 }
@@ -108,17 +108,20 @@ func (p *plan) splitSteps(c Config, endless bool) {
 	if c.Accumulation <= 1 {
 		return
 	}
-	d, k, world := p.sampler, c.Accumulation, max(1, c.World)
-	rest := d.Order.Len() % d.Global
-	p.splitter = stepSplitter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
-	if !c.DropLast || p.steps > p.splitter.whole { // padding may fill the last step
-		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // of the ranks' batches
-		p.splitter.last = min(k, divideUp(p.mostRows(rest), smallest))
+	d := p.sampler
+	k := c.Accumulation
+	world := max(1, c.World)
+	rest := d.Order.Len() % d.Global // the samples in the short optimizer step that ends the epoch
+	p.splitter = stepSplitter{fullSteps: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
+	keepsShortStep := !c.DropLast || p.steps > p.splitter.fullSteps // DropLast keeps a step that padding has filled
+	if keepsShortStep {
+		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // the smallest batch size of any rank
+		p.splitter.lastBatches = min(k, divideUp(p.mostRows(rest), smallest))
 	}
-	if d.Tail == sampler.Uneven && p.steps == p.splitter.whole { // the rank has no row in the short step
+	if d.Tail == sampler.Uneven && p.steps == p.splitter.fullSteps { // the rank has no row in the short step
 		p.splitter.sampler.Tail = sampler.Pad
 	}
-	p.steps = p.splitter.whole*k + p.splitter.last
+	p.steps = p.splitter.fullSteps*k + p.splitter.lastBatches
 	p.batches.Size = p.splitter.size
 	p.splitter.Shape = accumulation.Shape{Batches: k, Ranks: world}
 	if !endless {
@@ -133,25 +136,36 @@ func (p *plan) mostRows(rows int) int {
 	if rows == 0 || p.sampler.Tail == sampler.Drop {
 		return rows / world
 	}
-	if p.stream != nil && (p.sampler.Global%world != 0 || p.stream.Slots%world != 0 && world%p.stream.Slots != 0) {
-		return min(rows, divideUp(rows, world)+1) // the rank has a larger share, or that is rounded in two slots
+	if p.stream == nil {
+		return divideUp(rows, world)
+	}
+	// Streams divide the global batch into slots (see sampler.Endless). Rounding can give a rank one extra row
+	// if the ranks' shares are unequal, or do not line up with the slots.
+	unequalShares := p.sampler.Global%world != 0
+	misalignedSlots := p.stream.Slots%world != 0 && world%p.stream.Slots != 0
+	if unequalShares || misalignedSlots {
+		return min(rows, divideUp(rows, world)+1)
 	}
 	return divideUp(rows, world)
 }
 
-// cursor returns the position after some batches of an epoch, without bookmarks.
+// cursor returns the position after done batches of an epoch. It omits the bookmarks (file positions) of
+// streams.
 func (p *plan) cursor(epoch, done int) sampler.Cursor {
 	c := p.sampler.Cursor(epoch, done)
 	c.Order = p.splitter.Order(c.Order)
 	return c
 }
 
-// Epoch yields the steps of the epoch without the first skip.
+// Epoch yields the steps of an epoch, omitting the first skip steps.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		if p.stream != nil || p.splitter.accumulates() {
 			steps, at := p.Indexed(epoch)
-			for index := skip; index < steps && yield(at(index)); index++ {
+			for index := skip; index < steps; index++ {
+				if !yield(at(index)) {
+					return
+				}
 			}
 			return
 		}
@@ -186,8 +200,8 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	return p.steps, at
 }
 
-// lookAhead returns a function like Epoch for the tables, which call it often, for a few steps each
-// time. It caches the latest epochs, since some orders take long to start one.
+// lookAhead returns a variant of Epoch that tables use for prefetching. They call it often, for a few steps at a
+// time, so it caches the setup of recent epochs, which is expensive for some orders.
 func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 	var mu sync.Mutex
 	var recent [3]struct { // a table looks up to two epochs ahead
@@ -197,12 +211,12 @@ func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		mu.Lock()
 		defer mu.Unlock()
-		kept := &recent[uint(epoch)%uint(len(recent))]
-		if kept.at == nil || kept.epoch != epoch {
-			kept.epoch = epoch
-			kept.steps, kept.at = p.Indexed(epoch)
+		cached := &recent[uint(epoch)%uint(len(recent))]
+		if cached.at == nil || cached.epoch != epoch {
+			cached.epoch = epoch
+			cached.steps, cached.at = p.Indexed(epoch)
 		}
-		steps, at := kept.steps, kept.at
+		steps, at := cached.steps, cached.at
 		if at == nil {
 			return p.Epoch(epoch, skip)
 		}
@@ -216,16 +230,16 @@ func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// recentSteps caches the latest steps of a plan, so that the counter needn't compute them again.
+// recentSteps caches the latest steps of a plan, so that the counter need not compute them again.
 type recentSteps [256]atomic.Pointer[batch.Step]
 
 // keeping wraps at so that it caches each step. It caches a copy, since the caller may change the step.
 func (r *recentSteps) keeping(at func(index int) batch.Step) func(index int) batch.Step {
 	return func(index int) batch.Step {
 		step := at(index)
-		kept := step
-		kept.Samples = slices.Clone(step.Samples)
-		r.cell(index).Store(&kept)
+		cached := step
+		cached.Samples = slices.Clone(step.Samples)
+		r.cell(index).Store(&cached)
 		return step
 	}
 }
@@ -242,5 +256,5 @@ func (c *currentPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] { return c.Loa
 
 func (c *currentPlan) Indexed(epoch int) (int, func(int) batch.Step) { return c.Load().Indexed(epoch) }
 
-// HasStreams tells a loader to keep its depth.
+// HasStreams reports whether the plan reads streams. If so, a loader keeps its prefetch depth fixed.
 func (p *plan) HasStreams() bool { return p.stream != nil }

@@ -11,8 +11,9 @@ import (
 // This file has the methods that few programs need. They are exported for trainer/loop, and for the
 // command, which serves Python's Loader.
 
-// ReadReplaced is like [Pipeline.Read], but also returns the step that it has read: the resolved step,
-// in which the samples of lost shards are replaced. Single bad samples are replaced only in the batch.
+// ReadReplaced is like [Pipeline.Read], but also returns the step that was actually read. That step is resolved
+// (see [Pipeline.Resolve]), and samples from missing or corrupt shards are replaced in it. Replacements for
+// individual bad samples appear only in the batch.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
@@ -28,9 +29,8 @@ func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Ba
 	return b, step, err
 }
 
-// Resolve returns a step of the plan as its batch will have it. After [Dataset.Bucket], the plan's
-// samples are buckets: Resolve replaces them by their rows, and sets Groups. It returns other steps
-// unchanged. Read takes both forms.
+// Resolve expands the buckets of a step into rows, and sets Groups. This matters after [Dataset.Bucket], when
+// the samples in the plan are buckets. Other steps are returned unchanged. Read accepts both forms.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
@@ -45,13 +45,13 @@ func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) 
 	return p.reader.Sources(ctx, step.Samples)
 }
 
-// Jump tells a pipeline with a [Stream] that the loop has skipped or repeated steps: the last step that
-// it got was after, and it goes on with next. [Consumed] then leaves out the skipped steps, even if they
-// were read ahead.
+// Jump notifies a pipeline with a [Stream] that the training loop has skipped or repeated steps. The argument
+// after is the last step that the loop received, and next is the step that it continues with. [Consumed] then
+// excludes the skipped steps, even if they were prefetched.
 //
-// Jump only corrects those counts. It doesn't change what is read: for that, pass a position to Epochs.
-// Only a program with a loader of its own calls it, since Epochs and Resume notice jumps themselves.
-// It has nothing to do with the rows that a lane leaves out after a change: see Config.AllowChanges.
+// Call Jump only if you use a custom loader, because Epochs and Resume detect jumps automatically. Jump only
+// corrects the counts. To change what is read, pass a position to Epochs. Jump is unrelated to the rows that a
+// stream omits after a change (see Config.AllowChanges).
 func (p *Pipeline) Jump(after, next batch.Step) {
 	if c := p.batches.counter.Load(); c != nil {
 		c.Jump(c.Position(after.Epoch, after.Index+1), c.Position(next.Epoch, next.Index))
@@ -64,8 +64,8 @@ func (p *Pipeline) Jump(after, next batch.Step) {
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }
 
-// AddStats adds the statistics of another loader, which calls Read, to [Pipeline.Stats]. It is plumbing
-// for trainer/loop, which uses a loader of its own to call the Read of a type that embeds the Pipeline.
+// AddStats adds the statistics of an external loader to [Pipeline.Stats]. trainer/loop uses it when it runs a
+// separate loader for a type that embeds the Pipeline.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
@@ -76,15 +76,15 @@ func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Buckets() string { return p.reader.Tokens }
 
-// Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole. With
-// these as its sizes, another process makes the same split.
+// Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole. Another process
+// can pass the result to SplitShards as sizes to reproduce the split.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Units() ([]int, error) { return p.set.Units() }
 
-// Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. A
-// snapshot is a list of files, not a copy of their rows or a saved position. With these in its options,
-// another process reads the same files. It is plumbing: in a Go program, the Dataset keeps them itself.
+// Snapshots returns the list of files (shards.Table.Snapshot) for each call to [Files] in the Dataset, from left
+// to right. Another process can set them as Options.Snapshot to read the same files. Within one Go program, the
+// Dataset does this automatically.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Snapshots() (all [][]byte) {
@@ -110,7 +110,7 @@ func (p *Pipeline) Stamp() (string, error) {
 	return all, nil
 }
 
-// FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each
+// FileOf is like [Pipeline.File] for one column. In a media directory, a row may have a file for each
 // column.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
@@ -123,9 +123,9 @@ func (p *Pipeline) FileOf(sample int, column string) string { return p.fileOf(sa
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.imageEpoch(step) }
 
-// Frames compares the images in one row of a batch of files, for a program that decodes them with
-// [Images.Decoders]. It also warns of columns that don't follow their photo. The result is valid as
-// long as the batch.
+// Frames determines how the images in one row of a batch of encoded files share a random crop, for a program
+// that decodes them with [Images.Decoders]. It also warns about columns that will not stay aligned with the
+// row's main image. The result is valid as long as the batch is.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
@@ -135,7 +135,8 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	return Frames{p.images.Frames(files, row)}
 }
 
-// ImageAdvice says how to decode images faster, or returns "" unless they take most of Decode.
+// ImageAdvice returns advice on decoding images faster. It returns "" if images account for at most half of
+// Decode.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s Stats) ImageAdvice() string {

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file has the methods that describe a pipeline's data and work, and change nothing.
+// This file contains the read-only methods that describe a pipeline's data.
 
 // Columns describes the columns of the batches before Config.Transform, or returns nil after New. The
 // caller must not change the result.
@@ -39,7 +39,7 @@ func (p *Pipeline) Len() int { return p.set.Len() }
 // [Stream].
 func (p *Pipeline) Samples() int { return p.reader.Rows() }
 
-// File returns the name of the file that has a sample of a batch, for errors.
+// File returns the name of the file that contains a sample, for use in error messages.
 func (p *Pipeline) File(sample int) string { return p.reader.File(sample) }
 
 // Version returns a hash of the data that changes if the samples may have changed: see
@@ -50,8 +50,8 @@ func (p *Pipeline) Version() string { return p.set.Version() }
 // before Select, Pack and the other operations. The pipeline closes it.
 func (p *Pipeline) Table() *shards.Table { return p.firstTable() }
 
-// Origins locates the documents of some samples in the files, with or without Config.Origins:
-// see batch.Batch.Origins. The samples are those of a batch. For a stream, those of an earlier batch
+// Origins returns the files and rows that the given samples come from: see batch.Batch.Origins. It accepts
+// sample numbers from a batch, and does not require Config.Origins. For a stream, samples from an earlier batch
 // may have to be read and transformed again.
 func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin, error) {
 	if err := p.reader.Await(ctx, samples); err != nil {
@@ -63,12 +63,12 @@ func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin
 // Replacements yields the samples that may replace a bad one in an epoch. With Options.SkipBad, the
 // pipeline reads the first good one. A loop that finds bad samples by itself can do the same.
 //
-// The samples after the bad one come first, and then those before it. Samples that the run holds out
-// never come, whether by a selection, by a weight of 0, or by Config.Sampler (see sampler.Allowed).
-// The result doesn't depend on the rank or the step.
+// The samples after the bad one are yielded first, and then those before it. Samples that are excluded by a
+// selection, a weight of 0 or Config.Sampler (see sampler.Allowed) are never yielded. The result does not depend
+// on the rank or the step.
 //
-// After [Dataset.Bucket], the rows that would exceed the limit of the bad one's bucket come last, the
-// shortest first, and with a warning. The pipeline doesn't use those: it makes the bucket smaller.
+// After [Dataset.Bucket], rows that are too long for the bad sample's bucket are yielded last, shortest first,
+// with a warning. The pipeline itself shrinks the bucket instead of using them.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: the dataset has %d samples", sample, p.Samples())
@@ -80,6 +80,6 @@ func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Se
 	return p.skipper.allowed.after(allowed, sample), nil
 }
 
-// LostRows returns how many rows of lost shards the pipeline has met so far. Other rows replace them,
-// within Options.SkipBad. Single bad samples don't count here: Options.Skipped gets those.
+// LostRows returns the number of rows in the missing or corrupt shards found so far. These rows are replaced, up
+// to the limit of Options.SkipBad. Individual bad samples are reported to Options.Skipped instead.
 func (p *Pipeline) LostRows() int { return p.skipper.losses.Load().Rows }

@@ -16,19 +16,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// batchReader makes the batch of a step: it gathers the rows, and then applies the processors. It fails at
-// a bad sample, which the skipper above it replaces. Several goroutines may use it at once.
+// batchReader builds the batch of a step: it copies the rows from the tables, and then applies the processors.
+// It returns an error for an unreadable sample, which its caller, the skipper, may replace. It is safe for
+// concurrent use.
 type batchReader struct {
 	*openData
 	plan       *currentPlan
 	processors []processor // decoding images and Config.Transform, if there are any
 	counter    atomic.Pointer[counter]
 	times      stageTimes
-	kinds      map[string]string // of the gathered columns
+	kinds      map[string]string // the kind of each column before the processors run, such as "image"
 	traits     traits.Traits
 }
 
-// resolve returns a step with rows instead of buckets.
+// resolve expands the buckets of a step (see Dataset.Bucket) into their rows. For unpacked data, it also records
+// the step in the counter.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
 		if err := r.counter.Load().count(ctx, step); err != nil {
@@ -56,7 +58,7 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 		return nil, err
 	}
 	spent := &r.times.gather
-	if r.own {
+	if r.own { // the time is spent in Data.Read, which counts as user code
 		spent = &r.times.transform
 	}
 	defer spent.Start().Stop()
@@ -107,8 +109,8 @@ func (r *batchReader) await(ctx context.Context, step batch.Step) error {
 	return r.reader.Await(ctx, step.Samples)
 }
 
-// setOrigins gives a batch its origins, unless the program's Data has done so. The batch was read for
-// these samples.
+// setOrigins sets the file and row that each row of b comes from, unless custom Data has already done so.
+// samples are the samples that were requested.
 func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []int) error {
 	if b.Origins != nil {
 		return nil
@@ -131,7 +133,7 @@ type processor struct {
 	spent *timing.Clock
 }
 
-// run applies the processor. It releases in, unless it returns it.
+// run applies the processor, and releases the input batch unless the processor returns that same batch.
 func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
 	defer s.spent.Start().Stop()
 	defer func() { // also after a panic

@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// allowedRows finds the rows that may replace a bad or lost one: those that the run doesn't hold out.
-// Otherwise a validation row could enter training. It computes them on first use, and caches them.
+// allowedRows finds the rows that may replace an unreadable row. Held-out rows are excluded, so that validation
+// data cannot leak into training. The result is computed on first use and cached.
 type allowedRows struct {
 	*openData
 	plan *currentPlan
@@ -31,10 +31,10 @@ type allowedEpoch struct {
 	rows     *view.Allowed
 }
 
-// limitedOrder is an order whose groups of samples have a limit.
+// limitedOrder is a sampling order that forms groups of samples with a size limit, such as tokens per batch.
 type limitedOrder interface{ Limit() *grouplimit.Limit }
 
-// keptEpochs is enough for the loop, and for the loader and the cache, which are ahead of it.
+// keptEpochs is the number of cached epochs. It covers the current epoch and those that are being prefetched.
 const keptEpochs = 4
 
 // of returns the allowed rows for a step.
@@ -74,11 +74,13 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 	if key.rows, err = a.reader.Allowed(ctx, sampled); err != nil {
 		return nil, err
 	}
-	a.recent = append(a.recent[max(0, len(a.recent)+1-keptEpochs):], key)
+	evicted := max(0, len(a.recent)+1-keptEpochs)
+	a.recent = append(a.recent[evicted:], key)
 	return key.rows, nil
 }
 
-// after yields the rows that may replace a bad one, for a caller that keeps the number of rows.
+// after yields the rows that may replace a bad row. It is for callers that cannot shrink a bucket, so it also
+// yields rows that exceed the bucket's size limit, as a last resort.
 func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
 	if allowed.BucketRows == nil {
 		return allowed.After(row)

@@ -18,19 +18,19 @@ import (
 // resumer finds the plan and the position that continue a saved run. It changes nothing in the
 // pipeline: Pipeline.Resume adopts its result.
 //
-// It begins in continueBatches, which handles accumulation. continuation then chooses among three
-// ways:
+// The entry point is continueBatches, which handles gradient accumulation. It calls continuation, which
+// chooses one of three methods:
 //
-//   - resumeSame, for counted rows whose order follows from the options and hasn't changed;
-//   - resumeRunState, for other counted rows: see package runstate;
-//   - resumeStreams, for data with a stream: see packages streamstate and stream.
+//   - resumeSame, if the dataset is unchanged and the options alone determine the order;
+//   - resumeRunState, if the dataset has changed, or the cursor records the order's history (package runstate);
+//   - resumeStreams, if the dataset contains a stream (packages streamstate and stream).
 type resumer struct {
 	*openData
-	fresh *plan // of a run that begins
+	fresh *plan // the plan for a run that starts from the beginning
 }
 
-// continueBatches returns the plan that continues a run, and the position in it. With accumulation,
-// the steps of both cursors count batches, while continuation counts optimizer steps.
+// continueBatches returns the plan that continues a run, and the position in it. Both c and at count batches, so
+// it converts them to and from the optimizer steps that continuation counts.
 func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	saved, within, shape, err := splitCursor(c)
 	if err != nil {
@@ -41,7 +41,9 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 	} else {
 		next, at, err = r.continuation(saved)
 	}
-	if err != nil && within == 0 && shape.Batches > 1 && saved.Global != r.fresh.sampler.Global {
+	betweenAccumulatedSteps := within == 0 && shape.Batches > 1
+	globalChanged := saved.Global != r.fresh.sampler.Global
+	if err != nil && betweenAccumulatedSteps && globalChanged {
 		err = fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, shape.Batches)
 	}
 	if err != nil || !next.splitter.accumulates() {
@@ -54,9 +56,9 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 	return next, at, nil
 }
 
-// continueStep is continuation for a cursor c within an optimizer step. saved and shape are its
-// results of splitCursor. That step must have the same batches as before, so neither the shape nor
-// the data may have changed.
+// continueStep resumes in the middle of an optimizer step. saved and shape come from splitCursor(c). The
+// interrupted step must consist of the same batches as before, so the accumulation settings and the dataset must
+// be unchanged.
 func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
 	before := saved.Step * shape.Batches
 	after := before + shape.Batches
@@ -66,7 +68,8 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	where := fmt.Sprintf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d)",
 		c.Step, c.Epoch)
 	nearest := fmt.Sprintf("resume from the end of an optimizer step, such as after batch %d or %d", before, after)
-	world, global := max(1, r.cfg.World), r.fresh.sampler.Global
+	world := max(1, r.cfg.World)
+	global := r.fresh.sampler.Global
 	if shape.Batches != r.cfg.accumulation() || shape.Ranks != world || c.Global != global {
 		const text = "%s, gradient accumulation steps %d and global batch size %d"
 		then := fmt.Sprintf(text, plural(shape.Ranks, "rank"), shape.Batches, c.Global)
@@ -106,13 +109,14 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(r.fresh.sampler.Cursor(0, 0).Order) {
 		return r.resumeRunState(c)
 	}
-	at, refusal := r.resumeSame(c)
-	if refusal == nil || r.cfg.Sampler != nil || r.cfg.Select != nil {
-		return r.fresh, at, refusal
+	at, mismatch := r.resumeSame(c)
+	if mismatch == nil || r.cfg.Sampler != nil || r.cfg.Select != nil {
+		return r.fresh, at, mismatch
 	}
 	next, at, err := r.resumeRunState(c)
-	if errors.Is(err, runstate.ErrUnknown) || errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes() {
-		err = refusal // it says more
+	otherSingleSource := errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes()
+	if errors.Is(err, runstate.ErrUnknown) || otherSingleSource {
+		err = mismatch // the error from resumeSame is more informative
 	}
 	return next, at, err
 }
@@ -121,10 +125,14 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 // same data and order.
 func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	d := r.fresh.sampler
-	if c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global && r.dropsShortStep(c, d.Order.Len()) {
-		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
+	globalChanged := c.Global > 0 && c.Global != d.Global
+	if globalChanged && r.onlyDroppedRowsRemain(c, d.Order.Len()) {
+		c.Epoch, c.Step = c.Epoch+1, 0
 	}
-	if order, data, ok := strings.Cut(c.Order, " over "); d.Data != "" || ok && r.cfg.Sampler == nil {
+	// Cursor.Order has the form "<order>" or "<order> over <description of the dataset>".
+	order, data, found := strings.Cut(c.Order, " over ")
+	describesData := found && r.cfg.Sampler == nil // the name of a custom order may contain " over "
+	if d.Data != "" || describesData {
 		if err := r.set.Compare(data, r.cfg.Warn); err != nil {
 			return c, err
 		}
@@ -137,7 +145,14 @@ func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	return c, err
 }
 
-// withinEpoch moves a cursor that is past the end of an epoch of d to that end, as positionOf does.
+// onlyDroppedRowsRemain reports whether c has completed all full steps of an epoch of the given length,
+// and Config.DropLast omits the remaining rows.
+func (r resumer) onlyDroppedRowsRemain(c sampler.Cursor, length int) bool {
+	fullStepsDone := c.Step > 0 && c.Step >= length/c.Global
+	return fullStepsDone && r.dropsShortStep(c, length)
+}
+
+// withinEpoch clamps the step of c to the end of an epoch of d.
 func withinEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
 	if c.Global > 0 {
 		c.Step = min(c.Step, (d.Order.Len()-1)/c.Global+1) // divideUp may overflow
@@ -182,11 +197,11 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt converts a position to a step of the next plan, and returns the results of continuation.
-// It fails if no step of the new global batch begins there. Otherwise it gives the warnings.
+// resumeAt converts the sample position at to a cursor in plan next. It fails if the position is not a step
+// boundary under the new global batch size. The warnings are emitted only on success.
 func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
 	c.Order = next.sampler.Cursor(0, 0).Order
-	if next.stream != nil { // its position is a step of the new batch already
+	if next.stream != nil { // for streams, the position is already aligned to the new global batch
 		c.Global = next.sampler.Global
 	}
 	c.Epoch = at.Epoch
@@ -201,6 +216,7 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPositio
 	return next, c, nil
 }
 
+// oldRows returns advice if an earlier release read different rows from the same files, or "".
 func (r resumer) oldRows() string {
 	if r.firstTable() == nil {
 		return ""
@@ -208,32 +224,38 @@ func (r resumer) oldRows() string {
 	return r.firstTable().OldRows()
 }
 
-// checkSettings fails if a cursor has another seed or tail, or impossible numbers.
+// checkSettings fails if the cursor's Seed or Tail differs from the Config, or its numbers are invalid.
 func (r resumer) checkSettings(c sampler.Cursor) error {
 	d := r.fresh.sampler
-	c.Order, c.Step = d.Cursor(0, 0).Order, min(c.Step, 0)
+	// Neutralize the order and the step, so that Resume checks only the rest. A negative step stays invalid.
+	c.Order = d.Cursor(0, 0).Order
+	c.Step = min(c.Step, 0)
 	_, err := d.Resume(c)
 	return err
 }
 
-// positionOf returns the position of a cursor over counted rows, whose epochs have a length. If
-// only rows that the run drops are left, the epoch has ended. Streams have another rule: see
-// package streamstate.
+// positionOf converts a cursor to an epoch and a sample position, given the length of an epoch. If all remaining
+// rows would be dropped, it returns the start of the next epoch. It does not apply to streams: see package
+// streamstate.
 func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
-	whole, rest := length/c.Global, length%c.Global
-	dropsRest := r.dropsShortStep(c, length) || c.Tail == sampler.Drop && rest < max(1, r.cfg.World)
-	if c.Step > whole || c.Step == whole && (rest == 0 || dropsRest && whole > 0) {
+	fullSteps := length / c.Global
+	rest := length % c.Global
+	tailDropsRest := c.Tail == sampler.Drop && rest < max(1, r.cfg.World)
+	dropsRest := r.dropsShortStep(c, length) || tailDropsRest
+	endsWithFullStep := rest == 0 || (dropsRest && fullSteps > 0)
+	if c.Step > fullSteps || (c.Step == fullSteps && endsWithFullStep) {
 		return runstate.EpochPosition{Epoch: c.Epoch + 1}
 	}
 	return runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
 }
 
-// dropsShortStep reports whether Config.DropLast omits the rows after the last multiple of a cursor's
-// global batch. It doesn't if padding makes a whole step of them.
+// dropsShortStep reports whether Config.DropLast omits the incomplete last step of an epoch, under the cursor's
+// global batch size. The step is kept if padding completes it.
 func (r resumer) dropsShortStep(c sampler.Cursor, length int) bool {
 	world := max(1, r.cfg.World)
 	rest := length % c.Global
-	filled := c.Tail == sampler.Pad && rest%world > 0 && rest+world-rest%world >= c.Global
+	padding := (world - rest%world) % world
+	filled := c.Tail == sampler.Pad && padding > 0 && rest+padding >= c.Global
 	return r.cfg.DropLast && !filled
 }
 
@@ -254,8 +276,10 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
+	// keepsLanes returns "" if the number of lanes of a source may change now. Otherwise it returns advice.
 	keepsLanes := func(id int) string {
-		// All ranks must decide alike, so single bookmarks count only if they all have the same.
+		// All ranks must reach the same decision, so inspect the bookmarks (the saved positions of the lanes)
+		// only if the cursor includes those of every rank.
 		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
 		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
 		if isOld || hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {

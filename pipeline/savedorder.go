@@ -8,25 +8,25 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 )
 
-// SavedOrder has the parts of the Order of a cursor. That text is stored in checkpoints, and has several
-// formats. Use [ParseOrder] instead of searching it.
+// SavedOrder is the parsed form of sampler.Cursor.Order, a string that is stored in checkpoints. The string has
+// several formats, so use [ParseOrder] instead of inspecting it directly.
 type SavedOrder struct {
 	// Accumulation is the number of batches in an optimizer step, at least 1.
 	Accumulation int
-	// Optimizer is the Order that the run would have with whole optimizer steps as its batches.
+	// Optimizer is the Order string without its gradient accumulation settings.
 	Optimizer string
-	// Data is the end of the text, which describes counted rows. It is empty for a whole table, and
-	// with a [Stream].
+	// Data is the suffix of the string that describes the dataset. It is empty for a table without operations,
+	// and for a dataset with a [Stream].
 	Data string
-	// Recorded says that the order depends on the run's past, such as its lanes or changed weights. A
-	// pipeline with the same Config has that order only after [Pipeline.Resume].
+	// Recorded reports whether the order depends on the run's history, such as automatically chosen lanes or
+	// changed weights. If so, a pipeline with the same Config reproduces the order only after [Pipeline.Resume].
 	Recorded bool
-	// Staged says that a run without a Stream has changed its data.
+	// Staged reports whether the dataset was changed during the run. It is always false with a Stream.
 	Staged bool
 }
 
-// ParseOrder returns the parts of the Order of a cursor. It doesn't check the text: [Pipeline.Resume]
-// does. A text that it can't read counts as the name of an order.
+// ParseOrder parses the Order of a cursor. It does not validate the string; [Pipeline.Resume] does. An
+// unrecognized string is treated as the name of an order.
 func ParseOrder(text string) SavedOrder {
 	shape, optimizer, err := accumulation.Parse(text)
 	if err != nil {

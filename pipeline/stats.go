@@ -15,9 +15,9 @@ import (
 // Stats reports how a Pipeline has spent its time. The counters of loader.Stats and the times of
 // the stages never decrease, so a monitoring system can compute their rates. Pace has current values.
 type Stats struct {
-	// Stats describes the loops over Epoch and Epochs. Its WaitShare is the share of their time
-	// that they waited for data, including the files that Open fetched and decoded.
-	// If loader.Map ranges over the pipeline, they describe Map's loop and not yours: see loader.Mapper.
+	// Stats describes the iterations over Epoch and Epochs. Its WaitShare is the fraction of their time spent
+	// waiting for data, including the time that Open spent fetching and decoding files. If loader.Map consumes
+	// the pipeline, these numbers describe Map instead of your training loop: see loader.Mapper.
 	loader.Stats
 	// The time that batches spent in each stage, summed over the workers. Download and Decode
 	// count work in the background only while a batch waits for it.
@@ -27,24 +27,26 @@ type Stats struct {
 	Gather    time.Duration // copying rows into batches, from memory or the disk
 	Transform time.Duration // the program's own code: Config.Transform, Streaming.Transform and Data.Read
 
-	// Pace has the current workers and depth, and tells the recent wait from that at the start and between epochs.
+	// Pace reports the current number of workers and prefetch depth. It also separates recent waiting from
+	// waiting at startup and between epochs.
 	Pace loader.Pace
 
-	streams, auto bool // what the pipeline has, which decides the advice
+	streams, auto bool // whether the pipeline has streams, and whether Config.AutoWorkers is set
 	localRanks    int
 }
 
-// Bottleneck returns the stage that the loop waits for, and a sentence that names the measured cause
-// and what would help. The stage is "download", "decode", "gather", "user code", or "none" if the loop has
-// lately waited for less than 5 % of its time. A batch that is still awaited counts.
+// Bottleneck returns the stage that the training loop waits for, and advice that explains the cause and how to
+// fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
+// waited less than 5% of the time. A wait that is still in progress is included.
 func (s Stats) Bottleneck() (stage, advice string) {
-	if s.Pace.Gaps == 0 && (s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers) { // only the sums tell
+	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
+	if s.Pace.Gaps == 0 && tooFewRecentSteps { // fall back to the totals
 		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in s.Wait.
 		s.Wait = max(s.Wait, s.Pace.Stalled)
 		s.Pace.Wait = s.WaitShare()
 		s.Pace.Shortfall = s.Pace.Wait
 	}
-	if s.streams { // their lanes do the work, so the loader's workers may idle for any reason
+	if s.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
 		s.Pace.Fetch = 0
 	}
 	cause, text := pace.Diagnose(s.Pace)
@@ -61,15 +63,17 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	default:
 		stage = "user code"
 	}
-	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", text, s.cure(cause, stage), stage)
+	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", text, s.adviceFor(cause, stage), stage)
 }
 
-// manyRows is the number of rows in flight from which more workers get no more from a mount.
+// manyRows is the number of concurrent row reads beyond which more workers do not speed up a file system.
 const manyRows = 32
 
-// cure names the options that remove a cause.
-func (s Stats) cure(cause pace.Cause, stage string) string {
-	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait))) // workers
+// adviceFor returns advice on which options to change, given the cause of the waiting and the slowest stage.
+func (s Stats) adviceFor(cause pace.Cause, stage string) string {
+	// needed estimates the number of workers that would eliminate the wait.
+	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
+	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
 	switch {
 	case cause == pace.Gaps:
 		return "iterate with Epochs, which prefetches across epoch boundaries"
@@ -83,7 +87,7 @@ func (s Stats) cure(cause pace.Cause, stage string) string {
 			min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
 	case cause == pace.Waiting && s.streams:
 		return "increase Config.Workers and Streaming.Lanes"
-	case cause == pace.Waiting && stage == "gather" && s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps):
+	case cause == pace.Waiting && stage == "gather" && manyRowsInFlight:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
 	case cause == pace.Waiting && s.Pace.Room < needed:
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*needed)
@@ -123,7 +127,7 @@ type stageTimes struct {
 	gather, images, transform timing.Clock
 	below                     timing.Meter // what package shards measures
 
-	// Some times are estimates, which could fall. These fields have what was last reported, so that they don't.
+	// Some times are estimates. These fields store the last reported values, so that the reports never decrease.
 	mu                         sync.Mutex
 	cacheDownload, cacheDecode time.Duration // the two parts of the wait for the cache
 	copying                    time.Duration // Stats.Gather
@@ -133,13 +137,15 @@ type stageTimes struct {
 func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	gathering := t.gather.Sum() // before the times that it contains, so that their difference is never too high
+	gathering := t.gather.Sum() // read before the times that are subtracted from it, so the result is never too high
 	below := &t.below
-	opening, blocked := below.Sum(timing.Opening), below.Sum(timing.Blocked)
+	opening := below.Sum(timing.Opening)
+	blocked := below.Sum(timing.Blocked)
 	// Divide the wait for the cache between Download and Decode, in the ratio of the work that filled it.
 	network := min(1, float64(below.Sum(timing.Downloading))/float64(max(1, below.Sum(timing.Filling))))
 	forCache := opening + blocked
-	t.cacheDownload = min(max(t.cacheDownload, time.Duration(network*float64(forCache))), forCache-t.cacheDecode)
+	estimate := time.Duration(network * float64(forCache))
+	t.cacheDownload = min(max(t.cacheDownload, estimate), forCache-t.cacheDecode) // neither part may decrease
 	t.cacheDecode = forCache - t.cacheDownload
 	s := Stats{Stats: loop, Download: t.cacheDownload}
 	s.Wait += opening

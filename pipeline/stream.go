@@ -18,53 +18,56 @@ import (
 
 // Streaming says how to read a [Stream].
 type Streaming struct {
-	// Options say how to read the files. Config.Options has the defaults for those that are zero.
+	// Options configure how the files are read. Zero fields default to the values in Config.Options.
 	Options shards.Options
 
-	// Transform turns some rows into any number of others, such as texts into tokens. It returns the
-	// same columns each time, or nil to drop all the rows. batch.Values and batch.Ragged make them.
-	// Several goroutines call it at once. It may be nil.
+	// Transform, if not nil, converts input rows to any number of output rows, for example to tokenize text. It
+	// must return the same columns each time, or nil to drop all the rows. Create the columns with batch.Values
+	// and batch.Ragged. Transform is called concurrently.
 	//
-	// It must give the same result for the same rows, so it takes random numbers from [Rows.Rand].
-	// Open calls it for a few rows, to learn the columns. For Config.Origins, it calls [Rows.SetInputs].
+	// Transform must be deterministic, so use [Rows.Rand] for random numbers. Open calls it on a few rows to
+	// determine the columns. To support Config.Origins, it should call [Rows.SetInputs].
 	Transform func(ctx context.Context, rows Rows) ([]batch.Column, error)
-	// Name stands for Transform in errors. The default is the name of the function.
+	// Name identifies Transform in error messages. The default is the name of the function.
 	Name string
 
-	// Length is the number of rows in an epoch, or of packed rows after Pack. The next epoch goes on
-	// where this one has ended. If it is 0, epoch 0 never ends, and there is no other.
+	// Length is the number of rows in an epoch, or of packed rows after Pack. Each epoch continues where the
+	// previous one ended. If Length is 0, there is a single endless epoch.
 	Length int
 
-	// Lanes is the number of files that all ranks together read at a time. The default is as many as
-	// can get equal shares of the bytes, up to the global batch, and up to about 64. Ranks that share
-	// a lane all read and transform it. A resumed run keeps its lanes, unless Lanes is set and
-	// Config.AllowChanges is true.
+	// Lanes is the number of files that all ranks together read at a time. Each lane is a sequence of files that
+	// fills a share of the global batch. Ranks that share a lane each read and transform all of it. A resumed
+	// run keeps its lanes, unless Lanes is set and Config.AllowChanges is true.
 	//
-	// With Pack, the limit is an eighth of the global batch if this is more. In a mixture, a source with
-	// under a quarter of the weight gets fewer lanes, down to 8. With Packing.Keep, the limit is 8 in
-	// place of 64.
+	// The default is the largest number of lanes among which the bytes can be divided evenly. It is at most the
+	// global batch size, and is capped at about 64, or at 8 with Packing.Keep. With Pack, the cap rises to an
+	// eighth of the global batch size if that is larger. In a mixture, a source with less than a quarter of the
+	// weight gets fewer lanes, down to 8.
 	Lanes int
-	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
-	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, from 1 to 32 MiB, or
-	// 131,072 rows. If a filter leaves few documents, the default packs several windows together, so
-	// that rows stay full. It stops at 0.25 % padding, at 100 packed rows, or at the end of the pass.
+	// Window is the size of the shuffle window: the number of rows that a lane shuffles and packs together. By
+	// default, a window ends after 8,192 rows or 8 MiB.
+	//
+	// With Pack, the default window ends after 131,072 rows, or after 768 bytes per token of the packed length
+	// (clamped to between 1 and 32 MiB). If a filter leaves few documents, default windows are combined to keep
+	// the rows full, until the padding falls to 0.25%, there are 100 packed rows, or the pass over the files
+	// ends.
 	Window int
 
-	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with
-	// Options.Whole and Options.Nulls, and Open doesn't call it: see [Pipeline.Describe]. It must not
-	// use the memory of its result again. Unless the rows are packed, it returns two columns of bytes:
-	// the rows for [Pipeline.ForeignRows], and a digest of each that is the same in every process.
+	// Foreign marks a Transform that runs in another process. It is for shardfeed's internal use. Such a
+	// transform receives its rows as with Options.Whole and Options.Nulls, and must not reuse the memory of its
+	// result. [Pipeline.Describe] calls it instead of Open. Unless the rows are packed, it returns two binary
+	// columns: the rows for [Pipeline.ForeignRows], and a digest of each row that is the same in every process.
 	Foreign bool
 }
 
-// Stream returns the rows of files that are read from first row to last, without an index or a count:
-// Open only lists them. A stream is endless, and is shuffled anew in each pass over its files. A step
-// has the same rows on any number of ranks, and each rank reads about its share of the files.
+// Stream returns a Dataset that reads each file sequentially, without an index or a row count. Open only lists
+// the files. A stream is endless, and is reshuffled in each pass over its files. A step contains the same rows
+// for any number of ranks, and each rank reads roughly its share of the files.
 //
-// A stream can be packed, and then mixed with other streams and data sets. The other operations need
-// counted rows. The order "sequential" reads the rows as they are stored. See docs/guides/streams.md.
+// A stream can be packed, and then mixed with other streams and datasets. The other operations require a known
+// number of rows. The order "sequential" reads the rows as they are stored. See docs/guides/streams.md.
 //
-// A Stream is not the order "streaming" of Config.Order, which is for counted rows.
+// Stream is unrelated to the "streaming" value of Config.Order, which is for datasets with known row counts.
 func Stream(path string, s Streaming) Dataset {
 	return Dataset{open: func(common shards.Options, use view.Use) (*view.Set, error) {
 		if err := s.check(); err != nil {
@@ -100,13 +103,14 @@ func (s Streaming) config(path string, common shards.Options) stream.Config {
 	return cfg
 }
 
-// Rows are what the transform of a stream gets: up to a few hundred shuffled rows. They are valid until
-// it returns. Epoch is the pass over the files. Samples has a random number for each row.
+// Rows is the input of a stream's transform: up to a few hundred shuffled rows, which are valid until the
+// transform returns. Its Epoch field is the number of the pass over the files, and Samples contains a random
+// number for each row.
 type Rows struct {
 	*batch.Batch
-	// Packed says that the result will be packed. Keep names its columns that have a value for each
-	// token, once they are known, and is not Packing.Keep. Optional names the token columns that a
-	// document may lack. All three are plumbing.
+	// These fields are for shardfeed's internal use. Packed reports whether the result will be packed. Keep
+	// lists the result's per-token columns once they are known, and is unrelated to Packing.Keep. Optional lists
+	// the per-token columns that a document may omit.
 	Packed   bool
 	Keep     []string
 	Optional []string
@@ -138,14 +142,15 @@ func (r Rows) Rand(i int) *rand.Rand { return sampler.Rand(r.Seed(i), 0, 0) }
 // Origin returns the file that has row i, and the number of the row there.
 func (r Rows) Origin(i int) (file string, row int) { return r.input.Origin(i) }
 
-// Skip counts row i as bad. If it returns nil, Options.SkipBad allows that, and the transform leaves
-// the row out. Otherwise, the transform returns the error.
+// Skip reports row i as bad. It returns nil if Options.SkipBad allows skipping the row, and the transform should
+// then omit it. Otherwise, the transform should return the error.
 func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 
-// SetInputs says which rows the result of the transform is made of: its row k comes from row
-// inputs[k] of r, or from an unknown one if that is -1. It changes no row. Without it, each row of
-// the result has all rows of r as its batch.Origin.Candidates, and a later change of the transform may
-// leave out what hasn't come of this call.
+// SetInputs records where the transform's output comes from: output row k comes from input row inputs[k], or
+// from an unknown row if that is -1. It does not affect the output.
+//
+// Without SetInputs, every output row lists all input rows in batch.Origin.Candidates. Also, resuming with a
+// changed transform may skip the undelivered output of this call.
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 
 // LeaveOut says that the transform has made a column of arrays, and doesn't return it because it
@@ -182,14 +187,14 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 	return p.describeStreams(ctx)
 }
 
-// Origin names the file and the row that a sample of a recent batch is, if it is from a stream without
-// a transform or packing. Otherwise it returns "".
+// Origin describes the file and row that a sample of a recent batch comes from. It returns "" unless the sample
+// is from a stream without a transform or packing.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Origin(sample int) string { return p.reader.Origin(sample) }
 
-// ForeignRows returns what a Streaming.Foreign transform has made for each of some samples, if it isn't
-// packed. It returns nil for the other samples, which alone Read takes.
+// ForeignRows returns the output of an unpacked Streaming.Foreign transform for each sample. The entry is nil
+// for any other sample. Only those other samples may be passed to Read.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ForeignRows(ctx context.Context, samples []int) ([][]byte, error) {

@@ -13,8 +13,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// streamPlan is the part of a plan that only runs with streams have. It connects the state of the
-// run (package streamstate), the rank's steps (sampler.EndlessRank) and the lanes (package stream).
+// streamPlan is the part of a plan that saves and restores the positions of streams. It connects the state
+// of the run (package streamstate), the rank's steps (sampler.EndlessRank) and the readers (package stream).
+//
+// This file uses these terms:
+//
+//   - A component is one source of the current mixture.
+//   - A lane is a sequence of a stream's files that are read one at a time.
+//   - A slot is a share of the global batch. Several slots may draw rows from the same lane.
+//   - A bookmark is the saved file position from which a lane can resume.
 type streamPlan struct {
 	streamstate.Run
 	rank *sampler.EndlessRank
@@ -54,27 +61,29 @@ func (s *streamPlan) slack(id int, start bookmark.Start) int {
 	return apart + 4*s.Slots/s.Sources[id].Lanes + 2
 }
 
-// bookmarks returns sampler.Cursor.Bookmarks for the position before a step, without the counts.
-// begun says that, with accumulation, some batches of that step were delivered. other is the size of the rest
-// of the cursor.
-func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
-	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
+// bookmarks encodes the bookmarks for the position before a step, for sampler.Cursor.Bookmarks. begun reports
+// whether some batches of that optimizer step were already delivered. otherBytes is the size of the rest of the
+// cursor, which limits how detailed the bookmarks can be.
+func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) string {
+	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	passed := s.rank.Passed(epoch, step)
-	next, taken := step, passed // the first step of which no row has come
+	next := step    // the first step from which no row has been delivered
+	taken := passed // the rows before that step, by source and lane
 	if begun {
 		next++
 		taken = s.rank.Passed(epoch, next)
 	}
 	ahead := s.rank.Ahead(epoch, next)
 	var choices []streamstate.Choice
-	read := map[int]bool{}
+	upToDate := map[int]bool{} // the IDs of the streams that provide new bookmarks
 	for source, component := range s.streams() {
 		id := component.ID
-		read[id] = !source.IsUnchecked() // first, since a check may end meanwhile and find a change
+		// Call IsUnchecked before Changed, because the background check for changes may finish in between.
+		upToDate[id] = !source.IsUnchecked()
 		if source.Changed() {
-			words.Changed = append(words.Changed, id)
+			marks.Changed = append(marks.Changed, id)
 		}
-		if !read[id] {
+		if !upToDate[id] {
 			continue
 		}
 		hasBegun := slices.Max(taken[id]) > 0 || slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })
@@ -86,23 +95,26 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 			}
 		}
 	}
+	// For all other streams, carry over the bookmarks that were loaded on resume.
 	for _, mark := range s.loaded.Marks {
-		if read[mark.ID] {
+		if upToDate[mark.ID] {
 			continue
 		}
 		first, end := s.rank.LanesOf(mark.ID)
-		if first <= mark.Lane && mark.Lane < end || mark.Deal < len(s.Sources[mark.ID].EarlierLanes) {
-			words.Marks = append(words.Marks, mark)
+		isOwnLane := first <= mark.Lane && mark.Lane < end
+		predatesLaneChange := mark.Deal < len(s.Sources[mark.ID].EarlierLanes)
+		if isOwnLane || predatesLaneChange {
+			marks.Marks = append(marks.Marks, mark)
 		}
 	}
-	words.Choose(choices, other)
-	return words.String()
+	marks.Choose(choices, otherBytes)
+	return marks.String()
 }
 
 // load makes a bookmark.Start for each stream from the bookmarks and counts of a cursor. at is the
-// step at which the run goes on. Without Config.AllowChanges, load fails if a changed stream lacks bookmarks.
-func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, cfg Config) error {
-	s.loaded = words
+// step at which the run continues. Without Config.AllowChanges, load fails if a changed stream lacks bookmarks.
+func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, cfg Config) error {
+	s.loaded = marks
 	s.starts = map[int]bookmark.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
@@ -112,15 +124,15 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
 	}
 	hasAllCounts := counted && !coverage.LacksRank && !coverage.Stale
-	if hasAllCounts { // each rank has said whether its lanes have changed
+	if hasAllCounts { // every rank has reported its changes, so no stream remains "possibly changed"
 		s.loaded.Allowed = nil
 	}
 	isOwn := func(w tally.RankCounts) bool { return w.Rank == cfg.Rank && w.World == max(1, cfg.World) }
 	isOfOthers := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isOwn)
 	for _, component := range s.streams() {
 		id := component.ID
-		start := bookmark.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
-		start.OwnOnly = words.OwnOnly && !isOfOthers
+		start := bookmark.Start{Marks: marks.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
+		start.OwnOnly = marks.OwnOnly && !isOfOthers
 		start.Deals = len(s.Sources[id].EarlierLanes)
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
 		start.Coverage = coverage
@@ -129,7 +141,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
 		start = start.RewindToBookmarks()
-		changedBefore := slices.Contains(words.Changed, id)
+		changedBefore := slices.Contains(marks.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
 		if changedBefore {
 			start.Coverage.Tolerance = s.slack(id, start)
@@ -142,10 +154,11 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 	return nil
 }
 
-// checkStart fails if a stream lacks bookmarks that it needs. changedBefore says that it has
-// changed at an earlier resume, and allowedBefore that it may have. Without changedBefore,
-// start.Changed means that the run state records another packed length, file or number of lanes, which
-// the lanes have yet to handle.
+// checkStart fails if bookmarks that a stream requires are missing.
+//
+// changedBefore means that the stream changed at an earlier resume, and allowedBefore that it may have. If only
+// start.Changed is set, the change is new: the packed length, a file or the number of lanes differs, and the
+// lanes have not handled that yet.
 func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
 	what := "the stream has changed during this run"
 	var err error
@@ -171,10 +184,11 @@ func hasLostShare(counts tally.RunCounts, id int) bool {
 	return slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return id < len(w.Counts) && w.Counts[id].Lost })
 }
 
-// JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
-// same step. From it, each lane of a [Stream] goes on with its current window. From one rank's cursor,
-// the rows are the same, but the lanes of the other ranks transform all their earlier rows again.
-// A stream that has changed goes on exactly only from the cursors of all ranks.
+// JoinCursors merges the cursors that all ranks saved after the same step. With the merged cursor, each lane of
+// a [Stream] resumes directly at its current shuffle window.
+//
+// Resuming from a single rank's cursor yields the same rows, but is slower, because the other ranks must
+// transform all their earlier rows again. A stream that has changed resumes exactly only from the merged cursor.
 func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	if len(cursors) == 0 {
 		return sampler.Cursor{}, errors.New("pipeline: no saved states were provided; pass one per rank")

@@ -10,16 +10,24 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 )
 
+// This file warns about stream configurations that shuffle poorly or waste work. A stream is read in lanes, each
+// of which is a sequence of files. A lane resumes from a bookmark, its saved file position. Without one, it has
+// to replay (read and transform again) its earlier rows.
+
 // seekStreams is Pipeline.Seek for the pipeline's current plan.
 func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	plan := current.stream
-	if plan == nil || epoch < 0 || skip < 0 || epoch > 0 && d.set.Endless() {
+	if plan == nil {
+		return
+	}
+	validEpoch := epoch == 0 || epoch > 0 && !d.set.Endless()
+	if !validEpoch || skip < 0 {
 		return
 	}
 	finished, _ := current.splitter.Steps(skip)
 	passed := plan.rank.Passed(epoch, finished)
 	replayed := 0
-	mayDiffer := false // whether a missing cursor may be the only one that knows of a change
+	mayDiffer := false // whether a change could have been recorded only in a missing rank's cursor
 	for s, component := range plan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
@@ -30,14 +38,16 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		d.warnOfSorting(current, s, component)
 		s.CompareBookmarks()
 		start := plan.starts[component.ID]
-		if start.Changed && start.AllowChanges { // its check decides where the lanes go on, and warns
+		if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
 			continue
 		}
 		first, end := plan.rank.LanesOf(component.ID)
 		for lane := first; lane < end; lane++ {
 			rows := s.Replay(lane, lanes[lane])
 			replayed += rows
-			mayDiffer = mayDiffer || rows > 0 && start.Coverage.LacksRank && !start.OwnOnly
+			if rows > 0 && start.Coverage.LacksRank && !start.OwnOnly {
+				mayDiffer = true
+			}
 		}
 	}
 	d.warnOfSharedLanes(plan)
@@ -50,7 +60,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 }
 
-// longReplay is the number of batches from which a replay is announced.
+// longReplay is the length of a replay, in batches, above which a warning is issued.
 const longReplay = 16
 
 // leastEvenness is the stream.Evenness, in percent, below which files count as too uneven for their lanes.
@@ -82,7 +92,8 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		return
 	}
 	plan := current.stream
-	count, global := plan.Sources[component.ID].Lanes, current.sampler.Global
+	count := plan.Sources[component.ID].Lanes
+	global := current.sampler.Global
 	if !lanes.TooFew(count*plan.weights()/component.Weight, global) {
 		return
 	}
@@ -94,12 +105,14 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 	})
 }
 
-// warnOfSharedLanes warns if the rank repeats much work of others. It names the source that costs most.
+// warnOfSharedLanes warns if this rank duplicates much work because it shares lanes with other ranks. The
+// warning names the source that wastes the most.
 func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	var worst streamstate.Component
 	var shared []streamstate.Component
-	var worstTimes, worstWaste, waste float64 // as a share of the rank's rows
+	var worstTimes float64        // how many times its fair share this rank reads of the worst source
+	var worstWaste, waste float64 // the extra rows read, as a fraction of this rank's rows
 	for _, component := range plan.streams() {
 		lanes := plan.Sources[component.ID].Lanes
 		first, end := plan.rank.LanesOf(component.ID)
@@ -111,7 +124,9 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 		own := (times - 1) * float64(component.Weight) / float64(plan.weights())
 		waste += own
 		if own > worstWaste {
-			worst, worstTimes, worstWaste = component, times, own
+			worst = component
+			worstTimes = times
+			worstWaste = own
 		}
 	}
 	if waste < 0.1 {

@@ -16,8 +16,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Data is a set of samples, numbered from 0: the program's own data for [New] and [Own]. loop.Data is the
-// same interface, for programs that train without this package.
+// This file runs user code (Data.Read and Config.Transform), and restores the position and the per-row metadata
+// of the batches that it returns.
+
+// Data is a custom dataset for [New] and [Own], with samples numbered from 0. loop.Data is the same interface,
+// for programs that train without this package.
 type Data interface {
 	Len() int
 	// Read returns a batch with the samples of the step, such as one from batch.From. Several
@@ -26,25 +29,28 @@ type Data interface {
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
-// Own returns the rows that the program's own data has now, for all operations of a Dataset. They behave like
-// one local file. name stands for them in errors and in saved positions.
+// Own wraps custom data as a Dataset, so that it can be split, mixed, packed and so on. The Dataset contains the
+// rows that exist when Own is called, and behaves like one local file. name identifies it in errors and cursors.
 //
-// Every batch of data must have the same columns, and all samples of its step in their order. Open reads the
-// first selected row to find the columns. A resume notices other numbers of rows or tokens, but not other values.
+// data.Read must always return the same columns, and all requested samples in order. Open reads the first
+// selected row to determine the columns. Resume detects a changed number of rows or tokens, but not changed
+// values.
 //
 // Pack and Bucket read the selected rows at each Open to find their lengths, and use no cache. The lengths
 // must be the same in every epoch. If one changes, its packed row fails with a *batch.SampleError, and Bucket
 // warns if the batches have the measured column. With Bucketing.Lengths, nothing is measured or checked.
 //
-// With Options.SkipBad, a row that is bad when it is measured counts as empty. Pack leaves it out, and passes
-// it to Options.Skipped with its number in data. Bucket replaces it like any bad sample. Each rank plans by
-// itself, so such a row must be bad on all ranks. Otherwise other rows come twice or never.
+// With Options.SkipBad, a row that fails while its length is measured is treated as empty. Pack drops it, and
+// reports it to Options.Skipped with its index in data. Bucket replaces it like any bad sample. Each rank
+// measures independently, so the same rows must fail on all ranks. Otherwise, valid rows may be duplicated or
+// skipped.
 //
-// Of Config.Options, Columns, Pad, PadMultiple, MaxLength and SkipBad apply to it, and Matrices and Whole are refused.
+// The options Columns, Pad, PadMultiple, MaxLength and SkipBad in Config.Options apply to custom data. Setting
+// Matrices or Whole is an error.
 //
-// Ragged rows of bool are lists, as in files. Ragged rows of uint8 are bytes, which are neither cut nor padded,
-// unless Options.Pad names their column: then they are lists too. Bytes count as text, booleans or images if
-// they are mixed with files in which that column has those. Otherwise they keep the Kinds of the first batch.
+// Ragged bool columns are lists, as in files. Ragged uint8 columns are bytes, which are neither truncated nor
+// padded. To treat one as lists, name it in Options.Pad. When mixed with files, a column of bytes takes the kind
+// that it has in those files: text, booleans or images. Otherwise its kind comes from the first batch's Kinds.
 //
 // If data is a *shards.Table, such as one from records.Open, it keeps its class names and categories, and its images
 // are decoded like those of files. Pass Options.Fill and Types when you open the table: if those of the Config ask
@@ -83,7 +89,8 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	}
 	if out == in {
 		c.setStep(out, step, "Config.Transform")
-		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(metadataOf(out), before) { // Transform has moved the rows, but not their metadata
+		rowsMoved := !slices.Equal(out.Samples, step.Samples)
+		if rowsMoved && reflect.DeepEqual(metadataOf(out), before) { // the metadata was not moved with the rows
 			out.Sources, out.Origins, out.Nulls = nil, nil, nil
 			inheritMetadata(out, before, step.Samples)
 		}
@@ -92,7 +99,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 		}
 		return out, nil
 	}
-	if out != nil && out.Traits.Unnumbered && step.Padded > 0 && len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples) {
+	if out != nil && hasAmbiguousPadding(out, step) {
 		c.Warn("Config.Transform returned rows without sample indices, so the last rows are assumed to be padding; " +
 			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
 	}
@@ -106,8 +113,17 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	return out, nil
 }
 
-// inheritTraits gives the output of a transform the format of its input, and gives the columns that it has left
-// unchanged their units and encodings.
+// hasAmbiguousPadding reports whether step has padding rows that cannot be located in out, because out has
+// the same number of rows but not their sample numbers.
+func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
+	if !out.Traits.Unnumbered || step.Padded <= 0 {
+		return false
+	}
+	return len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples)
+}
+
+// inheritTraits copies the file format from the input of a transform to its output. For unchanged columns,
+// it also copies the time units and encodings.
 func inheritTraits(out, in *batch.Batch) {
 	if out.Traits.Units != nil {
 		return
@@ -119,10 +135,16 @@ func inheritTraits(out, in *batch.Batch) {
 		return
 	}
 	kept := traits.New()
-	kept.Unnumbered, kept.Format = out.Traits.Unnumbered, out.Traits.Format
+	kept.Unnumbered = out.Traits.Unnumbered
+	kept.Format = out.Traits.Format
 	for _, f := range in.Layout.Fields() {
-		unit, encodings := in.Traits.Units[f.Name], in.Traits.Encodings[f.Name].WithFormat(traits.Unknown)
-		if (unit != 0 || encodings != nil) && slices.ContainsFunc(out.Layout.Fields(), f.Equal) && bytes.Equal(out.Column(f.Name).Data, in.Column(f.Name).Data) {
+		unit := in.Traits.Units[f.Name]
+		encodings := in.Traits.Encodings[f.Name].WithFormat(traits.Unknown)
+		if unit == 0 && encodings == nil {
+			continue
+		}
+		sameField := slices.ContainsFunc(out.Layout.Fields(), f.Equal)
+		if sameField && bytes.Equal(out.Column(f.Name).Data, in.Column(f.Name).Data) {
 			kept.Add(f.Name, unit, encodings)
 		}
 	}
@@ -131,8 +153,8 @@ func inheritTraits(out, in *batch.Batch) {
 	}
 }
 
-// adoptBatch takes over a batch that the program's code has made, and its reference. The result is in
-// memory from Alloc, and has the epoch, index and padding of the step. from names that code in errors.
+// adoptBatch takes ownership of a batch created by user code. The result is in memory from Alloc, and has the
+// epoch, index and padding of the step. from names the user code in errors.
 func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
@@ -181,10 +203,11 @@ func metadataOf(b *batch.Batch) rowMetadata {
 	return metadata
 }
 
-// inheritMetadata gives each row of out the source, origins and nulls that its sample had before the
-// program changed the batch. samples are the samples at that time. What the program has set stays.
+// inheritMetadata gives each row of out the source, origins and nulls that its sample had before user code
+// changed the batch. samples lists the original samples. Metadata that user code has set is not overwritten.
 func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
-	if in.Sources == nil && in.Origins == nil && in.Nulls == nil || out.Traits.Unnumbered {
+	hasMetadata := in.Sources != nil || in.Origins != nil || in.Nulls != nil
+	if !hasMetadata || out.Traits.Unnumbered {
 		return
 	}
 	rows := match.Rows(out.Samples, samples)
@@ -195,7 +218,7 @@ func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 		if len(rows) != len(samples) {
 			return
 		}
-		rows[i] = i // the program has numbered the same rows anew
+		rows[i] = i // unknown sample number, but the same row count: assume that the row has not moved
 	}
 	if out.Sources == nil && len(in.Sources) == len(samples) {
 		out.Sources = pick(in.Sources, rows)

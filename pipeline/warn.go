@@ -9,6 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file warns about sampling orders that do not suit the dataset. For streams, see streamwarn.go.
+
 // warnOfOrder warns if the order wastes downloads or padding.
 func (d *openData) warnOfOrder(p *plan) {
 	c, name := d.cfg, d.cfg.orderName()
@@ -27,7 +29,7 @@ func (d *openData) warnOfOrder(p *plan) {
 	if machines < 2 || c.Sampler != nil || name == "sequential" {
 		return
 	}
-	remote := 0
+	remote := 0 // the number of remote shards, excluding streams
 	for i, t := range d.set.Tables() {
 		isHead := func(s *stream.Stream) bool { return s.Head() == t }
 		if !t.Remote() || slices.ContainsFunc(d.set.Streams(), isHead) {
@@ -45,12 +47,13 @@ func (d *openData) warnOfOrder(p *plan) {
 	}
 }
 
-// warnOfLanes warns if "streaming:auto" has chosen too few lanes for sorted data.
+// warnOfLanes warns if "streaming:auto" reads too few shards at a time (lanes) to shuffle sorted data well.
 func (d *openData) warnOfLanes(p *plan) {
 	if d.set.HasStreams() {
 		return
 	}
-	chosen, global := p.runState.Lanes(), p.sampler.Global
+	chosen := p.runState.Lanes()
+	global := p.sampler.Global
 	if chosen == 0 || d.set.Len() == 0 {
 		return
 	}
@@ -66,7 +69,8 @@ func (d *openData) warnOfLanes(p *plan) {
 	}
 }
 
-// tooCoarse reports whether the largest unit of a table exceeds one machine's share by more than 128 MiB.
+// tooCoarse reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
+// share of the data by more than 128 MiB.
 func tooCoarse(t *shards.Table, machines int) bool {
 	excess := float64(slices.Max(t.Units()))/float64(t.Len()) - 1/float64(machines)
 	return excess*float64(t.Bytes()) > 128<<20

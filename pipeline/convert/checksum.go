@@ -14,11 +14,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file hashes the source files, so that the processes of a conversion (its "parts") can verify that they
+// read the same data. The files are divided into pieces of similar size, which are hashed independently.
+
 // pieceBytes is the size of the pieces in which processes share the work of checksum. Tests
 // change it.
 var pieceBytes int64 = 256 << 20
 
-// fileBytes is the least that a file counts for in a piece, since opening it takes time too.
+// fileBytes is the minimum size charged for a file in a piece, to account for the cost of opening it.
 const fileBytes = 64 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -33,7 +36,7 @@ func hashOf(values ...any) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
 }
 
-// listingOf returns a hash of files that is the same for their copies.
+// listingOf hashes the names, sizes and versions of files. Copies of the files have the same hash.
 func listingOf(files []shards.OriginFile) string {
 	hash := sha256.New()
 	for _, f := range files {
@@ -45,17 +48,17 @@ func listingOf(files []shards.OriginFile) string {
 // checksum returns a hash of the contents of the local files. Modification times wouldn't do:
 // copies on several machines have different ones, and a changed file may keep its time.
 //
-// Parts that start together share the work. Each begins at another piece, and leaves its sums in
-// the directory notes, unless that is "".
-func checksum(ctx context.Context, files []shards.OriginFile, notes string, part, parts int) (string, error) {
+// Parts that start together share the work. Each begins at a different piece, and stores its checksums in
+// sumsDir for the others to reuse. An empty sumsDir disables sharing.
+func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
 	pieces := piecesOf(files)
 	if len(pieces) < 2 {
-		notes = ""
+		sumsDir = ""
 	}
 	sums := make([]string, len(pieces))
 	err := parallel.For(ctx, len(pieces), 4, func(ctx context.Context, k int) (err error) {
 		i := (k + len(pieces)*part/parts) % len(pieces)
-		sums[i], err = sharedSum(ctx, pieces[i], notes)
+		sums[i], err = sharedSum(ctx, pieces[i], sumsDir)
 		return err
 	})
 	return hashOf(sums), err
@@ -80,12 +83,12 @@ func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 	return pieces
 }
 
-// sharedSum returns the sum of a piece from the notes, or computes it and adds it to them.
-func sharedSum(ctx context.Context, piece []section, notes string) (string, error) {
+// sharedSum returns the checksum of a piece from sumsDir, or computes it and stores it there.
+func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", err
 	}
-	if notes == "" {
+	if sumsDir == "" {
 		return sumOf(ctx, piece)
 	}
 	key := ""
@@ -96,17 +99,17 @@ func sharedSum(ctx context.Context, piece []section, notes string) (string, erro
 		}
 		key = hashOf(key, s.file.Name, s.offset, s.size, stamp)
 	}
-	name := filepath.Join(notes, key)
+	name := filepath.Join(sumsDir, key)
 	noted, _ := os.ReadFile(name)
-	if len(noted) == 2*crc32.Size { // or else it is missing, or being written
+	if len(noted) == 2*crc32.Size { // otherwise the file is missing or still being written
 		return string(noted), nil
 	}
 	sum, err := sumOf(ctx, piece)
 	if err != nil {
 		return "", err
 	}
-	if os.MkdirAll(notes, 0o777) == nil {
-		_ = os.WriteFile(name, []byte(sum), 0o666) // it only saves work
+	if os.MkdirAll(sumsDir, 0o777) == nil {
+		_ = os.WriteFile(name, []byte(sum), 0o666) // best effort: other parts can recompute the sum
 	}
 	return sum, nil
 }

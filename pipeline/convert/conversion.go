@@ -15,13 +15,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// conversion writes the rows of a table to shards, as a job of package output. Which rows a shard
-// has depends only on the table and the options, so all attempts at a part write the same.
+// conversion writes the rows of a table to shards. The work may be divided into "parts", one per process. An
+// "attempt" is one run of a part, and package output records its progress. The contents of a shard depend only
+// on the table and the options, so all attempts at a part write identical shards.
 type conversion struct {
 	job       output.Job
 	table     *shards.Table
-	reader    *shards.TypedReader // of the table; it counts only if the plan is Typed
-	keys      []coltype.Type      // of the rows of this part so far
+	reader    *shards.TypedReader // reads the table with its Arrow types; used only if plan.Typed is set
+	keys      []coltype.Type      // the column types seen so far in this part
 	splits    []split
 	shardRows int // the rows in a shard
 	stepRows  int // the rows that are copied at once
@@ -62,7 +63,8 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// fit gives the tables of all parts the same columns. Those of JSON may differ, since their values decide.
+// fit gives the output of all parts the same schema. With JSON input the schemas may differ, because they are
+// inferred from the values.
 func (c *conversion) fit(ctx context.Context, a output.Attempt, parts []output.Part) error {
 	if !c.plan.Typed {
 		return nil
@@ -70,7 +72,7 @@ func (c *conversion) fit(ctx context.Context, a output.Attempt, parts []output.P
 	return output.Fit(ctx, a, parts, false, c.shardRows)
 }
 
-// write writes the tables of this process that have no record yet.
+// write writes this part's output tables, skipping those that an earlier attempt has recorded as finished.
 func (c *conversion) write(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
 	if recorded.Done {
@@ -84,7 +86,8 @@ func (c *conversion) write(ctx context.Context, a output.Attempt, recorded outpu
 		}
 		c.keys = last.Keys
 	}
-	if err := c.copy(ctx, a, tables[min(len(tables), len(recorded.Segments)):]); err != nil {
+	finished := min(len(tables), len(recorded.Segments))
+	if err := c.copy(ctx, a, tables[finished:]); err != nil {
 		return err
 	}
 	return a.Done(nil)

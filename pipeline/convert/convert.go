@@ -19,24 +19,25 @@ import (
 
 // Options configure a conversion. The zero Options copy all rows in order.
 type Options struct {
-	// Rows is the number of rows in a shard. If it is 0, Size decides.
+	// Rows is the number of rows per shard. If it is 0, it is derived from Size.
 	Rows int
 	// Size is the approximate size of a shard in bytes. 0 means 128 MB.
 	Size int64
-	// Split gives random shares of the rows to subdirectories, as in {"test": 0.1}. The other
-	// rows go to the subdirectory train.
+	// Split maps subdirectory names to random fractions of the rows, as in {"test": 0.1}. The remaining rows go
+	// to the subdirectory "train".
 	Split map[string]float64
 	// Shuffle writes the rows in random order.
 	Shuffle bool
 	// Seed selects the rows of Split and the order of Shuffle.
 	Seed uint64
-	// Part is the number of this process, from 0 to Parts-1. A Parts of 0 means 1. All processes
-	// need the same table and directory, and otherwise the same options.
+	// Part and Parts divide the conversion among several processes. Part is the index of this process, from 0 to
+	// Parts-1. A Parts of 0 means 1. Apart from Part, all processes must use the same table, directory and
+	// options.
 	Part, Parts int
-	// Progress, if not nil, gets the number of rows that this process has written and will write.
+	// Progress, if not nil, is called with the number of rows that this process has written, and its total.
 	Progress func(done, total int)
-	// Warn gets messages about outages of the object store that is written. If it is nil, they go
-	// to slog.Warn. It may be called from any goroutine.
+	// Warn receives messages about outages of the destination object storage. If it is nil, they go to
+	// slog.Warn. It may be called from any goroutine.
 	Warn func(message string)
 }
 
@@ -54,7 +55,9 @@ func (o Options) Validate() error {
 	total := 0.0
 	for _, name := range slices.Sorted(maps.Keys(o.Split)) {
 		share := o.Split[name]
-		if total += share; !(share > 0) || total >= 1 || name == "train" || !filepath.IsLocal(name) || name != filepath.Base(name) || name[0] == '.' {
+		total += share
+		validShare := share > 0 && total < 1 // false for NaN
+		if !validShare || !isValidSplitName(name) {
 			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
 				"expected a plain directory name other than \"train\" and a positive fraction, such as test=0.1; "+
 				"the fractions must add up to less than 1", name, share)
@@ -63,14 +66,20 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// Check returns the errors of [Write] that don't depend on the table: invalid options, a
-// directory that has files, or an object store that takes none. Call it first if opening the table takes long.
+// isValidSplitName reports whether name is a single, non-hidden path element other than the reserved "train".
+func isValidSplitName(name string) bool {
+	isSingleElement := filepath.IsLocal(name) && name == filepath.Base(name)
+	return isSingleElement && name[0] != '.' && name != "train"
+}
+
+// Check reports the errors of [Write] that do not depend on the table: invalid options, a non-empty
+// directory, or object storage that is not writable. Call it first to fail early if opening the table is slow.
 func Check(dir string, opts Options) error {
 	_, err := prepare(upload.WithSession(context.Background(), opts.Warn), dir, opts)
 	return err
 }
 
-// prepare is Check. It returns the job for dir.
+// prepare implements Check, and returns the job that writes to dir.
 func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err error) {
 	if err := disk.CheckTarget(dir); err != nil {
 		return j, fmt.Errorf("convert: %w", err)
@@ -98,15 +107,15 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 // Write writes the rows of table to dir, which must be empty or not exist. It returns the
 // directories of shards: dir, or one for each split. dir appears when it is complete.
 //
-// Open the table with shards.Options.Nulls to keep its nulls. Write calls its method Follow,
-// so no other loop should read it meanwhile. The caller closes it.
+// Open the table with shards.Options.Nulls to preserve its nulls. Write controls the table's prefetching with
+// Follow, so nothing else should read the table meanwhile. The caller must close the table.
 //
-// With several parts, Write returns no directories while other parts are missing. The last
-// process completes dir, with the same shards that one process writes. After an error, or if
-// ctx ends, only finished parts are left: run the failed part again. A part is refused if its
-// files or options differ from those of the first. For that, local files are read once more.
+// With several parts, only the last process to finish completes dir, and the earlier ones return no directories.
+// The shards are the same as with a single process. After an error or cancellation, only finished parts are
+// kept, so run the failed part again. Write returns an error if a part's files or options differ from those of
+// the first part. This check reads local files one extra time.
 //
-// dir may be a prefix in an object store, such as s3://bucket/train. Then the processes need no
+// dir may be a prefix in object storage, such as s3://bucket/train. Then the processes need no
 // shared disk, and a failed part resumes after its last shard: see package upload.
 func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (dirs []string, err error) {
 	ctx = upload.WithSession(ctx, opts.Warn)
@@ -127,7 +136,8 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.reader, err = table.TypedReader(); err != nil {
 		return nil, err
 	}
-	if c.plan.Typed = c.reader != nil; c.plan.Typed {
+	c.plan.Typed = c.reader != nil
+	if c.plan.Typed {
 		defer c.reader.Close()
 	}
 	c.plan.HiddenKeys = true

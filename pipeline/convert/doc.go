@@ -2,7 +2,7 @@
 // need only [Write] and its [Options]. It can shuffle the rows, split them into training and test
 // data, and share the work between processes.
 //
-// The output is a directory, or a prefix in an object store. Readers see it only when it is complete.
+// The output is a directory, or a prefix in object storage. Readers see it only when it is complete.
 // To share the work, run Write in several processes with the same Options.Parts, and give each its own
 // Options.Part. They need no coordinator. If one fails, run that part again.
 //
@@ -23,7 +23,7 @@
 //
 // Parts that read different data must not be joined, since the result would be wrong without an error.
 // So the first part stores an identity (identity.go), with the options and hashes of the files and of the
-// layout. Each later part computes its own, and is refused if they differ. For local files, the hash
+// layout. Each later part computes its own, and is rejected if they differ. For local files, the hash
 // covers their contents (checksum.go), since copies on several machines have different modification
 // times.
 package convert

@@ -12,19 +12,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// identity is what all parts of a conversion must have in common. It is stored as the plan.
+// identity describes the input and options of a conversion, on which all of its parts (processes) must agree.
+// The first part stores its identity as the job's "plan", and later parts compare theirs with it.
 type identity struct {
-	Options string `json:"options"` // for reading, and for the order of the rows
-	Files   string `json:"files"`   // a hash of their names, and of their contents or versions
+	Options string `json:"options"` // the options that affect reading and the row order
+	Files   string `json:"files"`   // a hash of the files' names and their contents or versions
 	Layout  string `json:"layout"`  // a hash of the columns, the shards and some rows
 	// Stamp is the first part's shards.Origin.Stamp, and may differ between parts. A part with the
 	// same Stamp has the same files, so it copies Files instead of reading them.
 	Stamp string `json:"stamp"`
-	// Listing is a hash of the names and sizes that go with Stamp, and of remote files' versions.
+	// Listing is a hash of the files' names and sizes, and of the versions of remote files.
 	Listing string `json:"listing"`
 	// Typed says that the shards are written by package typed. The first part decides that for all.
 	Typed bool `json:"typed,omitempty"`
-	// HiddenKeys says that the shards have all keys that batches lack. It is false if v0.4.0 wrote the first part.
+	// HiddenKeys reports whether the shards also store the JSON keys that are not columns of batches. It is
+	// false if v0.4.0 wrote the first part.
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
@@ -38,11 +40,11 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
 	c.plan.Listing = listingOf(origin.Files)
 	c.plan.Stamp, err = origin.Stamp()
-	if err != nil || c.job.Temporary { // a single part is only compared with a killed run of itself
+	if err != nil || c.job.Temporary { // a single-part job has no other parts to compare file contents with
 		return err
 	}
 
-	first, notes, err := c.firstPlan(ctx)
+	first, sumsDir, err := c.firstPlan(ctx)
 	if first != (identity{}) {
 		c.plan.Typed = c.plan.Typed && first.Typed
 		c.plan.HiddenKeys = first.HiddenKeys
@@ -57,14 +59,14 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 		c.plan.Files = first.Files
 		return nil
 	}
-	contents, err := checksum(ctx, origin.Files, notes, c.job.Part, c.job.Parts)
+	contents, err := checksum(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
 	c.plan.Files = hashOf(c.plan.Listing, contents)
 	return err
 }
 
-// firstPlan returns the plan that another part has stored, if there is one, and the directory for
-// the notes of checksum.
-func (c *conversion) firstPlan(ctx context.Context) (first identity, notes string, err error) {
+// firstPlan returns the identity stored by the first part, or the zero identity if there is none. It also
+// returns the directory in which parts share checksums, or "".
+func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir string, err error) {
 	target := c.job.Target()
 	status, err := target.Status(ctx)
 	if err != nil {
@@ -80,17 +82,17 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, notes strin
 			return first, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
 				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)
 		}
-		notes = filepath.Join(dir, ".sums")
+		sumsDir = filepath.Join(dir, ".sums")
 	}
 	if status.Plan != nil {
 		first, err = parseIdentity(status.Plan, dir)
 	}
-	return first, notes, err
+	return first, sumsDir, err
 }
 
 // parseIdentity parses a plan that is stored in dir.
 func parseIdentity(text []byte, dir string) (id identity, err error) {
-	if len(text) > 0 && !json.Valid(text) { // only an earlier release's receipt isn't JSON
+	if len(text) > 0 && !json.Valid(text) { // earlier releases did not store JSON here
 		return id, fmt.Errorf("output %s is complete, but cannot be verified because it was written by an earlier "+
 			"version of shardfeed; use the existing output, or specify a different directory", dir)
 	}

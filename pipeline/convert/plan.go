@@ -14,13 +14,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
+// This file lays out a conversion: how many rows go in each shard, and which shards this process writes.
+
 // measure sets c.shardRows, c.stepRows and c.plan.Layout. It reads some rows to learn how large they are.
 func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) error {
-	const probes, most = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
+	const probes, rowsPerProbe = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
 	var rows []int
 	for probe := range probes {
-		for first, i := probe*c.table.Len()/probes, 0; i < most && first+i < (probe+1)*c.table.Len()/probes; i++ {
-			rows = append(rows, first+i)
+		first := probe * c.table.Len() / probes
+		end := min(first+rowsPerProbe, (probe+1)*c.table.Len()/probes)
+		for row := first; row < end; row++ {
+			rows = append(rows, row)
 		}
 	}
 	err := c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
@@ -29,7 +33,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 				return
 			}
 		}
-		// This step is never read. It names all those rows, so that the cache keeps their chunks.
+		// This extra step is never read. It lists the sampled rows again, so that the cache does not evict them.
 		yield(batch.Step{Index: len(rows), Samples: rows})
 	}))
 	if err != nil {
@@ -37,11 +41,13 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 	}
 	sum, bytes := sha256.New(), 0
 	each := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
-	const budget = 32 << 20 // for the rows that are read at once, since each may be a file on a slow mount
-	workers := min(32, 1+budget/(1+c.table.Bytes()/int64(max(1, c.table.Len()))))
+	// Read rows concurrently, within a memory limit, because each may be a separate file on a slow mount.
+	const memoryLimit = 32 << 20
+	storedRowBytes := 1 + c.table.Bytes()/int64(max(1, c.table.Len()))
+	workers := min(32, 1+memoryLimit/storedRowBytes)
 	for b, err := range loader.New(each, c.table.Read, loader.Config{Workers: int(workers), Prefetch: int(workers)}).Epoch(ctx, 0, 0) {
 		if err != nil {
-			return cmp.Or(errors.Unwrap(err), err) // without the number of the step
+			return cmp.Or(errors.Unwrap(err), err) // strip the step number that the loader adds
 		}
 		for i := range c.table.Fields() {
 			column := b.Layout.At(b.Slab, i)
@@ -49,11 +55,9 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 			bytes += len(column.Data)
 		}
 	}
-	row := max(1, bytes/max(1, len(rows)))
-	if c.shardRows = rowsPerShard; c.shardRows == 0 {
-		c.shardRows = max(1, int(bytesPerShard)/row)
-	}
-	c.stepRows = min(max(1, 4<<20/row), 4096)
+	rowBytes := max(1, bytes/max(1, len(rows)))
+	c.shardRows = cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
+	c.stepRows = min(max(1, 4<<20/rowBytes), 4096) // about 4 MiB per step
 	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.shardRows, c.job.Parts)
 	for _, s := range c.splits {
 		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
@@ -85,23 +89,27 @@ type outputTable struct {
 	first, end int
 }
 
-// outputTables returns the tables that this process writes. In a store, each has one shard. In a folder,
-// each has all its shards of a split, which takes fewer syncs.
+// outputTables returns the tables that this process writes. In object storage, each table is one shard. In a
+// local directory, a table contains all of this process's shards of a split, which requires fewer syncs.
 func (c *conversion) outputTables() (all []outputTable) {
 	total := 0
 	for _, s := range c.splits {
 		total += c.shardCount(s)
 	}
-	first, end := total*c.job.Part/c.job.Parts, total*(c.job.Part+1)/c.job.Parts // of the shards of all splits
+	// This process writes shards first to end-1. The loop keeps both numbers relative to the current split.
+	first := total * c.job.Part / c.job.Parts
+	end := total * (c.job.Part + 1) / c.job.Parts
 	for i := range c.splits {
 		s := &c.splits[i]
 		n := c.shardCount(*s)
-		most := n // shards in a table
+		shardsPerTable := n
 		if upload.IsURL(c.job.Out) {
-			most = 1
+			shardsPerTable = 1
 		}
-		for a, b := max(first, 0), min(end, n); a < b; a += most {
-			all = append(all, outputTable{s, len(all), a * c.shardRows, min(min(a+most, b)*c.shardRows, s.rows)})
+		for shard := max(first, 0); shard < min(end, n); shard += shardsPerTable {
+			endShard := min(shard+shardsPerTable, end, n)
+			endRow := min(endShard*c.shardRows, s.rows)
+			all = append(all, outputTable{split: s, segment: len(all), first: shard * c.shardRows, end: endRow})
 		}
 		first, end = first-n, end-n
 	}

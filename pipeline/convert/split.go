@@ -9,17 +9,18 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// split is a part of the rows: at(i) is its row i in the source.
+// split is a subset of the rows, such as the test set. at(i) returns the source row number of its row i.
 type split struct {
-	name string // of its directory, or "" if there is only one
+	name string // the name of its directory, or "" if the data is not split
 	rows int
 	at   func(i int) int
 }
 
-// splitRows shares n rows between splits. Each of the shares gets random rows, and train
-// gets the others. All keep their order, or are shuffled.
+// splitRows divides n rows among splits. Each entry of shares gets that fraction of the rows at random, and
+// "train" gets the rest. Rows keep their original order unless shuffle is set.
 func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]split, error) {
-	order, random := sampler.Sequential(n), sampler.Shuffled(n)
+	order := sampler.Sequential(n)
+	random := sampler.Shuffled(n)
 	if shuffle {
 		order = random
 	}

@@ -11,16 +11,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// tableWriter writes one table of a conversion. Another process may write the same at the same time, and the
-// first to finish wins.
+// tableWriter writes one output table (a directory of shards) of a conversion. Another process may be writing
+// the same table concurrently. In that case, the first to finish wins.
 type tableWriter struct {
 	*conversion
 	dir    string
 	exists bool // whether the other process has won
 
 	// At most one of these is set.
-	typed *typed.Writer
-	flat  *shards.Writer // unless the plan is Typed
+	typed *typed.Writer  // preserves Arrow types; used if plan.Typed is set
+	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
 // copy appends the rows of a step.
@@ -37,12 +37,13 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
+// write appends typed rows, widening the column types (w.keys) if the rows require it.
 func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
 	if err == nil {
 		w.keys, err = coltype.WidenKeys(w.keys, types)
 	}
-	if err != nil || w.exists { // the table's record needs the keys anyway
+	if err != nil || w.exists { // even if the other process has won, w.keys is needed for the progress record
 		return err
 	}
 	keys := coltype.Fields(w.keys, false)

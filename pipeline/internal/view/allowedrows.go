@@ -8,19 +8,20 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// Allowed describes the rows that an epoch may read. Only those may replace a bad or lost one.
+// Allowed describes the rows that an epoch may read. Only these may replace an unreadable row, so that held-out
+// rows never enter training.
 type Allowed struct {
 	Has func(row int) bool
 	// After yields the rows that may replace a single bad one, the best first.
 	After func(row int) iter.Seq[int]
-	// Limit is set if the rows are in groups that have one.
+	// Limit is the size limit for a group of rows, such as a bucket. It is nil if there is no such limit.
 	Limit *grouplimit.Limit
 	// BucketRows returns the number of rows in a row's bucket. It is set after Set.Bucket.
 	BucketRows func(row int) int
 }
 
-// Allowed returns the rows of batches that the set may read. If sampled isn't nil, the program's own
-// sampler chooses among the set's samples, and allows only these.
+// Allowed returns the rows that the Reader may use as replacements. If a custom sampler is in use, sampled
+// describes the samples that it allows, and restricts the result. Otherwise sampled is nil.
 func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error) {
 	if r.set.buckets {
 		return r.allowedInBuckets(ctx, sampled)
@@ -86,10 +87,10 @@ func (s *Set) allowedFrom(sample int) int {
 			if other >= sample {
 				return other
 			}
-			break
+			break // After has wrapped around to the start, so there is no later sample
 		}
 		return skipping.None
-	case s.children == nil: // a selection numbers only its own samples
+	case s.children == nil: // all samples are allowed, because unselected rows have no sample number
 		return sample
 	}
 	for i := interval(s.childStarts, sample); i < len(s.children); i++ {

@@ -2,7 +2,8 @@ package view
 
 import rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 
-// BatchTraits returns the Traits of batches that have rows of any of the tables.
+// BatchTraits merges the traits of all tables. Traits are metadata from the files, such as the format and the
+// units of time columns.
 func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 	for i, t := range r.tables {
 		if i == 0 {
@@ -15,7 +16,7 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 }
 
 func (t *table) batchTraits() rowtraits.Traits {
-	if t.isTransformed() { // its columns are the transform's
+	if t.isTransformed() { // the columns come from the transform, not from the files
 		return rowtraits.Traits{}
 	}
 	return t.fileTraits()

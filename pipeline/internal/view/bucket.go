@@ -14,6 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file implements bucketing, which groups rows of similar length to reduce padding. Each sample of a
+// bucketed set is one bucket, which is expanded into its rows when it is read.
+
 // Bucketing is pipeline.Bucketing.
 type Bucketing struct {
 	Size    float64
@@ -21,7 +24,7 @@ type Bucketing struct {
 	Lengths []float64
 }
 
-// Bucket returns groups of rows of similar length, with up to b.Size after padding.
+// Bucket returns a set of buckets, each of which has a size of at most b.Size after padding.
 func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	switch {
 	case s.sampleKind() != "rows":
@@ -37,13 +40,14 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 			"specify a length column, or call bucket first")
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
 		return nil, s.errorf("expected one length per row, but got %d lengths for %d rows", len(b.Lengths), s.Len())
-	case s.children != nil && s.draw != nil:
+	case s.children != nil && s.draw != nil: // bucket each source of a mixture separately
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
 	}
 	if err := s.describeOwn(); err != nil {
 		return nil, err
 	}
-	if b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column) {
+	hasLengthColumn := b.Column != "" && s.tables()[0].hasNumbers(b.Column)
+	if b.Lengths != nil || hasLengthColumn {
 		buckets, err = s.bucketByLengths(b)
 	} else {
 		buckets, err = s.bucketByTokens(b)
@@ -56,7 +60,9 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 			t.ownSource().bucketedBy = cmp.Or(b.Column, t.tokens)
 		}
 	}
-	buckets.buckets, buckets.sorted, buckets.scattered = true, true, "bucket"
+	buckets.buckets = true
+	buckets.sorted = true
+	buckets.scattered = "bucket"
 	return buckets, nil
 }
 
@@ -74,7 +80,7 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	tokens := int(b.Size)
 	fixed := s.fixedFor("bucket")
 	cfg := fixed.groupConfig(groups.Buckets, tokens)
-	rounding := "" // it changes the buckets, so the cache and saved positions must know it
+	rounding := "" // rounding changes the buckets, so it is part of the cache key and of cursors
 	if multiple := cfg.Options.PadMultiple; multiple > 1 {
 		rounding = fmt.Sprintf(" in multiples of %d", multiple)
 	}
@@ -87,18 +93,18 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	return buckets, nil
 }
 
-// openLengths chooses the column that buckets are sorted by.
+// openLengths chooses the list column whose lengths determine the buckets, and sets t.tokens and t.lengths.
 func (t *table) openLengths(column string) error {
 	columns := slices.Clone(t.Columns())
 	if files, ok := t.Table.(*shards.Table); ok {
 		for i, c := range columns {
-			if c.Kind == "value" && slices.Contains(files.OneLength(), c.Name) { // batches have it as lists
+			if c.Kind == "value" && slices.Contains(files.OneLength(), c.Name) { // a generic value that is really a fixed-length list
 				columns[i].Kind = "number"
 			}
 		}
 	}
 	for i, c := range columns {
-		if t.isOwn() && (c.Kind == "string" || c.Kind == "json") { // it is measured in bytes
+		if t.isOwn() && (c.Kind == "string" || c.Kind == "json") { // text in custom data is measured in bytes
 			columns[i].Kind = "binary"
 		}
 	}
@@ -112,7 +118,12 @@ func (t *table) openLengths(column string) error {
 	}
 	i := columnIndex(t.Columns(), column)
 	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
-	if (err != nil || !isList(t.Columns()[i])) && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
+	foundList := err == nil && isList(t.Columns()[i])
+	if foundList || isText {
+		return err
+	}
+	// With Options.Whole, a list may appear as a generic value. Reopen the column without that option.
+	if t.opts.Whole && column != "" {
 		var flat Table
 		if flat, err = t.openLists(column); err == nil {
 			t.lengths = flat
@@ -140,16 +151,21 @@ func (o Neighbours) String() string {
 
 // Epoch implements sampler.Order.
 func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
-	whole := o.N / o.Global
-	at, short := sampler.Shuffled(whole).Epoch(seed, epoch), sampler.Rand(seed, epoch, o.N).IntN(whole+1)
+	// The samples are divided into consecutive blocks of Global samples, plus one short block at a random
+	// place. The full blocks are shuffled, and the short block is read last.
+	fullSteps := o.N / o.Global
+	blockAt := sampler.Shuffled(fullSteps).Epoch(seed, epoch)
+	shortBlock := sampler.Rand(seed, epoch, o.N).IntN(fullSteps + 1)
 	return func(pos int) int {
 		step, slot := pos/o.Global, pos%o.Global
-		if step == whole {
-			return short*o.Global + slot
-		} else if step = at(step); step >= short {
-			slot += o.N % o.Global
+		if step == fullSteps {
+			return shortBlock*o.Global + slot
 		}
-		return step*o.Global + slot
+		block := blockAt(step)
+		if block >= shortBlock {
+			slot += o.N % o.Global // skip over the short block
+		}
+		return block*o.Global + slot
 	}
 }
 
@@ -161,7 +177,7 @@ func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step
 		if err != nil {
 			return step, err
 		}
-		if k >= step.Rows() {
+		if k >= step.Rows() { // the whole bucket is padding
 			rows.Padded += len(all) - len(rows.Samples)
 		}
 		rows.Samples = all

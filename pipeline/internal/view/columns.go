@@ -13,6 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file checks that all sources of a dataset have compatible columns, and finds a common type and a padding
+// value for each column of the batches.
+
 func describeColumn(c shards.Column) string {
 	if c.Kind == "number" {
 		return c.Field.String()
@@ -28,8 +31,8 @@ func isList(c shards.Column) bool {
 	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
 }
 
-// asNumbers describes bytes as a list of uint8. Shards store such lists as bytes, also those that
-// were booleans.
+// asNumbers reinterprets a binary column as lists of uint8, because shards store lists of uint8 or bool as
+// bytes.
 func asNumbers(c shards.Column) shards.Column {
 	if c.Kind == "binary" {
 		c.Kind = "number"
@@ -37,12 +40,14 @@ func asNumbers(c shards.Column) shards.Column {
 	return c
 }
 
+// hasTokens reports whether a column contains lists of integers.
 func hasTokens(c shards.Column) bool {
 	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
 }
 
-// matchColumns appends the tables' columns to r.Columns, and sets table.columns. It fails if the tables
-// differ. It leaves out a column if skip returns true.
+// matchColumns compares the columns of every table with those of the first, and fails if they are incompatible.
+// It appends the common columns to r.Columns, and records in table.columns where each table has them. It ignores
+// the columns for which skip returns true.
 func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 	tables := r.typedTables()
 	head := tables[0]
@@ -74,11 +79,13 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 				missing := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.offered()))
 				return columnMismatch{differ(t, missing, head, "that column"), want.Name}
 			}
-			c, at := t.offered()[i], len(t.columns)
+			c := t.offered()[i]
+			at := len(t.columns) // the index of the column in r.Columns
 			if r.set.packing != nil {
 				c = asNumbers(c)
 			}
-			if t.columns = append(t.columns, i); t == head {
+			t.columns = append(t.columns, i)
+			if t == head {
 				r.Columns = append(r.Columns, c)
 			}
 			both, ok := r.commonColumn(r.Columns[at], c)
@@ -101,7 +108,9 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 					return differ(t, got, first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
 				}
 			}
-			if r.whole && r.set.packing == nil && conflict(paths[c.Name], headPaths[c.Name]) { // rows would get the head's structs
+			// With Options.Whole, all rows are rebuilt into the structs of the first table, so the paths must agree.
+			rebuildsStructs := r.whole && r.set.packing == nil
+			if rebuildsStructs && conflict(paths[c.Name], headPaths[c.Name]) {
 				got := fmt.Sprintf("column %q at field path %q", c.Name, paths[c.Name])
 				return columnMismatch{differ(t, got, head, fmt.Sprintf("that column at field path %q", headPaths[c.Name])), c.Name}
 			}
@@ -132,21 +141,34 @@ func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.whole && isNested(a) && isNested(b) { // each value has its own type
 		return a, true
 	}
-	if kinds := a.Kind + " " + b.Kind; r.whole && (kinds == "image value" || kinds == "value image") { // see Options.ImageNames
+	kinds := a.Kind + " " + b.Kind
+	imageAndValue := kinds == "image value" || kinds == "value image" // see Options.ImageNames
+	if r.whole && imageAndValue {
 		a.Kind = "value"
 		return a, true
 	}
 	packed := r.set.packing != nil
 	fitsInt64 := func(c shards.Column) bool { return (packed || c.Kind == "number") && c.Type < batch.Uint64 }
-	if len(a.Shape) < 2 && fitsInt64(a) && fitsInt64(b) && (a.Type != b.Type || a.Kind != b.Kind) {
-		a.Type, b.Type, a.Kind, b.Kind = batch.Int64, batch.Int64, "number", "number"
+	bothIntegers := fitsInt64(a) && fitsInt64(b)
+	typesDiffer := a.Type != b.Type || a.Kind != b.Kind
+	if len(a.Shape) < 2 && bothIntegers && typesDiffer {
+		a.Type, b.Type = batch.Int64, batch.Int64
+		a.Kind, b.Kind = "number", "number"
 	}
-	if a.Kind != b.Kind || a.Equal(b.Field) {
-		return a, a.Kind == b.Kind
-	} else if !isList(a) || !isList(b) || !a.Item().Equal(b.Item()) {
+	if a.Kind != b.Kind {
 		return a, false
 	}
-	ok = a.Ragged() || b.Ragged() || packed || r.set.buckets || r.whole && hasTokens(a)
+	if a.Equal(b.Field) {
+		return a, true
+	}
+	if !isList(a) || !isList(b) || !a.Item().Equal(b.Item()) {
+		return a, false
+	}
+	// The lists differ only in length. That is fine if variable lengths are expected anyway.
+	eitherRagged := a.Ragged() || b.Ragged()
+	grouped := packed || r.set.buckets
+	tokensReadByRow := r.whole && hasTokens(a)
+	ok = eitherRagged || grouped || tokensReadByRow
 	a.Shape = append([]int{-1}, a.Shape[1:]...)
 	return a, ok
 }
@@ -174,7 +196,8 @@ func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) 
 			return fault.Optionf("pipeline: invalid Options.Pad: "+
 				"column %q does not exist in the batches or is not a list column", name)
 		}
-		if r.pads[i] = value.Of(r.Columns[i].Type, pad[name]); r.pads[i] == nil {
+		r.pads[i] = value.Of(r.Columns[i].Type, pad[name])
+		if r.pads[i] == nil {
 			return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v",
 				name, pad[name], r.Columns[i].Type)
 		}

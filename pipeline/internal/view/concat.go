@@ -22,9 +22,11 @@ func Concat(children []*Set) (*Set, error) {
 		s.length += child.Len()
 		s.tokens += float64(child.tokens * float64(child.Len()))
 	}
+	// Convert the total to the average number of tokens per packed row.
 	s.tokens /= float64(max(1, s.length))
 	if slices.ContainsFunc(children, func(child *Set) bool { return child.draw != nil }) {
-		s.draw, s.scattered = s.newConcatOrder, "calling concat after weighted or mix"
+		s.draw = s.newConcatOrder
+		s.scattered = "calling concat after weighted or mix"
 	}
 	return s, nil
 }
@@ -45,7 +47,8 @@ func join(children []*Set) (*Set, error) {
 				"use the same packing or bucketing for all sources",
 				i, child.name, child.sampleKind(), head.name, head.sampleKind())
 		}
-		s.childStarts, s.n = append(s.childStarts, s.n), s.n+child.n
+		s.childStarts = append(s.childStarts, s.n)
+		s.n = s.n + child.n
 		s.sizes = Sizes{append(s.sizes.Shards, child.sizes.Shards...), append(s.sizes.Units, child.sizes.Units...)}
 		s.streams = s.streams || child.streams
 		s.scattered = cmp.Or(s.scattered, child.scattered)
@@ -56,18 +59,22 @@ func join(children []*Set) (*Set, error) {
 	return s, nil
 }
 
-// concatOrder is the order of a concatenation in which some children draw their samples.
+// concatOrder is the sampling order of a concatenation in which some children are weighted or mixed, and
+// therefore draw different samples in each epoch. It maps a position to a child and a position in that child's
+// epoch, and then asks the child's order for the sample.
 type concatOrder struct {
-	sampler.Order // of the children's epochs, end to end
+	sampler.Order // orders the positions of all children's epochs, laid end to end
 	set           *Set
-	starts        []int           // of those epochs
+	starts        []int           // the first position of each child's epoch
 	draws         []sampler.Order // nil for a child that doesn't draw
 }
 
 func (s *Set) newConcatOrder(by Orderer) (_ sampler.Order, err error) {
-	c, lengths := concatOrder{set: s, draws: make([]sampler.Order, len(s.children))}, make([]int, len(s.children))
+	c := concatOrder{set: s, draws: make([]sampler.Order, len(s.children))}
+	lengths := make([]int, len(s.children))
 	for i, child := range s.children {
-		if lengths[i] = child.Len(); child.draw != nil {
+		lengths[i] = child.Len()
+		if child.draw != nil {
 			if c.draws[i], err = child.draw(by); err != nil {
 				return nil, err
 			}
@@ -81,16 +88,18 @@ func (s *Set) newConcatOrder(by Orderer) (_ sampler.Order, err error) {
 func (c concatOrder) String() string { return fmt.Sprintf("concat/1(%v of %v)", c.Order, c.draws) }
 
 func (c concatOrder) Epoch(seed uint64, epoch int) func(pos int) int {
-	at, drawn := c.Order.Epoch(seed, epoch), make([]func(int) int, len(c.draws))
+	at := c.Order.Epoch(seed, epoch)
+	drawn := make([]func(int) int, len(c.draws))
 	for i, draw := range c.draws {
 		if draw != nil {
-			drawn[i] = draw.Epoch(seed+uint64(i)*0x9e3779b97f4a7c15, epoch)
+			drawn[i] = draw.Epoch(seed+uint64(i)*0x9e3779b97f4a7c15, epoch) // seed each child differently
 		}
 	}
 	return func(pos int) int {
 		pos = at(pos)
 		i := interval(c.starts, pos)
-		if pos -= c.starts[i]; drawn[i] != nil {
+		pos -= c.starts[i]
+		if drawn[i] != nil {
 			pos = drawn[i](pos)
 		}
 		return c.set.childStarts[i] + pos

@@ -9,6 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
+// This file describes a set in a form that cursors store, so that a resumed run can detect a different dataset.
+// The description is a list of "facts", which are short strings that each operation adds, such as "100 rows".
+
+// namesFact separates the facts from the names of the sources in a description.
 const namesFact = "; the sources "
 
 // Describe returns the text for sampler.Distributed.Data: the facts, and the names of the sources if there
@@ -27,7 +31,7 @@ func (s *Set) Describe() string {
 // genericName matches the parts of a path that don't tell one source from another.
 var genericName = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
-// shortName returns a name that stays if the data moves to another directory or bucket.
+// shortName returns the last distinctive element of a path, which stays the same if the dataset is moved.
 func shortName(path string) string {
 	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
 		if !genericName().MatchString(name) {
@@ -37,18 +41,22 @@ func shortName(path string) string {
 	return "data"
 }
 
-// Compare returns an error that says how the set differs from an earlier result of Describe.
-// Sources that have only other names give a warning, since data may move.
+// Compare returns an error if the set differs from saved, an earlier result of Describe. If only the names of
+// the sources differ, it just warns, because the files may have been moved.
 func (s *Set) Compare(saved string, warn func(string)) error {
 	then, thenNames, _ := strings.Cut(saved, namesFact)
 	now, nowNames, _ := strings.Cut(s.Describe(), namesFact)
 	sorted := func(names string) []string { return slices.Sorted(strings.SplitSeq(names, ", ")) }
 	switch {
 	case thenNames != nowNames && slices.Equal(sorted(thenNames), sorted(nowNames)):
-		then, now = "the sources "+thenNames, "the same sources in the order "+nowNames
+		then = "the sources " + thenNames
+		now = "the same sources in the order " + nowNames
 	case then != now:
-		if then, now = factsMissingFrom(then, now), factsMissingFrom(now, then); thenNames != nowNames && thenNames != "" && nowNames != "" {
-			then, now = then+namesFact+thenNames, now+namesFact+nowNames
+		then, now = factsMissingFrom(then, now), factsMissingFrom(now, then)
+		bothHaveNames := thenNames != "" && nowNames != ""
+		if bothHaveNames && thenNames != nowNames {
+			then = then + namesFact + thenNames
+			now = now + namesFact + nowNames
 		}
 	case thenNames != nowNames:
 		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+
@@ -61,7 +69,7 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 		"use the original dataset, or start a new run", then, now)
 }
 
-// factsMissingFrom returns the facts that other lacks, or all if it lacks none.
+// factsMissingFrom returns up to 8 of the facts that are not in other. If there are none, it returns all facts.
 func factsMissingFrom(facts, other string) string {
 	if facts == "" {
 		return "all rows of one source"

@@ -1,12 +1,18 @@
 // Package view selects, concatenates, mixes and packs tables without copying them, and reads batches
 // from the result.
 //
+// # Terms
+//
+// Custom data, called "own" in identifiers, is a user's implementation of pipeline.Data. A unit is a group of
+// shards that can only be fetched together. A lane is a sequence of a stream's files. With Options.Whole, each
+// cell is an encoded value with its own type, which is how Python reads individual rows.
+//
 // # The tree
 //
 // A [Set] is a view: it numbers some samples from 0, and maps each number to stored data. Sets form a tree,
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
-//   - A leaf has a table (table.go): counted files, a stream, or the program's own data (own.go).
+//   - A leaf has a table (table.go): counted files, a stream, or custom data (own.go).
 //   - A selection maps each sample to one sample of its child (select.go, split.go, splitshards.go,
 //     weighted.go).
 //   - A join numbers the samples of several children end to end (concat.go, mix.go).
@@ -14,7 +20,7 @@
 //     samples are packed rows (pack.go) or buckets (bucket.go, givenlengths.go).
 //
 // Set.find walks down from a sample until it reaches a leaf or a grouping. Take a table A with 100
-// rows, a table B with 50, and the data set Concat(A.Select([10, 20, 30]), B):
+// rows, a table B with 50, and the dataset Concat(A.Select([10, 20, 30]), B):
 //
 //	join: 53 samples, whose children start at 0 and 3
 //	├── selection: 3 samples
@@ -31,8 +37,8 @@
 // omit samples. Mix numbers its samples exactly as Concat does, and differs only in that order. So
 // Set.n, the range of the numbers, can differ from [Set.Len], the length of an epoch.
 //
-// Each operation also appends a fact to the set, such as "a selection of 3 (…)" with a hash of the rows.
-// A cursor stores the facts (describe.go), and a resume compares them, so it notices other data. Their
+// Each operation also appends a "fact" to the set: a short string such as "a selection of 3 (…)", with a hash of
+// the rows. A cursor stores the facts (describe.go), so that resuming can detect a different dataset. Their
 // wording is therefore a stored format, which package runstate parses.
 //
 // # Reading
@@ -43,11 +49,11 @@
 // (merge.go) then copies the rows into one batch, in the order of the step, and pads them. Selections
 // of a single table skip that second copy: see [Use].
 //
-// For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers
-// their documents, and writes the tokens, labels, positions and kept columns (keep.go). Buckets take two calls:
-// [Reader.Resolve] replaces them by their rows, which [Reader.Read] then reads like any others.
-// That is why the samples of a step may be numbered by Reader.set, but those of a batch always by
-// Reader.rows.
+// For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers their
+// documents, and writes the tokens, labels, positions and the columns of Packing.Keep (keep.go).
+//
+// Buckets require two calls: [Reader.Resolve] expands them into rows, and [Reader.Read] reads those rows. A
+// Reader therefore has two numberings: Reader.set numbers the buckets, and Reader.rows numbers their rows.
 //
 // The tables must agree on their columns. [NewReader] checks that (columns.go), and reconciles the
 // differences that come only from the file formats (adapt.go): units of time (times.go), flattened

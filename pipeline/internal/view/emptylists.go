@@ -7,22 +7,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A list that is empty in all rows of a source says nothing about its elements. It has a
-// placeholder type there, int64 or JSON, and takes the type that the other sources have.
+// This file handles a list column that is empty in every row of one source. Its element type cannot be inferred,
+// so that source reports a placeholder type (int64 or JSON). When sources are combined, the column takes the
+// type that it has in the other sources.
 
 const emptyJSON = "[]"
 
-// adoptType returns the column that can hold c of table t and column at of the tables before it,
-// if one of the two has only empty lists.
+// adoptType reconciles column c of table t with r.Columns[at], the same column in the earlier tables. If one
+// side contains only empty lists, it returns the type of the other side.
 func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
 	before := r.tables[:t.number]
+	hasValues := func(t *table) bool { return !t.startsEmpty(c.Name) }
 	switch {
 	case r.set.packing != nil:
 		return c, false
 	case holdsLists(r.Columns[at]) && t.startsEmpty(c.Name):
 		t.empty = append(t.empty, at)
 		c = r.Columns[at]
-	case holdsLists(c) && !slices.ContainsFunc(before, func(t *table) bool { return !t.startsEmpty(c.Name) }):
+	case holdsLists(c) && !slices.ContainsFunc(before, hasValues):
 		for _, t := range before {
 			t.empty = append(t.empty, at)
 		}
@@ -35,8 +37,8 @@ func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, 
 
 func holdsLists(c shards.Column) bool { return isList(c) || c.Kind == "json" || c.Kind == "value" }
 
-// startsEmpty reports whether the first rows of a column are all empty lists. To look at all rows
-// would download them, so the others are checked when they are read.
+// startsEmpty reports whether the first rows of a column are all empty lists. Checking every row would download
+// the whole table, so retypeEmpty checks the remaining rows as they are read.
 func (t *table) startsEmpty(column string) bool {
 	flat, err := t.openLists(column)
 	if err != nil {
@@ -62,10 +64,11 @@ func isEmptyList(lists *cells, c shards.Column, k int) bool {
 	return n == 0 || c.Kind == "json" && string(values) == emptyJSON
 }
 
-// retypeEmpty replaces the empty lists in column i of the tables by those of the Reader's type.
+// retypeEmpty converts placeholder empty lists to the type of r.Columns[i]. from contains that column's data for
+// each table. It fails if a list turns out not to be empty.
 func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 	for _, t := range r.tables {
-		if r.whole || !slices.Contains(t.empty, i) { // whole values have their own types
+		if r.whole || !slices.Contains(t.empty, i) { // with Options.Whole, each value carries its own type
 			continue
 		}
 		for _, p := range g.refs {

@@ -9,6 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
+// This file translates the upcoming steps into rows of each table, so that the tables can prefetch their shards.
+
 // Follow tells each table which of its rows the steps will need: see shards.Table.Follow. It calls
 // steps often, for a few steps each time. It may be called again while the tables are read.
 func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err error) {
@@ -22,25 +24,26 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 	return err
 }
 
-// Needs calls visit with each row that some samples need, and with the index of its table in
-// Set.Tables. For a packed row, it visits one row from each shard of its window, since the true
-// documents may be unknown until the window is downloaded.
+// Needs calls visit for each table row that the samples require, with the table's index in Set.Tables.
+//
+// A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until
+// they are downloaded. For packed rows, Needs therefore visits one row from each shard of the window.
 func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 	r.set.needs(samples, func(table, row int) {
-		if i := r.tables[table].amongFiles; i >= 0 {
+		if i := r.tables[table].fileTableIndex; i >= 0 {
 			visit(i, row)
 		}
 	})
 }
 
-// needs is Reader.Needs with the indices of Reader.tables.
+// needs implements Reader.Needs, but passes indices into Reader.tables.
 func (s *Set) needs(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
-		if sample < 0 { // see sampler.Endless
+		if sample < 0 { // an unknown sample: see sampler.Endless
 			continue
 		}
 		switch leaf, i := s.find(sample); {
-		case leaf.streams: // its lanes read ahead by themselves
+		case leaf.streams: // streams do their own prefetching
 		case leaf.table != nil:
 			visit(leaf.table.number, i)
 		case leaf.scattered == "":
@@ -62,20 +65,21 @@ type forecast struct {
 
 	mu    sync.Mutex
 	spans []*forecastSpan // the least recently used first
-	rows  int             // in spans
+	rows  int             // the total number of rows in spans
 }
 
 const (
 	// A span ends after this many steps, or with the step that exceeds this many rows.
 	spanSteps, spanRows = 64, 1 << 16
-	// A forecast keeps a little more than the steps that a table prefetches for, if they are small.
+	// The span cache is limited to this many spans and rows. For small steps, that slightly exceeds how far a
+	// table prefetches.
 	keptSpans, keptRows = 300, 1 << 22
 )
 
 // forecastSpan has the rows that some consecutive steps need.
 type forecastSpan struct {
 	epoch      int
-	first, end int  // its steps
+	first, end int  // the span covers steps first to end-1
 	last       bool // whether the epoch ends with it
 	tables     []tableRows
 	rows       int
@@ -109,12 +113,13 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	}
 }
 
-// spanWith returns a span that has a step. If there is no such step, it is the last of the epoch.
+// spanWith returns the span that contains a step, or a final span if the step is past the end of the epoch.
 func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, span := range slices.Backward(f.spans) {
-		if span.epoch == epoch && span.first <= index && (index < span.end || span.last) {
+		coversStep := span.first <= index && (index < span.end || span.last)
+		if span.epoch == epoch && coversStep {
 			f.spans = append(slices.Delete(f.spans, i, i+1), span)
 			return span
 		}
@@ -122,12 +127,16 @@ func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 	span := f.newSpan(epoch, index)
 	f.spans = append(f.spans, span)
 	f.rows += span.rows
-	alone := len(f.reader.tables) == 1
-	for len(f.spans) > 1 && (alone || len(f.spans) > keptSpans || f.rows > keptRows) {
+	for len(f.spans) > 1 && f.shouldEvict() {
 		f.rows -= f.spans[0].rows
 		f.spans = slices.Delete(f.spans, 0, 1)
 	}
 	return span
+}
+
+// shouldEvict reports whether the cache is over its limits. A single table never needs an older span.
+func (f *forecast) shouldEvict() bool {
+	return len(f.reader.tables) == 1 || len(f.spans) > keptSpans || f.rows > keptRows
 }
 
 // newSpan computes the span that begins with a step.
@@ -142,7 +151,7 @@ func (f *forecast) newSpan(epoch, first int) *forecastSpan {
 	for step := range f.steps(epoch, first) {
 		f.reader.set.needs(step.Samples, add)
 		span.end++
-		if span.end%spanSteps == 0 || span.rows > spanRows { // tables that start at other steps soon share spans
+		if span.end%spanSteps == 0 || span.rows > spanRows { // aligned ends let tables share spans wherever they start
 			return span
 		}
 	}

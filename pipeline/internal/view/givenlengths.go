@@ -13,7 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// givenLengths stands for the column of tokens if buckets are sorted by a number for each row.
+// This file implements bucketing by lengths that the user provides, as an array or a numeric column. For
+// bucketing by the number of tokens, see bucket.go.
+
+// givenLengths is stored in place of the token column's name if the user has provided the lengths.
 const givenLengths = "*"
 
 // bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
@@ -59,10 +62,13 @@ func (t *table) hasNumbers(column string) bool {
 	return err == nil
 }
 
-// openNumbers opens the files again, with only a column of numbers. Batches mark its nulls.
+// openNumbers reopens the table with only the given numeric column, and with null tracking enabled.
 func (t *table) openNumbers(column string) (Table, error) {
 	opts := t.opts
-	opts.Columns, opts.Nulls, opts.Whole, opts.MaxLength = []string{column}, true, false, 0
+	opts.Columns = []string{column}
+	opts.Nulls = true
+	opts.Whole = false
+	opts.MaxLength = 0
 	opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && name != column })
@@ -118,12 +124,15 @@ func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error)
 	return lengths, err
 }
 
-// rowsOfOneTable returns the table of the sample first, and the rows of the samples up to end-1, as
-// long as they are in that table. Own data gets at most ownChunk rows.
+// rowsOfOneTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
+// table. For custom data, it returns at most ownChunk rows.
 func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	for sample := first; sample < end; sample++ {
 		leaf, row := s.find(sample)
-		if t != nil && (leaf.table != t || len(rows) == ownChunk && t.isOwn()) {
+		if t != nil && leaf.table != t {
+			break
+		}
+		if len(rows) == ownChunk && t.isOwn() {
 			break
 		}
 		t, rows = leaf.table, append(rows, row)
@@ -131,7 +140,7 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	return t, rows
 }
 
-// readNumbers reads some rows from a result of openNumbers.
+// readNumbers reads rows of flat, a table opened by openNumbers, and stores their values in to.
 func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []float64) error {
 	if own, ok := flat.(*ownTable); ok {
 		return own.readGood(ctx, rows, t.skipLength, func(b *batch.Batch, indexes []int) {
@@ -149,7 +158,8 @@ func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []fl
 	return nil
 }
 
-// numbersOf returns the values of a batch from a result of openNumbers. It stores them in to, if that has room.
+// numbersOf returns the values of a single-column batch, with NaN for unfilled nulls. It reuses to if that is
+// large enough.
 func (t *table) numbersOf(b *batch.Batch, to []float64) []float64 {
 	column := b.Layout.Fields()[0].Name
 	to = batch.Append(to[:0], b.Column(column))

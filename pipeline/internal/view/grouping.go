@@ -11,6 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file contains the code that Pack and Bucket share. Both choose a token column, find the length of each
+// row, and have package groups compute a plan that assigns rows to groups (packed rows or buckets).
+
 // mapChildren packs or buckets each child of a mixture or concatenation, in parallel, and joins the
 // results in the same way.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
@@ -34,9 +37,10 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	return Concat(children)
 }
 
-// groupConfig describes groups of the set's rows. Its tables must have chosen their column of tokens.
+// groupConfig returns the configuration for planning groups of the set's rows. Call chooseTokens first.
 func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
-	tables, version := s.tables(), fmt.Sprint(s.facts)
+	tables := s.tables()
+	version := fmt.Sprint(s.facts)
 	for _, t := range tables {
 		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokens)
 	}
@@ -45,7 +49,7 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengthsFunc(),
 		Stored: func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
-	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
+	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // more units than shards: the units are slices of an array of equally long rows
 		cfg.Shards, cfg.Stored = s.sizes.Units, nil
 	}
 	return cfg
@@ -63,21 +67,25 @@ func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
 	}
 	plan, err := s.openPlan(cfg)
 	if err != nil {
-		return nil, s.locateMisfit(err, cfg)
+		return nil, s.locateInvalidLength(err, cfg)
 	}
-	return &Set{child: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
+	sizes := Sizes{Shards: plan.Groups, Units: plan.Units(s.sizes.Units)}
+	return &Set{child: s, plan: plan, n: sumOf(plan.Groups), sizes: sizes, traits: s.traits}, nil
 }
 
-// storedLengths implements groups.Config.Stored. It returns nil if the plan should read all lengths now,
-// and warns if that downloads data. It also returns nil for a few large local shards: planning them
-// when they are first read would delay the first batches.
+// storedLengths implements groups.Config.Stored. It returns the histograms of row lengths that are stored with
+// the shards, which allow each shard to be planned lazily. A nil result makes the plan read all lengths now,
+// with a warning if that downloads data.
 func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
-	const many, large = 1 << 27, 1 << 17
-	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
+	// For a few large local shards, lazy planning would only delay the first batches.
+	const manyRows, largeShardRows = 1 << 27, 1 << 17
+	t := s.tables()[0]
+	remote := slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
+	preferLazy := remote || s.n > manyRows || s.n < largeShardRows*len(s.sizes.Shards)
 	advice := "to avoid the download, call pack before select, or write the selected rows to a new dataset"
 	if strategy == groups.Buckets {
 		advice = "bucketing always requires this download, but packing can avoid it"
-	} else if s.table != nil && (remote || s.n > many || s.n < large*len(s.sizes.Shards)) {
+	} else if s.table != nil && preferLazy {
 		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
 		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokens)
 	}
@@ -97,8 +105,8 @@ func (s *Set) lengthsFunc() func(ctx context.Context, first, end int) ([]int, er
 	return func(ctx context.Context, first, end int) ([]int, error) { return s.lengthsIn(ctx, first, end, units) }
 }
 
-// lengthsIn returns the number of tokens in the rows from first to end-1. units has the first row of
-// each unit of the tables.
+// lengthsIn returns the number of tokens in each row from first to end-1. For each leaf, units lists the first
+// row of each unit (a group of shards that are fetched together).
 func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]int) ([]int, error) {
 	if t := s.table; t != nil {
 		if t.isOwn() {
@@ -106,14 +114,15 @@ func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]in
 		}
 		return t.lengths.LengthsIn(ctx, t.tokens, first, end)
 	}
-	type wanted struct{ row, at int }
-	byTable, lengths := map[*Set][]wanted{}, make([]int, end-first)
+	type wanted struct{ row, at int } // a row of a table, and its index in the result
+	byTable := map[*Set][]wanted{}
+	lengths := make([]int, end-first)
 	for at := range lengths {
 		leaf, row := s.find(first + at)
 		byTable[leaf] = append(byTable[leaf], wanted{row, at})
 	}
 	for leaf, rows := range byTable {
-		if leaf.table.isOwn() { // the rows between the selected ones cost as much as these, and may be bad
+		if leaf.table.isOwn() { // read only the selected rows of custom data, because others are costly and may be bad
 			selected := make([]int, len(rows))
 			for i, w := range rows {
 				selected[i] = w.row
@@ -127,6 +136,7 @@ func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]in
 			}
 			continue
 		}
+		// Read nearby rows together, as ranges of limited size.
 		slices.SortFunc(rows, func(a, b wanted) int { return a.row - b.row })
 		for len(rows) > 0 {
 			n, from := 1, rows[0].row
@@ -152,18 +162,21 @@ func isShortGap(row, next int, units []int) bool {
 	return next-row < 2 || next-row < 256 && interval(units, next)-interval(units, row) < 2
 }
 
-// chooseTokens sets t.tokens to the named column, or guesses it among those that fit.
+// chooseTokens sets t.tokens to the named column. If name is empty, it guesses among the columns that satisfy
+// fits.
 func (t *table) chooseTokens(name string, columns []shards.Column, fits func(shards.Column) bool) error {
 	var lists, likely, all []string
 	for _, c := range columns {
-		if all = append(all, describeColumn(c)); fits(c) {
+		all = append(all, describeColumn(c))
+		if fits(c) {
 			lists = append(lists, c.Name)
 			if c.Name != labels && c.Name != attentionMask && c.Name != positionIDs {
 				likely = append(likely, c.Name)
 			}
 		}
 	}
-	switch t.tokens = name; {
+	t.tokens = name
+	switch {
 	case slices.Contains(lists, name):
 	case slices.Contains(all, cmp.Or(name, inputIDs)+" binary"):
 		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+

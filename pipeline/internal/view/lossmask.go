@@ -11,10 +11,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file applies Packing.LossMask to packed labels, and warns if the data seems to have a loss mask that the
+// user has not specified.
+
 // lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
 type lossMask struct {
 	column  int
-	applied bool // whether Packing.LossMask names it; otherwise only its name suggests it
+	applied bool // true if Packing.LossMask names the column; false if it merely looks like a mask
 }
 
 // checkLossMask fails if a column can't be Packing.LossMask.
@@ -33,11 +36,13 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 	return nil
 }
 
-// findLossMasks sets t.masks.
+// findLossMasks sets t.masks to the specified loss mask or, without one, to the columns that look like one.
 func (t *table) findLossMasks() {
 	for i, c := range t.offered() {
 		applied := c.Name == t.lossMask
-		if applied || t.lossMask == "" && c.Name != t.tokens && !slices.Contains(t.keep, c.Name) && looksLikeLossMask(c) {
+		hasOtherRole := c.Name == t.tokens || slices.Contains(t.keep, c.Name)
+		suspected := t.lossMask == "" && !hasOtherRole && looksLikeLossMask(c)
+		if applied || suspected {
 			t.masks = append(t.masks, lossMask{column: i, applied: applied})
 		}
 	}
@@ -51,8 +56,9 @@ func looksLikeLossMask(c shards.Column) bool {
 	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
 }
 
-// isOnlyForLabels reports whether a column is the loss mask, and must be left out of the batches. That
-// holds for attention_mask, which a model must not get with packed rows, and if a source lacks the column.
+// isOnlyForLabels reports whether a column is a loss mask that must be omitted from the batches. This is the
+// case if it is attention_mask, which a model must not receive with packed rows, or if some source does not have
+// it.
 func (r *Reader) isOnlyForLabels(t *table, name string) bool {
 	lacks := func(other *table) bool { return columnIndex(other.offered(), name) < 0 }
 	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
@@ -76,6 +82,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 	return nil
 }
 
+// applyMask applies a mask to the labels of one segment. For a mask that is only suspected, it warns instead.
 func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) error {
 	if !m.applied && r.warned.Done("mask") {
 		return nil
@@ -85,7 +92,7 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 	if err != nil {
 		return err
 	}
-	included, excluded := false, false // whether it has such a label
+	included, excluded := false, false // whether the mask includes, or would exclude, any label that counts for the loss
 	for k, target := range targets {
 		switch {
 		case target == ignoredLabel:
@@ -97,7 +104,7 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 			excluded = true
 		}
 	}
-	// A mask that excludes all stored labels has another meaning.
+	// If the data has its own labels and the mask excludes all of them, it is not a loss mask.
 	if t := g.tables[s.table]; excluded && (included || columnIndex(t.Columns(), labels) < 0) {
 		r.warnOfCountedTokens(t, column.Name)
 	}

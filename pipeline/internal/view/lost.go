@@ -11,10 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Losses is the set of lost files that a Reader has met so far. It never changes: With returns a new one.
-// So several goroutines may use it at once.
+// Losses is the set of lost (missing or corrupt) files that a Reader has found so far. It determines which
+// samples are unreadable as a result. It is immutable, and therefore safe for concurrent use.
 type Losses struct {
-	Rows    int // of all these files
+	Rows    int // the total number of rows in the lost files
 	SkipBad int // the highest Options.SkipBad of their tables
 
 	reader  *Reader
@@ -22,7 +22,7 @@ type Losses struct {
 	windows sync.Map // caches, by windowKey, whether a window has a lost document
 }
 
-// windowKey identifies the documents that some packed rows are made from.
+// windowKey identifies a packing window: a range of consecutive documents that are packed together.
 type windowKey struct {
 	packed *Set
 	first  int
@@ -48,7 +48,8 @@ func (r *Reader) tableOf(lost *shards.LostError) *table {
 	return nil
 }
 
-// With returns these losses plus a result of Reader.Loss. It returns l itself if that adds no row.
+// With returns a copy of l that includes lost, which must come from Reader.Loss. It returns l itself if all of
+// those rows are already included.
 func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableOf(lost)
 	rows := 0
@@ -87,8 +88,9 @@ func (l *Losses) has(s *Set, sample int) bool {
 	if leaf.table != nil {
 		return l.overlaps(leaf.table, i, i+1)
 	}
-	// Planning a packed row needs the lengths of its whole window. Some machines may have planned it
-	// before the loss, but all must agree. So every row of the window counts as lost.
+	// Planning a packed row requires the lengths of all documents in its window. Some machines may have planned
+	// the window before the file was lost, but all must agree. So one lost document makes all packed rows of its
+	// window lost.
 	first, end := leaf.plan.Window(i)
 	if t := leaf.child.table; t != nil {
 		return l.overlaps(t, first, end)
@@ -105,7 +107,8 @@ func (l *Losses) has(s *Set, sample int) bool {
 	return lost
 }
 
-// openPlan is groups.Open for the rows of a set. If some are lost, it plans from stored lengths.
+// openPlan plans the packed rows or buckets of a set. If a file is lost, it retries with the row lengths that
+// are stored in the index.
 func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	ctx := cfg.Options.Context
 	plan, err := groups.Open(ctx, cfg)
@@ -141,7 +144,7 @@ func isLost(err error) bool {
 
 // firstReadable returns the first row of the table that isn't lost, or 0 if all are.
 func (t *table) firstReadable() int {
-	if t.isOwn() { // it has no files to lose
+	if t.isOwn() { // custom data has no files
 		return 0
 	}
 	for row := 0; row < t.Len(); {

@@ -7,10 +7,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
-// compareMatrices warns if sources fill a matrix with other columns, or in another order. If the user has given
-// other names for each source, that is intended.
+// compareMatrices warns if sources build the same matrix (see Options.Matrices) from different columns, or from
+// the same columns in a different order. Different columns are accepted if the user listed them explicitly for
+// both sources.
 func (r *Reader) compareMatrices() {
-	first := map[string]*table{} // by matrix
+	first := map[string]*table{} // the first table that has each matrix
 	for _, t := range r.tables {
 		for name, members := range t.fileTraits().Members {
 			if first[name] == nil {
@@ -19,7 +20,8 @@ func (r *Reader) compareMatrices() {
 			other := first[name]
 			wanted := other.fileTraits().Members[name]
 			areNamed := len(t.opts.Matrices[name]) > 0 && len(other.opts.Matrices[name]) > 0
-			if !slices.Equal(members, wanted) && (!areNamed || sameNames(members, wanted)) {
+			isIntended := areNamed && !sameNames(members, wanted)
+			if !slices.Equal(members, wanted) && !isIntended {
 				const text = "matrix %q has columns %s in source %d (%s), but %s in source %d (%s), " +
 					"so the features do not line up; list the columns in the same order in Options.Matrices"
 				r.set.warn(fmt.Sprintf(text, name, printable.List(wanted), other.number, other.name, printable.List(members), t.number, t.name))

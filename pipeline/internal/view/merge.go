@@ -9,6 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file builds unpacked batches: it copies the rows that were read from several tables into one batch, and
+// pads them. For packed batches, see packedbatch.go.
+
 // ignoredLabel is the label that the loss leaves out.
 const ignoredLabel = -100
 
@@ -29,7 +32,7 @@ func (r *Reader) describeRows() error {
 				t.number, t.name, t.tokens, r.Tokens)
 		}
 	}
-	for i, c := range r.Columns { // a transform or the program's own data may give them a fixed shape
+	for i, c := range r.Columns { // treat padded lists as ragged, even if user code gave them a fixed shape
 		isPadded := func(t *table) bool { _, ok := t.opts.Pad[c.Name]; return ok }
 		if isList(c) && slices.ContainsFunc(r.tables, isPadded) {
 			r.Columns[i].Shape = append([]int{-1}, c.Shape[1:]...)
@@ -43,9 +46,10 @@ func (r *Reader) describeRows() error {
 	return r.setPads(pad, isRagged)
 }
 
-// describeBuckets gives the batches what a model of transformers takes, and adds to pad.
+// describeBuckets adapts the columns to what Hugging Face transformers models expect: int64 tokens and an
+// attention mask. It adds a default padding value for each ragged column to pad.
 func (r *Reader) describeBuckets(pad map[string]float64) error {
-	masked := r.Tokens
+	masked := r.Tokens // the column whose lengths determine the attention mask
 	if i := columnIndex(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
 		masked = inputIDs
 	}
@@ -61,7 +65,8 @@ func (r *Reader) describeBuckets(pad map[string]float64) error {
 			r.Columns[i].Type = batch.Int64
 		}
 		if isRagged(c) {
-			if pad[c.Name] = 0; c.Name == labels && hasTokens(c) {
+			pad[c.Name] = 0
+			if c.Name == labels && hasTokens(c) {
 				pad[labels] = ignoredLabel
 			}
 		}
@@ -74,10 +79,12 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	if err := g.adapt(r.whole); err != nil {
 		return nil, err
 	}
-	fields, from := make([]batch.Field, len(r.Columns)), make([][]cells, len(r.Columns))
-	var items []int
+	fields := make([]batch.Field, len(r.Columns))
+	from := make([][]cells, len(r.Columns)) // the source data, by column and table
+	var items []int                         // the total number of items in each column that stays ragged
 	for i, c := range r.Columns {
-		if fields[i], from[i] = c.Field, g.column(i); r.whole {
+		fields[i], from[i] = c.Field, g.column(i)
+		if r.whole {
 			fields[i] = encodedField(c.Name)
 		}
 		if !fields[i].Ragged() {
@@ -88,7 +95,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		}
 		r.retypeFixedLists(g, i, from[i])
 		sum, longest := 0, 1
-		if r.tables[0].alone { // a table of files doesn't pad if all rows are empty
+		if r.tables[0].alone { // match tables of files, which pad to length 0 if all rows are empty
 			longest = 0
 		}
 		for _, p := range g.refs {
@@ -106,11 +113,14 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		return nil, err
 	}
 	for i := range fields {
-		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.refs, r.pads[i], r.addsMask && i == len(fields)-1)
+		isMask := r.addsMask && i == len(fields)-1
+		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.refs, r.pads[i], isMask)
 	}
 	for k, p := range g.refs {
 		for column, nulls := range g.batches[p.table].Nulls {
-			if t := r.tables[p.table]; t.adapted == nil || columnIndex(t.adapted, column) >= 0 && t.nested[column] == nil { // else the JSON has them
+			t := r.tables[p.table]
+			wasNested := t.adapted != nil && (columnIndex(t.adapted, column) < 0 || t.nested[column] != nil)
+			if !wasNested { // a nested value contains its own nulls
 				b.SetNull(column, k, nulls[p.row])
 			}
 		}
@@ -118,7 +128,8 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	return b, nil
 }
 
-// copyRows fills a column. A mask gets a 1 for each item of the rows.
+// copyRows copies the referenced rows into a column, and pads them. If mask is true, it writes a 1 in place of
+// each item.
 func copyRows(to cells, from []cells, refs []rowRef, pad []byte, mask bool) {
 	if to.Offsets != nil {
 		to.Offsets[0] = 0
@@ -140,7 +151,7 @@ func copyRows(to cells, from []cells, refs []rowRef, pad []byte, mask bool) {
 
 var int64One = batch.Values("", []int64{1}).Data
 
-// encodedField is a column as shards.Options.Whole describes it.
+// encodedField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
 func encodedField(name string) batch.Field {
 	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 }

@@ -9,6 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file builds mixtures, which draw their samples from several sources by weight. The user's weights are
+// normalized to "shares" that add up to 1, and then approximated by the integer weights that package sampler
+// uses.
+
 // Mix returns a set that draws length samples from several in each epoch, by weight. The weights
 // of packed sets are shares of tokens. names is nil, or has one for each child.
 func Mix(children []*Set, names []string, weights []float64, length int) (*Set, error) {
@@ -42,7 +46,8 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	}
 	s.names = names
 	shares := normalized(weights)
-	if s.traits = s.withFact("mixture weights %.6g", shares); s.packing != nil {
+	s.traits = s.withFact("mixture weights %.6g", shares)
+	if s.packing != nil {
 		shares = rowShares(children, shares)
 	}
 	if s.streams {
@@ -51,7 +56,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	return s, s.mix(shares, length)
 }
 
-// mix makes the set draw these shares of its children.
+// mix turns a joined set into a mixture with the given shares and epoch length.
 func (s *Set) mix(shares []float64, length int) error {
 	s.setShares(shares)
 	s.draw = func(by Orderer) (sampler.Order, error) {
@@ -69,7 +74,8 @@ func (s *Set) mix(shares []float64, length int) error {
 	if err != nil {
 		return err
 	}
-	s.givenLength, s.length = length, order.Len()
+	s.givenLength = length
+	s.length = order.Len()
 	s.traits = s.withFact("an epoch length of %d", s.length)
 	for i, child := range s.children {
 		s.tokens += float64(shares[i] * child.tokens) // the conversion prevents a fused multiply-add, so all CPUs round alike
@@ -77,10 +83,11 @@ func (s *Set) mix(shares []float64, length int) error {
 	return nil
 }
 
-// setShares sets the shares and their whole weights. It warns if these miss a share by more than a tenth.
+// setShares stores the shares and their integer weights. It warns if rounding changes a share by more than 10%.
 func (s *Set) setShares(shares []float64) {
-	s.shares, s.weights = shares, wholeNumbers(shares)
-	sum := float64(starts(s.weights)[len(s.weights)])
+	s.shares = shares
+	s.weights = integerWeights(shares)
+	sum := float64(sumOf(s.weights))
 	for i, share := range shares {
 		drawn := float64(s.weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {
@@ -95,7 +102,8 @@ func (s *Set) setShares(shares []float64) {
 // remix returns the mixture with its children replaced by their packed rows or buckets. It converts the
 // weights and the length, so that each source keeps its share of the documents.
 func (s *Set) remix(children []*Set) (*Set, error) {
-	groups, sum := make([]float64, len(children)), 0.0 // the groups per document of the mixture
+	groups := make([]float64, len(children)) // each source's packed rows or buckets, per document of the mixture
+	sum := 0.0
 	for i, child := range children {
 		groups[i] = s.shares[i] * float64(child.Len()) / float64(s.children[i].Len())
 		sum += groups[i]
@@ -116,14 +124,19 @@ func rowShares(children []*Set, tokens []float64) []float64 {
 	for i, child := range children {
 		rows[i] = tokens[i] / child.tokens
 	}
-	if rows = normalized(rows); slices.EqualFunc(rows, tokens, func(a, b float64) bool { return math.Abs(a-b) < min(0.005, b/20+1e-12) }) {
+	rows = normalized(rows)
+	isClose := func(a, b float64) bool { return math.Abs(a-b) < min(0.005, b/20+1e-12) }
+	if slices.EqualFunc(rows, tokens, isClose) {
 		return tokens
 	}
 	return rows
 }
 
+// normalized scales weights so that they add up to 1. Dividing by the largest first avoids overflow.
 func normalized(weights []float64) []float64 {
-	shares, largest, sum := make([]float64, len(weights)), slices.Max(weights), 0.0
+	shares := make([]float64, len(weights))
+	largest := slices.Max(weights)
+	sum := 0.0
 	for _, w := range weights {
 		sum += w / largest
 	}
@@ -133,11 +146,14 @@ func normalized(weights []float64) []float64 {
 	return shares
 }
 
-// wholeNumbers returns the weights for sampler.Mixture that come closest to the shares.
-func wholeNumbers(shares []float64) []int {
-	best, weights, least := make([]int, len(shares)), make([]int, len(shares)), math.Inf(1)
-	for scale := 1.0; least > 1e-12; scale++ {
-		sum, worst := 0, 0.0
+// integerWeights approximates shares by integer weights that add up to at most 65,536. It tries increasing scales,
+// and keeps the one with the smallest maximum error. A positive share gets a weight of at least 1.
+func integerWeights(shares []float64) []int {
+	best := make([]int, len(shares))
+	weights := make([]int, len(shares))
+	bestError := math.Inf(1)
+	for scale := 1.0; bestError > 1e-12; scale++ {
+		sum, maxError := 0, 0.0
 		for i, share := range shares {
 			weights[i] = int(max(math.Ceil(share), math.Round(share*scale)))
 			sum += weights[i]
@@ -146,10 +162,10 @@ func wholeNumbers(shares []float64) []int {
 			break
 		}
 		for i, share := range shares {
-			worst = max(worst, math.Abs(float64(weights[i])/float64(sum)-share))
+			maxError = max(maxError, math.Abs(float64(weights[i])/float64(sum)-share))
 		}
-		if worst < least-1e-13 {
-			least = worst
+		if maxError < bestError-1e-13 {
+			bestError = maxError
 			copy(best, weights)
 		}
 	}

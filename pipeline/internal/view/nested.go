@@ -11,31 +11,34 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Formats flatten nested values in different ways. The chats of a Parquet file have the columns
-// messages.role and messages.content, and those of a JSON file the one column messages. If the flat
-// columns of the sources don't match, each source nests its own again. All then have one column of
-// JSON, or of values under Options.Whole, in which each row has its own shape.
+// This file reconciles sources whose formats flatten nested values differently. For example, a chat dataset has
+// the columns messages.role and messages.content in Parquet, but a single column messages in JSON. If the flat
+// columns of the sources do not match, each source rebuilds the nested column from them. The result is a JSON
+// column or, with Options.Whole, a column of encoded values.
 
-// flatField is a flat column of a nested one.
+// flatField is one flattened field of a nested column.
 type flatField struct {
-	column int      // in the table
-	path   []string // below the nested column: see shards.Table.Paths
+	column int      // the index of the flat column in the table
+	path   []string // the path of the field within the nested column: see shards.Table.Paths
 }
 
-// nest makes one column of the flat columns that lie in the same top-level column as this one. It
-// reports whether a table has changed.
+// nest finds the top-level column that contains the given column, and marks it to be rebuilt in each table that
+// has flattened it. It reports whether any table has changed.
 func (r *Reader) nest(column string) (changed bool) {
-	tables, top := r.typedTables(), topOf(r.typedTables(), column)
+	tables := r.typedTables()
+	top := topOf(r.typedTables(), column)
 	fields := make([][]flatField, len(tables))
 	classes := map[string][]string{}
 	someNested := false
 	for i, t := range tables {
-		if fields[i] = t.fieldsOf(top); fields[i] == nil || t.nested[top] != nil {
+		fields[i] = t.fieldsOf(top)
+		if fields[i] == nil || t.nested[top] != nil {
 			return false
 		}
 		for _, f := range fields[i] {
 			c := t.Columns()[f.column]
-			if c.Kind == "image" && !r.whole || conflict(classes[c.Name], c.Classes) {
+			isDecodedImage := c.Kind == "image" && !r.whole // images cannot be decoded inside JSON
+			if isDecodedImage || conflict(classes[c.Name], c.Classes) {
 				return false
 			}
 			if c.Classes != nil {
@@ -47,7 +50,8 @@ func (r *Reader) nest(column string) (changed bool) {
 	for i, t := range tables {
 		first := t.Columns()[fields[i][0].column]
 		listsOfLists := isList(first) && first.Ragged() && len(first.Shape) > 1
-		if someNested && (len(fields[i]) > 1 || first.Name != top || listsOfLists) {
+		isFlattened := len(fields[i]) > 1 || first.Name != top || listsOfLists
+		if someNested && isFlattened {
 			t.nested[top] = fields[i]
 			changed = true
 		}
@@ -57,7 +61,7 @@ func (r *Reader) nest(column string) (changed bool) {
 
 func isNested(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
-// conflict reports whether two columns both have classes, or both paths, and not the same.
+// conflict reports whether two lists, such as class names or field paths, are both non-nil and differ.
 func conflict(a, b []string) bool { return a != nil && b != nil && !slices.Equal(a, b) }
 
 // topOf returns the top-level column that a flat one may lie in.
@@ -91,7 +95,8 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 			if keys == nil {
 				keys = t.keysOf(top)
 			}
-			if path = pathIn(keys, c.Name); path == nil {
+			path = pathIn(keys, c.Name)
+			if path == nil {
 				return nil
 			}
 			fields = append(fields, flatField{i, path[1:]})
@@ -100,17 +105,23 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 	return fields
 }
 
-// keysOf returns the paths of a column of JSON objects, and of the keys in its first rows, by their
-// flat names. A name alone doesn't tell, since a key may have dots. It is empty for other columns.
+// keysOf reads the first rows of a column of JSON objects, and maps each flat name, such as "a.b", to its path
+// of keys. Splitting the name would not work, because a key may contain dots. For other columns, the map is
+// empty.
 func (t *table) keysOf(top string) map[string][]string {
 	keys := map[string][]string{}
 	if t.openStream == nil {
 		return keys
 	}
 	opts := t.opts
-	opts.Columns, opts.Whole, opts.Nulls = []string{top}, true, true
+	opts.Columns = []string{top}
+	opts.Whole = true
+	opts.Nulls = true
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
-	opts.Alloc, opts.Unread, opts.Skipped, opts.Warn = nil, nil, nil, func(string) {}
+	opts.Alloc = nil
+	opts.Unread = nil
+	opts.Skipped = nil
+	opts.Warn = func(string) {}
 	opts.MaxLength, opts.Checksums = 0, false
 	files, err := t.openStream(t.path, opts)
 	if err != nil {
@@ -140,21 +151,21 @@ func (t *table) keysOf(top string) map[string][]string {
 	return keys
 }
 
-// pathIn returns the path of a flat column among the result of keysOf, or nil. A key that only later
-// rows have must lie in a known object.
+// pathIn looks up the path of a flat column in keys, which comes from keysOf. For a key that was not in the
+// first rows, it uses the path of the parent object. It returns nil if the path is unknown.
 func pathIn(keys map[string][]string, column string) []string {
 	path := keys[column]
 	if dot := strings.LastIndex(column, "."); path == nil && keys[column[:dot]] != nil {
 		path = append(slices.Clone(keys[column[:dot]]), column[dot+1:])
 	}
-	if slices.Contains(path, "") { // it would stand for a list
+	if slices.Contains(path, "") { // an empty key is ambiguous, because "" in a path denotes a list
 		return nil
 	}
 	return path
 }
 
-// nestColumn returns a nested column of a batch of the table. flat has the batch's columns. If that fails,
-// it also returns the row.
+// nestColumn rebuilds the nested column top from the flat columns of a batch. On failure, row is the offending
+// row.
 func (t *table) nestColumn(top string, flat []batch.Column, nulls map[string][]batch.Null, whole bool) (_ batch.Column, row int, err error) {
 	joined := batch.Column{Field: encodedField(top), Rows: flat[0].Rows, Offsets: []int32{0}}
 	for k := range joined.Rows {
@@ -206,7 +217,9 @@ func (t *table) nestRow(fields []flatField, flat []batch.Column, nulls map[strin
 // valueOf returns row k of a flat column. nulls is nil, or has the nulls of each row.
 func (t *table) valueOf(c batch.Column, kind string, nulls []batch.Null, k int) (v value.Buffer) {
 	_, filled := t.fillOf(c.Name)
-	if _, named := t.opts.FillText[c.Name]; nulls == nil || filled || named || !nulls[k].Any() {
+	_, textFilled := t.opts.FillText[c.Name]
+	keepsNulls := nulls != nil && !filled && !textFilled
+	if !keepsNulls || !nulls[k].Any() {
 		v.Row(c, kind, k, nil)
 	} else if nulls[k].Row {
 		v.Null(kind)

@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// An optional column has a value for each token, but a document or a whole source may lack it. These are
-// keep.TokenTypes, and the columns that Options.Fill names. Tables and streams give an empty list for such
-// a document, and gather.valuesOf fills it.
+// This file handles "optional" columns in packing: per-token columns that may be missing from a document or from
+// a whole source. They are the token type columns (keep.TokenTypes) and those named in Options.Fill. A missing
+// column is read as an empty list, which gather.valuesOf replaces with the fill value for each token.
 
 // setPacking records the options of packing. Call it while the table still has all its columns.
 func (t *table) setPacking(p Packing) {
@@ -36,10 +36,15 @@ func (t *table) isOptional(column string) bool {
 	return ok
 }
 
-// fillHasOtherUse reports whether Options.Fill may have a name for another reason than packing.
+// fillHasOtherUse reports whether an entry of Options.Fill may serve its ordinary purpose of filling nulls,
+// rather than declare an optional column.
 func (t *table) fillHasOtherUse(name string) bool {
-	has := func(c shards.Column) bool { return strings.HasPrefix(name+".", c.Name+".") }
-	return name == "*" || t.opts.LooseFill || t.isOwn() || len(t.opts.Matrices) > 0 || slices.ContainsFunc(t.stored, has)
+	if name == "*" {
+		return true
+	}
+	namesAreUnchecked := t.opts.LooseFill || t.isOwn() || len(t.opts.Matrices) > 0
+	isColumnOrParent := func(c shards.Column) bool { return strings.HasPrefix(name+".", c.Name+".") }
+	return namesAreUnchecked || slices.ContainsFunc(t.stored, isColumnOrParent)
 }
 
 // packs reports whether some source packs a column.
@@ -47,12 +52,13 @@ func (r *Reader) packs(name string) bool {
 	return slices.ContainsFunc(r.tables, func(t *table) bool { return columnIndex(t.offered(), name) >= 0 })
 }
 
-// findFilled looks for the columns of a table's Options.Fill that no source has shown so far. The files
-// were opened with Options.LooseFill, so it also refuses the names that nothing has.
+// findFilled searches the streams for columns that are named in t's Options.Fill but have not been seen yet. It
+// fails if a name matches no column at all. Opening the files skipped that check (Options.LooseFill).
 func (r *Reader) findFilled(ctx context.Context, t *table) error {
 	for _, name := range slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText))) {
 		i := columnIndex(t.stored, name)
-		mayBeList := i >= 0 && isList(t.stored[i]) || !t.fillHasOtherUse(name)
+		isStoredList := i >= 0 && isList(t.stored[i])
+		mayBeList := isStoredList || !t.fillHasOtherUse(name)
 		if !mayBeList || r.packs(name) {
 			continue
 		}
@@ -74,12 +80,13 @@ func (r *Reader) findFilled(ctx context.Context, t *table) error {
 	return nil
 }
 
-// shareOptional gives a table the optional columns that only other sources have. If it has no value for
-// one, it takes theirs, provided that they agree.
+// shareOptional adds to t the optional columns that only other sources have. If t has no fill value for such a
+// column, it uses the value of the other sources, provided that they all agree.
 func (r *Reader) shareOptional(t *table) error {
 	for _, other := range r.tables {
 		for _, c := range other.offered()[1:] { // the tokens come first
-			isForLabels := c.Name == labels || r.isOnlyForLabels(other, c.Name) && c.Name != t.lossMask
+			isOthersMask := r.isOnlyForLabels(other, c.Name) && c.Name != t.lossMask
+			isForLabels := c.Name == labels || isOthersMask
 			if isForLabels || columnIndex(t.offered(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
 				continue
 			}
@@ -102,14 +109,21 @@ func (r *Reader) shareOptional(t *table) error {
 	return nil
 }
 
-// hasUnpackable reports whether addOptional would hide the stored values of a column that isn't packed.
-// A stream reads its lists and what its transform returns, and checks them in each document.
+// hasUnpackable reports whether the table stores the named column in a form that cannot be packed. Treating that
+// column as missing would silently discard its values.
 func (t *table) hasUnpackable(name string) bool {
 	i := columnIndex(t.stored, name)
-	return i >= 0 && (t.stream == nil || t.stream.Transform == nil && !isList(t.stored[i]))
+	if i < 0 {
+		return false
+	}
+	if t.stream == nil {
+		return true
+	}
+	// A stream checks list columns and the output of its transform itself, for each document.
+	return t.stream.Transform == nil && !isList(t.stored[i])
 }
 
-// addOptional adds a column that the table hasn't shown. Later documents of a stream may still have it.
+// addOptional adds a column that has not been seen in the table. In a stream, later documents may still have it.
 func (t *table) addOptional(c shards.Column) {
 	if t.stream != nil {
 		t.stream.AddOptional(c)

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// Origins returns batch.Batch.Origins for some rows of batches.
+// Origins returns, for each sample, the source, file and row that it comes from: see batch.Batch.Origins. A
+// packed row has one origin per document.
 func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin, err error) {
 	if err := r.rows.check(samples); err != nil {
 		return nil, err
@@ -46,7 +47,7 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 	return origins, nil
 }
 
-// locate returns the origin of a row in a set with a table of counted rows.
+// locate returns the origin of a row of leaf, which must have a table that is not a stream.
 func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
 	if leaf.table.own != nil {
 		return r.originAt(leaf, "", row), nil
@@ -55,7 +56,7 @@ func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
 	return r.originAt(leaf, file, row), err
 }
 
-// originAt returns the origin of a row in a file of a set with a table.
+// originAt builds the origin for a row of one of leaf's files.
 func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
 	origin := batch.Origin{Source: max(0, leaf.source), File: r.publicName(file), Row: row}
 	if names := r.set.sourceNames(); names != nil {
@@ -64,7 +65,7 @@ func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
 	return origin
 }
 
-// sourceNames returns the names of the children that markSources has numbered, or nil.
+// sourceNames returns the source names of the outermost mixture, or nil if it has none.
 func (s *Set) sourceNames() []string {
 	for s.children == nil && s.child != nil {
 		s = s.child
@@ -72,7 +73,7 @@ func (s *Set) sourceNames() []string {
 	return s.names
 }
 
-// publicName returns a name that holds in any working directory, and that may be logged.
+// publicName returns a file name that is absolute and free of credentials, so that it can be logged.
 func (r *Reader) publicName(file string) string {
 	switch {
 	case strings.Contains(file, "://") && strings.ContainsAny(file, "@?#"):
@@ -80,5 +81,5 @@ func (r *Reader) publicName(file string) string {
 	case file == "" || strings.Contains(file, "://") || filepath.IsAbs(file):
 		return file
 	}
-	return r.dir + string(filepath.Separator) + file // Join would be wrong for link/..
+	return r.dir + string(filepath.Separator) + file // filepath.Join would clean "symlink/..", changing its meaning
 }

@@ -19,8 +19,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// OpenOwn returns a set with the first rows of the program's data, which all operations treat like one
-// local file. A Reader copies its rows, and so pads and allocates their batches. It reads nothing: see Set.describeOwn.
+// This file adapts custom data (a user's implementation of pipeline.Data, called "own data" here) to the Table
+// interface, so that all operations can treat it like one local file.
+
+// OpenOwn returns a set with rows 0 to rows-1 of custom data. It does not read anything yet: see
+// Set.describeOwn. The Reader always copies these rows, so it also takes care of padding and allocation.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
@@ -39,16 +42,18 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 	return t.set(), nil
 }
 
-// checkOpenOptions fails if Options.Fill or Options.Types asks for other values than an open table has, since
-// they can't change it.
+// checkOpenOptions fails if Options.Fill or Options.Types would change the values of t. These options cannot be
+// applied to a table that is already open.
 func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 	const advice = "pass that option to records.Open or shards.Open instead"
-	nulls, filled := t.Nulls(), t.Traits().Filled
+	nulls := t.Nulls()
+	filled := t.Traits().Filled
 	_, fillsAll := opts.Fill["*"]
 	for i, c := range t.Columns() {
 		_, isNamed := opts.Fill[c.Name]
 		wantsFill := (isNamed || fillsAll) && (c.Kind == "number" || c.Kind == "bool")
-		hasUnfilledNulls := nulls != nil && nulls[i] > 0 && !filled[c.Name] && !filled["*"]
+		isFilled := filled[c.Name] || filled["*"]
+		hasUnfilledNulls := nulls != nil && nulls[i] > 0 && !isFilled
 		if wantsFill && hasUnfilledNulls {
 			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the table is "+
 				"already open; %s", name, nulls[i], c.Name, advice)
@@ -71,28 +76,29 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 type ownSource struct {
 	name       string
 	data       Data
-	opened     *shards.Table // the same as data if that is a table, which knows its images and classes; otherwise nil
+	opened     *shards.Table // data itself if it is a *shards.Table, and otherwise nil
 	rows       int
-	fields     []batch.Field // of every batch
-	kinds      []string      // for each field, or "" if its batches don't say
+	fields     []batch.Field // the fields that every batch must have
+	kinds      []string      // the kind of each field, such as "string", or "" if unknown
 	traits     rowtraits.Traits
-	isPacked   bool         // whether its text counts as bytes, which can be tokens
-	first      []int        // the first selected rows, which show what the columns are like
+	isPacked   bool         // whether the data is packed; text is then treated as plain bytes
+	first      []int        // the first selected rows, which are sampled to inspect the columns
 	reading    timing.Clock // the time that batches have spent in Read
 	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
 
 	mu         sync.Mutex
-	unmeasured map[int]bool // the bad rows whose length was needed
+	unmeasured map[int]bool // the rows that failed while their length was measured
 }
 
-// isBadRow reports whether an error is the fault of one row, and returns that.
+// isBadRow reports whether err is a permanent failure of a single row, and returns its SampleError.
 func isBadRow(err error) (*batch.SampleError, bool) {
 	bad, ok := errors.AsType[*batch.SampleError](err)
 	return bad, ok && !fault.IsPassing(err) && !errors.Is(err, context.Canceled)
 }
 
-// describeOwn finds the columns of the set's own data, unless they are known. It runs only when an operation
-// needs them. By then the selection is known, and the rows outside it may well be deleted ones.
+// describeOwn determines the columns of all custom data in the set, unless they are already known. It is
+// deferred until an operation needs the columns, so that it can read selected rows. Unselected rows may not be
+// readable.
 func (s *Set) describeOwn() error {
 	tables := slices.DeleteFunc(s.tables(), func(t *table) bool { return !t.isOwn() || t.ownSource().fields != nil })
 	if len(tables) == 0 {
@@ -101,6 +107,7 @@ func (s *Set) describeOwn() error {
 	if s.children != nil {
 		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error { return s.children[i].describeOwn() })
 	}
+	// Collect the first selected rows of each table, until all tables have enough.
 	fixed := s.Fixed()
 	end := min(fixed.n, max(s.n, optionalSearchRows)) // Weighted may draw billions
 	for sample, full := 0, 0; sample < end && full < len(tables); sample++ {
@@ -125,11 +132,12 @@ func (s *Set) describeOwn() error {
 	return nil
 }
 
-// findFields reads the first good row that is selected. If it finds none, any row will do.
+// findFields determines the columns from the first readable selected row. If there is none, it falls back to the
+// first rows of the data.
 func (s *ownSource) findFields(opts shards.Options) error {
 	tries := min(max(0, opts.SkipBad), s.rows-1, optionalSearchRows) + 1
 	rows := slices.Concat(s.first[:min(tries, len(s.first))], rowRange(0, tries))
-	if len(s.first) == 0 { // its columns must still match those of the other sources
+	if len(s.first) == 0 { // no row is selected, but the columns must still be compared with the other sources
 		s.first = rowRange(0, min(s.rows, 1024))
 	}
 	var firstErr error
@@ -191,9 +199,10 @@ func (s *ownSource) nameRows(rows ...int) string {
 
 // read returns a batch with exactly the samples of the step, and the same columns as all others.
 func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	defer func() { // it may run on a goroutine of ours, so the program couldn't recover from a panic
+	defer func() { // the user could not recover from a panic on one of our goroutines
 		if p := recover(); p != nil {
-			b, err = nil, fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.nameRows(step.Samples...), p, debug.Stack())
+			b = nil
+			err = fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.nameRows(step.Samples...), p, debug.Stack())
 		}
 	}()
 	given := step
@@ -201,9 +210,9 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 	b, err = s.data.Read(ctx, given)
 	bad, isSample := errors.AsType[*batch.SampleError](err)
 	switch {
-	case isLost(err): // its table isn't one of the Reader's, and its sample has another number there
+	case isLost(err): // hide the LostError, whose table and row numbers are unknown to the Reader
 		return nil, fmt.Errorf("pipeline: %s: %w", s.name, fault.Opaque(err))
-	case isSample: // the operations above renumber the sample, so the cause names the row
+	case isSample: // put the row number in the message, because callers translate Sample
 		if err == error(bad) {
 			err = bad.Err
 		}
@@ -235,7 +244,8 @@ func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 	return CheckNulls(b, s.name)
 }
 
-// CheckNulls fails if the program has set Nulls that belong to other rows.
+// CheckNulls fails unless each column in b.Nulls has one entry per sample. from names the user code in the
+// error.
 func CheckNulls(b *batch.Batch, from string) error {
 	for column, nulls := range b.Nulls {
 		if nulls != nil && len(nulls) != len(b.Samples) {
@@ -246,19 +256,21 @@ func CheckNulls(b *batch.Batch, from string) error {
 	return nil
 }
 
-// open returns a table with Options.Columns and Options.MaxLength. Bytes that Options.Pad names are a list of numbers.
+// open returns a Table that applies Options.Columns and Options.MaxLength. Ragged uint8 columns are treated as
+// bytes, unless Options.Pad names them.
 func (s *ownSource) open(opts shards.Options) (Table, error) {
 	all := make([]shards.Column, len(s.fields))
 	for i, f := range s.fields {
 		all[i] = shards.Column{Field: f, Kind: "number"}
 		_, padded := opts.Pad[f.Name]
+		isBytes := f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1
 		switch {
 		case s.kinds[i] == "bool":
 			all[i].Kind = "bool"
-		case f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 && !padded: // as shards store it
+		case isBytes && !padded:
 			all[i].Kind = cmp.Or(s.kinds[i], "binary")
 		}
-		if s.opened != nil { // its batches have its columns, in their order
+		if s.opened != nil { // the fields are the table's columns, in the same order
 			stored := s.opened.Columns()[i]
 			all[i].Classes = stored.Classes
 			if stored.Kind == "image" {
@@ -316,7 +328,7 @@ func (t *ownTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, err
 	return b, nil
 }
 
-// truncated returns a copy of a ragged column whose rows have at most so many items.
+// truncated returns a copy of a ragged column with each row truncated to the given number of items.
 func truncated(c batch.Column, most int) batch.Column {
 	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1)}
 	from := cellsOf(c)
@@ -387,7 +399,8 @@ func (s *Set) OwnTime() (sum time.Duration) {
 // selectedHead is the first selected rows of own data, numbered from 0.
 type selectedHead struct{ *ownTable }
 
-// headOf returns the table whose first rows show what the columns of t are like.
+// headOf returns the table to sample when inspecting the columns of t: t itself, or the first selected rows of
+// custom data.
 func headOf(t Table) Table {
 	if own, ok := t.(*ownTable); ok {
 		return selectedHead{own}
@@ -413,8 +426,9 @@ func rowsAt(rows, indexes []int) []int {
 	return some
 }
 
-// adoptKinds gives the bytes of own data the kind that the same column has in files, such as text, booleans
-// or images. Plain bytes also get the kind that it has in other own data.
+// adoptKinds infers the kind of the uint8 columns in custom data, such as text, booleans or images, from the
+// same column in other sources. The kind in files always wins. Other custom data can only make a kind more
+// specific.
 func (r *Reader) adoptKinds() {
 	for _, t := range r.tables {
 		if !t.isOwn() {
@@ -426,7 +440,10 @@ func (r *Reader) adoptKinds() {
 				if i < 0 || c.Type != batch.Uint8 || !c.Equal(t.Columns()[i].Field) {
 					continue
 				}
-				if kind := t.Columns()[i].Kind; !other.isOwn() || kind == "binary" && c.Kind != "bool" || kind == "json" && c.Kind == "string" {
+				kind := t.Columns()[i].Kind
+				refinesBytes := kind == "binary" && c.Kind != "bool"
+				refinesJSON := kind == "json" && c.Kind == "string"
+				if !other.isOwn() || refinesBytes || refinesJSON {
 					t.Columns()[i].Kind = c.Kind
 				}
 			}

@@ -12,10 +12,10 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
-// This file measures the rows of own data for Pack and Bucket. Unlike files, own data stores no
-// lengths, and has no version that would show a change.
+// This file measures the row lengths of custom data ("own data", see own.go) for Pack and Bucket. Unlike files,
+// custom data has no stored lengths, and no version that would reveal a change.
 
-// ownChunk is the most rows that one call of Data.Read measures.
+// ownChunk is the maximum number of rows per call to Data.Read while measuring.
 const ownChunk = 256
 
 // withKnownLengths reads all lengths now, and sets s.plannedLength. The plan stays in memory: each Open
@@ -41,14 +41,15 @@ func (t *table) measure(ctx context.Context, rows []int) ([]int, error) {
 	return t.lengths.(*ownTable).lengthsOf(ctx, t.tokens, rows, t.skipLength)
 }
 
-// LengthsIn has to read the rows. A bad one has the length 0.
+// LengthsIn reads the rows to measure them. An unreadable row has length 0.
 func (t *ownTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
 	return t.lengthsOf(ctx, column, rowRange(first, end), ignoreBad)
 }
 
 func ignoreBad(*batch.SampleError) error { return nil }
 
-// lengthsOf returns the lengths of some rows, which may repeat. A bad one has the length 0, unless skip fails.
+// lengthsOf returns the lengths of rows, which may contain duplicates. It calls skip for each unreadable row,
+// and fails if skip does. Otherwise that row has length 0.
 func (t *ownTable) lengthsOf(ctx context.Context, column string, rows []int, skip func(*batch.SampleError) error) ([]int, error) {
 	const readers = 4
 	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
@@ -72,7 +73,8 @@ func (t *ownTable) lengthsOf(ctx context.Context, column string, rows []int, ski
 	return lengths, nil
 }
 
-// readGood calls skip for each bad one of some rows. It calls use with a batch of the others, and their indexes in rows.
+// readGood reads rows, and retries without each bad row after reporting it to skip. It then calls use with the
+// batch of good rows and their indexes in rows.
 func (t *ownTable) readGood(ctx context.Context, rows []int, skip func(*batch.SampleError) error, use func(b *batch.Batch, indexes []int)) error {
 	for indexes := rowRange(0, len(rows)); len(indexes) > 0; {
 		asked := rowsAt(rows, indexes)
@@ -82,7 +84,7 @@ func (t *ownTable) readGood(ctx context.Context, rows []int, skip func(*batch.Sa
 			b.Release()
 			return nil
 		}
-		if ctx.Err() != nil { // a driver may blame the row that it was reading
+		if ctx.Err() != nil { // user code may report cancellation as a bad row
 			return context.Cause(ctx)
 		}
 		bad, ok := isBadRow(err)
@@ -110,13 +112,13 @@ func (t *table) skipLength(bad *batch.SampleError) error {
 	}
 	s.unmeasured[bad.Sample] = true
 	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
-	if t.use >= Packed && t.opts.Skipped != nil { // a bucket keeps the row, so its batch reports it
+	if t.use >= Packed && t.opts.Skipped != nil { // with buckets, the row is reported later, when its batch is read
 		t.opts.Skipped(bad)
 	}
 	return nil
 }
 
-// WarnOfUnmeasured warns a run on several ranks if bad rows have shaped this rank's plan.
+// WarnOfUnmeasured warns if any rows could not be measured, because the ranks' plans may then differ.
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
 		if t.isOwn() && len(t.ownSource().unmeasured) > 0 {
@@ -167,10 +169,11 @@ func lengthsInColumn(c batch.Column) []float64 {
 	return lengths
 }
 
-// locateMisfit adds the source's own row to the error about the first length that fits no bucket. Package
-// groups knows only its number in the set.
-func (s *Set) locateMisfit(err error, cfg groups.Config) error {
-	if s.plannedLength == nil || s.table != nil || cfg.Strategy != groups.Buckets && cfg.Strategy != groups.GivenLengths {
+// locateInvalidLength extends an error about an invalid or oversized row length with the row's source and its number
+// there. Package groups knows only the row's number within the set.
+func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
+	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
+	if s.plannedLength == nil || s.table != nil || !isBucketing {
 		return err
 	}
 	for sample := range s.n {
@@ -178,7 +181,8 @@ func (s *Set) locateMisfit(err error, cfg groups.Config) error {
 		if cfg.Strategy == groups.Buckets {
 			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
 		}
-		if !(length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size))) {
+		isValid := length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size)) // false for NaN
+		if !isValid {
 			leaf, row := s.find(sample)
 			return fmt.Errorf("%w (row %d corresponds to row %d of source %s)", err, sample, row, leaf.table.name)
 		}

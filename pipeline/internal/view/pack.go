@@ -15,6 +15,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file sets up packing, which joins documents into rows of a fixed length. It chooses the columns to pack,
+// and plans which documents go in each row. packedbatch.go builds the batches. Besides per-token columns, there
+// are "kept" columns (Packing.Keep) and "optional" ones, which a document may omit (optional.go).
+
 // Packing is pipeline.Packing.
 type Packing struct {
 	Length           int
@@ -29,7 +33,7 @@ type Packing struct {
 // drop is the value of Packing.TooLong that leaves out documents.
 const drop = "drop"
 
-// The names of columns in transformers.
+// These are the column names that Hugging Face transformers uses.
 const inputIDs, labels, positionIDs, attentionMask = "input_ids", "labels", "position_ids", "attention_mask"
 
 // Pack returns rows that are packed from the documents of the set.
@@ -62,7 +66,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		if err := t.openTokens(p.Column); err != nil {
 			return nil, err
 		}
-		if t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
+		splitsAtDefaultLength := t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" // raw token files
+		if splitsAtDefaultLength {
 			if p.TooLong == drop {
 				return nil, fault.Optionf("pipeline: %s: Packing.TooLong is not supported for token files because "+
 					"their long documents are split during reading; omit the option", t.name)
@@ -82,9 +87,11 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		}
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
-	tokens := starts(packed.plan.Tokens)[len(packed.plan.Tokens)]
-	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
-	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
+	tokens := sumOf(packed.plan.Tokens)
+	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy)
+	packed.traits = packed.withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
+	packed.packing = &p
+	packed.tokens = float64(tokens) / float64(packed.n)
 	if p.TooLong == drop {
 		packed.traits = packed.withFact("%d documents longer than a row left out", packed.plan.TooLong)
 	}
@@ -95,7 +102,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	return packed, nil
 }
 
-// packed plans the packed rows of counted documents.
+// packed plans the packed rows of a set without streams.
 func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
 	cfg := s.groupConfig(strategy, p.Length)
 	cfg.Drop = p.TooLong == drop
@@ -111,7 +118,7 @@ func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
 		return leaf.table.refuseSplitting(ctx, row, tokens, p.Length)
 	}
 	if !slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
-		cfg.Stored = nil // so that the error comes now, and not in mid-run
+		cfg.Stored = nil // plan everything now, so that a document that is too long fails before training
 	}
 	return s.planned(cfg)
 }
@@ -119,10 +126,12 @@ func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
 // Packed reports whether the samples are packed rows.
 func (s *Set) Packed() bool { return s.packing != nil }
 
-// splitDocumentsAt reopens a table of token files so that it splits long documents at the packed length,
-// instead of its default. That changes its rows, so it only warns if a selection or an index relies on them.
+// splitDocumentsAt reopens a table of token files so that long documents are split at the packed length instead
+// of the default length. This renumbers the rows. If a selection or an index depends on the row numbers, it
+// warns and leaves the table unchanged.
 func (s *Set) splitDocumentsAt(t *table, length int) *Set {
-	if t.opts.Tokens = length; s.table == t && t.reopenWith(columnNames(t.Columns())) == nil {
+	t.opts.Tokens = length
+	if s.table == t && t.reopenWith(columnNames(t.Columns())) == nil {
 		return t.set()
 	}
 	t.opts.Tokens = 0
@@ -131,7 +140,7 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 	return s
 }
 
-// openTokens opens the table again, with the tokens, the columns that have a value for each, and the kept ones.
+// openTokens reopens the table with only the token column, the other per-token columns and the kept columns.
 func (t *table) openTokens(column string) error {
 	packed, others, err := t.choosePacked(column, t.Columns())
 	if err != nil {
@@ -151,35 +160,39 @@ func (t *table) openTokens(column string) error {
 		return err
 	}
 	for _, name := range others {
-		if alike, err := t.hasValuePerToken(name); err != nil {
+		perToken, err := t.hasValuePerToken(name)
+		if err != nil {
 			return err
-		} else if alike {
-			packed = append(packed, name)
-		} else {
-			if isList(t.Columns()[columnIndex(t.Columns(), name)]) { // and not bytes
-				t.leftOut = append(t.leftOut, name)
-			}
-			t.warnOfLengths(name)
 		}
+		if perToken {
+			packed = append(packed, name)
+			continue
+		}
+		if isList(t.Columns()[columnIndex(t.Columns(), name)]) { // binary columns are not reported as omitted
+			t.leftOut = append(t.leftOut, name)
+		}
+		t.warnOfLengths(name)
 	}
 	t.opts.Nulls = nulls
 	return t.reopenWith(slices.Concat(packed, kept))
 }
 
-// choosePacked returns the columns that packing needs, the tokens first, and the other lists, which
-// may have a value for each token.
+// choosePacked sorts out the columns. packed lists the required ones: the tokens, and then the loss mask. others
+// lists the remaining list columns, which are packed if they turn out to have one value per token.
 func (t *table) choosePacked(column string, columns []shards.Column) (packed, others []string, err error) {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return slices.Contains(t.keep, c.Name) })
 	if err := t.chooseTokens(column, columns, hasTokens); err != nil {
 		return nil, nil, err
 	}
 	packed = []string{t.tokens}
-	if t.lossMask != "" && (columnIndex(columns, t.lossMask) >= 0 || !t.isOptional(t.lossMask)) { // or else describePacked checks it
+	maskCheckedLater := columnIndex(columns, t.lossMask) < 0 && t.isOptional(t.lossMask) // by describePacked
+	if t.lossMask != "" && !maskCheckedLater {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
 			return nil, nil, err
 		}
 		packed = append(packed, t.lossMask)
 	}
+	isMeantAsArray := func(name string) bool { return name == labels || t.isOptional(name) || t.hasTensors(name) }
 	for _, c := range columns {
 		_, matrix := t.opts.Matrices[c.Name]
 		switch {
@@ -188,7 +201,7 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 			others = append(others, c.Name)
 		case c.Kind == "image":
 			t.leftOutImages = append(t.leftOutImages, c.Name)
-		case c.Kind == "json" && (c.Name == labels || t.isOptional(c.Name) || t.hasTensors(c.Name)):
+		case c.Kind == "json" && isMeantAsArray(c.Name):
 			t.warnOfMask(c.Name, "the column contains JSON instead of numeric lists; use only numbers, and "+shapeAdvice)
 		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
 			t.warnOfMask(c.Name, "the column contains JSON instead of numeric lists; store 0 and 1 instead of true and false")
@@ -205,7 +218,7 @@ func (t *table) hasTensors(column string) bool {
 	return ok && files.HasTensors(column)
 }
 
-// warnOfLengths is warnOfMask for lists that don't have a value for each token.
+// warnOfLengths warns if a column of labels or a mask is omitted because it does not have one value per token.
 func (t *table) warnOfLengths(column string) {
 	if column == labels || strings.Contains(column, "mask") {
 		t.warnOfMask(column, "the list lengths do not match the number of tokens; store one value per token")
@@ -228,8 +241,8 @@ func (t *table) reopenWith(columns []string) error {
 	return err
 }
 
-// hasValuePerToken reports whether a column has the same lengths as the tokens in most of the first rows.
-// A row in which it doesn't is an error when it is read. Rows that lack an optional column don't count.
+// hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. Rows that
+// omit an optional column are ignored. If the column is packed, any mismatching row fails when it is read.
 func (t *table) hasValuePerToken(column string) (bool, error) {
 	ctx, rows := t.opts.Context, t.Rows()
 	shard := slices.IndexFunc(rows, func(n int) bool { return n > 0 })
@@ -241,7 +254,8 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	}
 	if shard < 0 {
 		return true, nil
-	} else if t.Remote() {
+	}
+	if t.Remote() { // compare the stored histograms of lengths, to avoid a download
 		if counts := stored(column); counts != nil && maps.Equal(counts, stored(t.tokens)) {
 			return true, nil
 		}
@@ -261,19 +275,22 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 				votes += keep.LengthVote(length, tokens[i])
 			}
 		}
-		if err != nil || votes != 0 || !t.isOptional(column) || slices.Contains(keep.TokenTypes, column) {
+		undecided := votes == 0 && t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
+		if err != nil || !undecided {
 			return votes >= 0, err
 		}
 		first += len(lengths)
 	}
-	// A selection of own data may lack the column by chance. It gets the same columns as the other rows.
+	// The search was inconclusive. If it covered only a selection of custom data, the column may be missing by
+	// chance. Accept it then, so that all selections get the same columns.
 	return head.Len() < min(t.Len(), optionalSearchRows), nil
 }
 
 // optionalSearchRows is how far hasValuePerToken looks for a document that has an optional column.
 const optionalSearchRows = 1 << 16
 
-// lengthsFrom returns the lengths of n rows from first on. Bytes have to be read, so it takes fewer.
+// lengthsFrom returns the lengths of n rows, starting at first. For a binary column, it returns at most 16,
+// because those rows have to be read in full.
 func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	if isList(t.Columns()[columnIndex(t.Columns(), column)]) {
 		return headOf(t.Table).LengthsIn(t.opts.Context, column, first, first+n)
@@ -281,7 +298,7 @@ func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	lengths := make([]int, min(n, 16))
 	for row := range lengths {
 		b, err := headOf(t.Table).Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
-		if _, bad := isBadRow(err); bad && t.isOwn() { // its tokens count as empty too
+		if _, bad := isBadRow(err); bad && t.isOwn() { // use length 0, as for the tokens of a bad row
 			continue
 		}
 		if err != nil {

@@ -15,7 +15,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The first columns of a packed batch. Those of the tables follow, then those for attention, and then the kept ones.
+// This file builds batches of packed rows. Each row is a sequence of segments, where a segment is all or part of
+// a document, or the padding at the end of the row. "Kept" columns are those named in Packing.Keep.
+
+// These are the indices of the first columns of a packed batch. They are followed by the other per-token
+// columns, attentionColumns, and the kept columns.
 const (
 	idsColumn = iota
 	labelsColumn
@@ -34,7 +38,7 @@ var attentionColumns = []shards.Column{
 
 // describePacked sets the columns of packed batches.
 func (r *Reader) describePacked(ctx context.Context) error {
-	// The search for kept columns comes first, since the documents that have them also show the token types.
+	// Search for kept columns first, because the documents that have them also reveal the token type columns.
 	for _, name := range r.keptColumns() {
 		if err := r.findKept(ctx, name); err != nil {
 			return err
@@ -62,20 +66,31 @@ func (r *Reader) describePacked(ctx context.Context) error {
 			return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
 				"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[given]))
 		}
-		t.columns = []int{0, max(0, given), -1} // the tokens come first
+		// Map the first three columns to the table's: input_ids is its column 0, labels default to the same
+		// column, and position_ids is generated.
+		t.columns = []int{0, max(0, given), -1}
 		t.findLossMasks()
 	}
-	// Single rows have no offsets. Their positions mark the start of each document, unless they are a kept column.
-	numbers := r.set.packing.Flatten && !r.whole || r.whole && slices.Contains(r.keptColumns(), positionIDs)
+	addsSequenceIndex := r.set.packing.Flatten
+	if r.whole {
+		// Rows that are read individually have no attentionColumns. Position 0 normally marks the start of each
+		// document, so seq_idx is required only with custom positions.
+		addsSequenceIndex = slices.Contains(r.keptColumns(), positionIDs)
+	}
 	skip := func(t *table, name string) bool {
-		return name == t.tokens || name == labels || r.isOnlyForLabels(t, name) || (numbers || r.set.packing.Flatten) && name == sequenceIndex || slices.Contains(t.keep, name)
+		if name == t.tokens || name == labels {
+			return true
+		}
+		isGenerated := name == sequenceIndex && (addsSequenceIndex || r.set.packing.Flatten)
+		return isGenerated || r.isOnlyForLabels(t, name) || slices.Contains(t.keep, name)
 	}
 	if err := r.matchColumns(skip); err != nil {
 		return err
 	}
 	pad := map[string]float64{}
 	for i, c := range r.Columns {
-		r.Columns[i].Shape, pad[c.Name] = append([]int{r.set.packing.Length}, c.Shape[1:]...), 0
+		r.Columns[i].Shape = append([]int{r.set.packing.Length}, c.Shape[1:]...)
+		pad[c.Name] = 0
 	}
 	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignoredLabel
 	for _, s := range r.set.collect(isPacked) {
@@ -90,7 +105,7 @@ func (r *Reader) describePacked(ctx context.Context) error {
 	if !r.whole {
 		r.Columns = append(r.Columns, attentionColumns...)
 	}
-	if numbers {
+	if addsSequenceIndex {
 		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
 		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
 	}
@@ -127,12 +142,14 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	if err != nil {
 		return nil, err
 	}
-	fields, items := make([]batch.Field, len(r.Columns)), []int{}
+	fields := make([]batch.Field, len(r.Columns))
+	items := []int{}
 	kept := map[string][]keptValues{}
 	for i, c := range r.Columns {
 		fields[i] = c.Field
-		n := len(segments) + 1
-		if c.Kind == keep.Kind || i == positionsColumn && r.keepsPositions {
+		n := len(segments) + 1 // the number of items if the column is ragged; this is the value for cu_seq_lens
+		isKeptPositions := i == positionsColumn && r.keepsPositions
+		if c.Kind == keep.Kind || isKeptPositions {
 			if kept[c.Name], n, err = r.gatherKept(g, segments, c.Name); err != nil {
 				return nil, err
 			}
@@ -151,7 +168,8 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	for i, pad := range r.pads {
 		if i == positionsColumn {
 			continue
-		} else if err := copySegments(cellsOf(b.Layout.At(b.Slab, i)), g, i, segments, pad); err != nil {
+		}
+		if err := copySegments(cellsOf(b.Layout.At(b.Slab, i)), g, i, segments, pad); err != nil {
 			b.Release()
 			return nil, err
 		}
@@ -178,9 +196,10 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 
 // segments gathers the documents of a step. It returns the segments of all its packed rows, in order.
 func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
-	offsets, ends := make([]int, 0, cap(g.refs)), make([]int, len(step.Samples))
+	offsets := make([]int, 0, cap(g.refs)) // for each piece, its first token within its document
+	ends := make([]int, len(step.Samples)) // for each packed row, the end of its pieces in offsets
 	type plannedRow struct{ ref, length int }
-	var planned []plannedRow // the documents that may have changed
+	var planned []plannedRow // documents from custom data, whose length may have changed since planning
 	for k, sample := range step.Samples {
 		leaf, group := r.set.find(sample)
 		documents, pieces, err := leaf.piecesOf(ctx, group)
@@ -204,7 +223,9 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 			return nil, err
 		}
 	}
-	segments, tokens, i := make([]segment, 0, len(offsets)+len(ends)), g.column(idsColumn), 0
+	segments := make([]segment, 0, len(offsets)+len(ends))
+	tokens := g.column(idsColumn)
+	i := 0
 	for _, then := range planned {
 		p := &g.refs[then.ref]
 		if _, n := tokens[p.table].row(p.row); n != then.length {
@@ -217,14 +238,15 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 		for ; i < end; i++ {
 			p := &g.refs[i]
 			_, n := tokens[p.table].row(p.row)
-			s := segment{p, offsets[i], min(free, n-offsets[i]), n}
+			s := segment{rowRef: p, offset: offsets[i], length: min(free, n-offsets[i]), documentLength: n}
 			if s.length <= 0 {
 				return nil, g.errorAt(p, "the row length has changed since the dataset was packed; reopen the dataset")
 			}
 			if s.length < n {
 				g.tables[p.table].warnOfSplit()
 			}
-			segments, free = append(segments, s), free-s.length
+			segments = append(segments, s)
+			free = free - s.length
 		}
 		if free > 0 {
 			segments = append(segments, segment{length: free})
@@ -233,8 +255,8 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	return segments, nil
 }
 
-// piecesOf returns the pieces of a packed row, and the set that has their documents. A stream has split its
-// documents already. To get all pieces, a read names the packed row once for each of them.
+// piecesOf returns the pieces of documents that make up a packed row, and the set to read them from. A stream
+// packs its own rows, and returns the next piece each time that a read repeats the packed row's number.
 func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
 	if s.streams {
 		n, err := s.table.stream.Pieces(ctx, row)
@@ -244,8 +266,10 @@ func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, erro
 	return s.child, pieces, err
 }
 
+// errorAt returns a batch.SampleError that names the file and row of p.
 func (g *gather) errorAt(p *rowRef, format string, args ...any) error {
-	t, row := g.tables[p.table], g.rows[p.table][p.row]
+	t := g.tables[p.table]
+	row := g.rows[p.table][p.row]
 	return &batch.SampleError{Sample: p.sample, Err: fmt.Errorf("%s: row %d of %s: %s", t.File(row), row, t.name, fmt.Sprintf(format, args...))}
 }
 
@@ -254,7 +278,8 @@ func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) er
 	from, rest := g.column(i), to.Data
 	for _, s := range segments {
 		part := rest[:s.length*to.item]
-		if rest = rest[len(part):]; s.rowRef == nil {
+		rest = rest[len(part):]
+		if s.rowRef == nil {
 			repeat(part, pad)
 			continue
 		}
@@ -268,7 +293,8 @@ func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) er
 	return nil
 }
 
-// valuesOf returns the values that a column has for the tokens of a segment. It fills an optional column.
+// valuesOf returns a column's values for the tokens of a segment. If the document omits an optional column, it
+// returns the fill value for each token.
 func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	values, n := c.row(s.row)
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
@@ -286,13 +312,15 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	return values[s.offset*c.item:][:s.length*c.item], nil
 }
 
-// markDocuments marks the start of each segment in the positions, the labels and the columns
-// for attention.
+// markDocuments records the boundaries between segments: it restarts the positions at 0, ignores the first label
+// of each segment, and fills attentionColumns and seq_idx.
 func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
-	positions, targets := batch.View[int64](column(positionsColumn)), batch.View[int64](column(labelsColumn))
-	ends, rows := make([]int32, 1, len(segments)+1), make([]int32, len(b.Samples)+1)
-	var longest []int64 // the positions of a segment
+	positions := batch.View[int64](column(positionsColumn))
+	targets := batch.View[int64](column(labelsColumn))
+	ends := make([]int32, 1, len(segments)+1) // cu_seq_lens: 0, and then the end of each segment
+	rows := make([]int32, len(b.Samples)+1)   // the offsets that divide ends among the packed rows
+	var longest []int64                       // the positions of the longest segment so far, which later segments copy
 	at := 0
 	for _, s := range segments {
 		own := positions[at:][:s.length]
@@ -303,17 +331,18 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 			longest = own
 		}
 		ends = append(ends, int32(at+s.length))
-		targets[at], rows[1+at/r.set.packing.Length] = ignoredLabel, int32(len(ends))
+		targets[at] = ignoredLabel
+		rows[1+at/r.set.packing.Length] = int32(len(ends))
 		at += s.length
 	}
 	for i := len(r.pads); i < len(r.Columns)-len(r.kept); i++ {
 		switch c := column(i); {
 		case c.Name == sequenceIndex:
 			numberDocuments(batch.View[int32](c), ends)
-		case c.Ragged():
+		case c.Ragged(): // cu_seq_lens_q and cu_seq_lens_k
 			copy(c.Offsets, rows)
 			copy(batch.View[int32](c), ends)
-		default:
+		default: // max_length_q and max_length_k
 			repeat(c.Data, value.Of(batch.Int32, float64(len(longest))))
 		}
 	}
@@ -329,13 +358,15 @@ func numberDocuments(numbers, offsets []int32) {
 	}
 }
 
-// encode returns a copy of a batch as shards.Options.Whole describes it.
+// encode returns a copy of a batch in which each cell is an encoded value, for shards.Options.Whole.
 func (r *Reader) encode(b *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.Columns))
 	for i, c := range r.Columns {
 		rows := make([][]byte, len(b.Samples))
 		for k := range rows {
-			if column, row := b.Layout.At(b.Slab, i), (*value.Buffer)(&rows[k]); c.Kind == keep.Kind {
+			column := b.Layout.At(b.Slab, i)
+			row := (*value.Buffer)(&rows[k])
+			if c.Kind == keep.Kind {
 				encodeKept(row, column.Row(k))
 			} else {
 				row.Row(column, c.Kind, k, nil)
@@ -352,6 +383,7 @@ func encodeKept(to *value.Buffer, items batch.Column) {
 		to.Add(value.Null, nil)
 		return
 	}
-	items.Shape, items.Rows = append([]int{items.Rows}, items.Shape...), 1
+	items.Shape = append([]int{items.Rows}, items.Shape...)
+	items.Rows = 1
 	to.Row(items, "number", 0, nil)
 }

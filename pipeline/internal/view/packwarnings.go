@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 )
 
-// These warnings say that packing has changed what a model gets. Each comes once for all sources.
+// This file warns when packing changes what the model receives. Each warning is issued once for all sources.
 
 // warnOfLeftOut warns that a table's column of arrays isn't in the batches.
 func (t *table) warnOfLeftOut(column string) {
@@ -30,15 +30,16 @@ func (t *table) warnOfLeftOut(column string) {
 	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(message, column)) })
 }
 
-// warnOfFlattened warns if a kept column has a number for each token. The first batch that has a list in it
-// decides, since a later one may have such lengths by chance.
+// warnOfFlattened warns if a column in Packing.Keep has one number per token, and so should be packed normally.
+// Only the first batch with a list in that column is checked, because a later batch could match by chance.
 func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []segment) {
 	if column == positionIDs || !slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 }) {
 		return
 	}
 	r.warned.Do("flattened "+column, func() {
 		for i, v := range values {
-			if v.items > 0 && (v.items != segments[i].length || len(v.data) != v.items*v.of.Size()) {
+			isPerToken := v.items == segments[i].length && len(v.data) == v.items*v.of.Size()
+			if v.items > 0 && !isPerToken {
 				return
 			}
 		}
@@ -47,7 +48,8 @@ func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []
 	})
 }
 
-// warnOfSplit warns that a document is split, if it has a loss mask. A mask of padding marks no answer.
+// warnOfSplit warns that a document with a loss mask was split, which may separate a completion from its prompt.
+// attention_mask is exempt, because it only marks padding.
 func (t *table) warnOfSplit() {
 	if t.lossMask == "" || t.lossMask == attentionMask {
 		return

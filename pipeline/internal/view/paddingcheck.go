@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// paddingCheck finds documents that a tokenizer has padded. Only their attention mask tells, and
-// packing doesn't read that column. So the mask is read for a few documents that begin or end with
-// a run of one token, once for each such token.
+// paddingCheck detects documents that were already padded by the tokenizer, whose padding would be packed as
+// tokens. Only the attention mask shows this reliably, but packing does not read that column. So the check looks
+// for documents that begin or end with a repeated token, and reads the mask once for each such token.
 type paddingCheck struct {
-	run int // how many equal tokens raise a suspicion
+	run int // the number of repeats that makes a document suspicious
 
 	mu    sync.Mutex
 	tried []string // the tokens whose mask has been read already
@@ -75,6 +75,7 @@ func (c *paddingCheck) suspects(document []byte, tokenSize int) bool {
 	return false
 }
 
+// try marks a token as checked. It returns false if the token was checked before, or if the limit is reached.
 func (c *paddingCheck) try(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,8 +86,8 @@ func (c *paddingCheck) try(token string) bool {
 	return true
 }
 
-// isPadded reports whether the attention mask of a row has a 0. A mask that can't be read doesn't
-// keep the tokens from being packed.
+// isPadded reports whether the attention mask of a row contains a 0. Errors are ignored, because an unreadable
+// mask should not stop packing.
 func (t *table) isPadded(ctx context.Context, row int) bool {
 	masks, err := t.openLists(attentionMask)
 	if err != nil {

@@ -5,13 +5,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/padding"
 )
 
+// This file validates Options.PadMultiple, which rounds the padded length of a batch up to a multiple.
+
 // padMultiple returns Options.PadMultiple, which is the same for all tables.
 func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
 
-// checkPadMultiple fails unless the batches can follow Options.PadMultiple.
+// checkPadMultiple fails if Options.PadMultiple differs between sources, has no effect, or cannot be satisfied.
 func (r *Reader) checkPadMultiple() error {
 	multiple := r.padMultiple()
-	pads := r.set.buckets || r.set.packing != nil || r.whole // the caller pads whole rows
+	pads := r.set.buckets || r.set.packing != nil || r.whole // with Options.Whole, the caller does the padding
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
 			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+

@@ -13,24 +13,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Reader makes the batches of a set. Several goroutines may use it at once.
+// Reader builds the batches of a Set, by reading the rows from the tables behind it. It is safe for concurrent
+// use.
 type Reader struct {
-	Columns []shards.Column // of the batches
+	Columns []shards.Column // the columns of the batches
 	Tokens  string          // the column that buckets are sorted by, givenLengths, or "" without buckets
 
-	set        *Set // numbers the samples of the plan
-	rows       *Set // numbers the rows of batches: the same as set, unless that has buckets
+	set        *Set // defines the sample numbers in planned steps, which may refer to buckets
+	rows       *Set // defines the sample numbers in batches; the same as set unless there are buckets
 	tables     []*table
 	alloc      batch.Allocator
-	dir        string // the working directory when the files were opened
-	hasSources bool
+	dir        string   // the working directory when the files were opened
+	hasSources bool     // whether the set contains a mixture or concatenation
 	whole      bool     // shards.Options.Whole
 	pads       [][]byte // for each column, the value that pads it, or nil
 	addsMask   bool     // whether the last column is an attention mask that no table has
 
-	kept           []string        // the names of the last columns, which are kept ones
+	kept           []string        // the columns from Packing.Keep, which come last in Columns
 	keepsPositions bool            // whether Packing.Keep names the positions
-	keptFields     *keep.Fields    // of all sources
+	keptFields     *keep.Fields    // the types and shapes of the kept columns across all sources
 	widens         map[string]bool // the kept columns whose integers become int64
 
 	warned once.Keys // the warnings of packing, which come once for all sources
@@ -47,15 +48,16 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	files := 0
 	for i, t := range r.tables {
 		t.number = i
-		t.amongFiles = -1
+		t.fileTableIndex = -1
 		if !t.isOwn() {
-			t.amongFiles = files
+			t.fileTableIndex = files
 			files++
 		}
 		t.warned = &r.warned
 	}
 	head := r.tables[0]
-	if r.whole = head.opts.Whole; s.buckets {
+	r.whole = head.opts.Whole
+	if s.buckets {
 		var children []*Set
 		for _, buckets := range s.collect(hasPlan) {
 			children = append(children, buckets.child)
@@ -131,24 +133,26 @@ func (s *Set) check(samples []int) error {
 func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.buckets || step.Groups != nil {
 		return step, nil
-	} else if err := r.set.check(step.Samples); err != nil {
+	}
+	if err := r.set.check(step.Samples); err != nil {
 		return step, err
 	}
 	return r.expandBuckets(ctx, step)
 }
 
-// Sources returns the source of each row in the topmost mixture or concatenation, or nil if there
-// is none.
+// Sources returns, for each sample, the index of its source in the outermost mixture or concatenation. It
+// returns nil if the set has neither.
 func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 	if !r.hasSources {
 		return nil, nil
-	} else if err := r.rows.check(samples); err != nil {
+	}
+	if err := r.rows.check(samples); err != nil {
 		return nil, err
 	}
 	sources := make([]int, len(samples))
 	for k, sample := range samples {
 		leaf, i := r.rows.find(sample)
-		if leaf.plan != nil && leaf.source < 0 { // its first document decides
+		if leaf.plan != nil && leaf.source < 0 { // a row packed from several sources is attributed to its first document
 			pieces, err := leaf.plan.Group(ctx, i)
 			if err != nil {
 				return nil, err
@@ -160,14 +164,15 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 	return sources, nil
 }
 
-// Read returns the batch of a resolved step.
+// Read returns the batch of a step. If the set has buckets, the step must come from Resolve.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	if t := r.set.table; t != nil && t.use == Direct {
 		return t.read(ctx, step)
 	}
 	if err := r.rows.check(step.Samples); err != nil {
 		return nil, err
-	} else if r.set.packing != nil {
+	}
+	if r.set.packing != nil {
 		return r.readPacked(ctx, step)
 	}
 	g := r.newGather(len(step.Samples))
@@ -177,18 +182,22 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	defer g.release()
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
-	} else if r.tables[0].use != Direct {
+	}
+	if r.tables[0].use != Direct {
 		if r.set.buckets {
 			r.warnOfChangedLengths(g)
 		}
 		return r.merge(step, g)
 	}
+	// The set is a selection from one table. Return that table's batch without copying, with the set's sample
+	// numbers.
 	b := g.batches[0]
 	if !slices.Equal(b.Samples, g.rows[0]) { // the program's Read has dropped or moved rows
 		samples := renumber(b.Samples, g.rows[0], step.Samples)
 		switch {
 		case samples != nil:
-			step.Samples, step.Padded = samples, b.Padded
+			step.Samples = samples
+			step.Padded = b.Padded
 		case len(b.Samples) != len(step.Samples):
 			return nil, fmt.Errorf("pipeline: Data.Read returned samples %v, but %v were requested; "+
 				"it must return only requested samples", b.Samples, g.rows[0])
@@ -198,10 +207,10 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
-// renumber translates the rows that the program's Read has returned back into samples. rows are those
-// that it was asked for, one for each of the samples. It returns nil if some has any other row.
-func renumber(some, rows, samples []int) []int {
-	renumbered := match.Rows(some, rows)
+// renumber translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row
+// that was requested for samples[k]. The result is nil if a returned row was not requested.
+func renumber(returned, requested, samples []int) []int {
+	renumbered := match.Rows(returned, requested)
 	for i, k := range renumbered {
 		if k < 0 {
 			return nil

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Replacer chooses the samples that replace lost ones. Several goroutines may use it at once.
+// Replacer chooses replacements for lost samples, which are those in missing or corrupt files. It is safe for
+// concurrent use.
 //
 // Each sample has a list of candidates, which depends only on the seed and the epoch. The first candidate
 // that is allowed and isn't lost replaces it. So the result doesn't depend on the ranks, or on the order
@@ -27,11 +28,11 @@ type Replacer struct {
 // replacementSalt keeps the permutations of a Replacer apart from those of the order.
 const replacementSalt = 0x6c6f73745f726f77
 
-// Replace returns the step with other samples in place of the lost ones. Each comes from the same
-// source and selection, and is one of those that allowed returns, which is called only if a sample is lost.
-// In a group with a limit, it also fits. If none does, the lost sample stays.
+// Replace returns the step with its lost samples replaced. A replacement comes from the same source and
+// selection, and must be among the allowed rows. allowed is called only if a sample is lost. In a group with a
+// size limit, the replacement must also fit; if none does, the lost sample is left in the step.
 func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
-	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // the usual case needs no look at each sample
+	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // fast path: nothing is lost
 		return step, nil
 	}
 	among, err := allowed()
@@ -72,6 +73,7 @@ func firstOf(samples iter.Seq[int]) (int, bool) {
 
 // usable yields the candidates for a lost sample that are allowed and aren't lost.
 func (r *Replacer) usable(sample, epoch int, lost *Losses, among *Allowed) iter.Seq[int] {
+	// Descend through mixtures and concatenations to the set that contains the sample.
 	set, offset := lost.reader.rows, 0
 	for set.children != nil {
 		i := interval(set.childStarts, sample-offset)
@@ -80,7 +82,8 @@ func (r *Replacer) usable(sample, epoch int, lost *Losses, among *Allowed) iter.
 	source := set.sourceOf(sample - offset)
 	return func(yield func(int) bool) {
 		for other := range r.candidates(set, sample-offset, epoch) {
-			if !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other) && !yield(offset+other) {
+			isUsable := !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other)
+			if isUsable && !yield(offset+other) {
 				return
 			}
 		}
@@ -101,7 +104,9 @@ func (s *Set) sourceOf(sample int) *Set {
 
 // candidatePool caches what Replacer.candidates needs to know about a set.
 type candidatePool struct {
-	units []int // the first sample of each unit that has some, and then the number of samples
+	// units lists the first sample of each non-empty unit, followed by the number of samples. A unit is a
+	// group of shards that are fetched together.
+	units []int
 
 	drawn func(pos int) int // one draw of a weighted set, or nil
 	draws int
@@ -112,7 +117,8 @@ func (r *Replacer) poolOf(s *Set) candidatePool {
 		p.units = slices.Compact(starts(s.sizes.Units))
 		if s.draw != nil {
 			order, _ := s.draw(sequential) // it can't fail, since the operation has succeeded
-			p.drawn, p.draws = order.Epoch(r.Seed^replacementSalt, 0), order.Len()
+			p.drawn = order.Epoch(r.Seed^replacementSalt, 0)
+			p.draws = order.Len()
 		}
 		return p
 	}))
@@ -121,8 +127,9 @@ func (r *Replacer) poolOf(s *Set) candidatePool {
 
 // candidates yields the samples of a set that may replace one, the best first.
 func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
-	p, seed := r.poolOf(s), r.Seed^replacementSalt
-	if p.drawn != nil { // so that they follow the weights
+	p := r.poolOf(s)
+	seed := r.Seed ^ replacementSalt
+	if p.drawn != nil { // choose from a weighted draw, so that replacements follow the weights
 		return func(yield func(int) bool) {
 			scatter := sampler.Shuffled(p.draws).Epoch(seed, epoch)
 			for try := range p.draws {
@@ -133,13 +140,16 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 		}
 	}
 	return func(yield func(int) bool) {
-		// All samples of a unit move by the same number of units, so their candidates differ.
+		// Try the same offset in other units. All samples of a unit shift by the same number of units, so they
+		// get distinct replacements.
 		units := len(p.units) - 1
 		unit := interval(p.units, sample)
 		shift := sampler.Shuffled(units).Epoch(seed, epoch)
 		scatter := sampler.Shuffled(s.n).Epoch(seed+1, epoch)
 		for try := range units {
-			other := (p.units[(unit+shift(try))%units] + sample - p.units[unit]) % s.n
+			otherUnit := (unit + shift(try)) % units
+			offset := sample - p.units[unit]
+			other := (p.units[otherUnit] + offset) % s.n
 			if r.Everywhere {
 				other = scatter(other)
 			}
@@ -147,7 +157,7 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 				return
 			}
 		}
-		for try := range s.n { // for sets with one unit, or with few readable rows
+		for try := range s.n { // fall back to all samples, for sets with one unit or few readable rows
 			if !yield(scatter((sample + try) % s.n)) {
 				return
 			}

@@ -8,6 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
+// This file implements selections: sets that map each of their samples to one sample of a child set.
+
 // Select returns the samples with these numbers, in this order. The caller must not change rows.
 func (s *Set) Select(rows []int) (*Set, error) {
 	if len(rows) == 0 {
@@ -16,48 +18,51 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
-	some := s.fixedFor("select").Pick(rows)
-	some.traits = some.withFact("a selection of %d (%s)", len(rows), digest(rows))
-	return some, nil
+	subset := s.fixedFor("select").Pick(rows)
+	subset.traits = subset.withFact("a selection of %d (%s)", len(rows), digest(rows))
+	return subset, nil
 }
 
-// Pick is Select for rows that the caller has checked. It adds no fact, so a cursor doesn't record it.
+// Pick is like Select, but does not validate rows, and the selection is not recorded in cursors.
 func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 
 func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
-	some := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
+	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
-		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "selecting rows in non-ascending order"
-		return some
+		subset.sizes = oneShard(len(rows))
+		subset.sorted = false
+		subset.scattered = "selecting rows in non-ascending order"
+		return subset
 	}
-	some.sizes = s.sizes.picked(func(end int) int {
+	subset.sizes = s.sizes.picked(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return n
 	})
-	return some
+	return subset
 }
 
-// omitRows returns the samples of a fixed set without some, which are ascending.
+// omitRows returns all samples of s except rows, which must be ascending. s must be a result of Fixed.
 func omitRows[T int | int32](s *Set, rows []T) *Set {
-	some := &Set{child: s, n: s.Len() - len(rows), traits: s.traits}
-	some.pick = func(i int) int {
-		return i + sort.Search(len(rows), func(k int) bool { return int(rows[k])-k > i }) // rows[k]-k samples stay before rows[k]
+	subset := &Set{child: s, n: s.Len() - len(rows), traits: s.traits}
+	subset.pick = func(i int) int {
+		// rows[k]-k samples remain before rows[k], so the search counts the omitted rows before sample i.
+		return i + sort.Search(len(rows), func(k int) bool { return int(rows[k])-k > i })
 	}
-	some.sizes = s.sizes.picked(func(end int) int {
+	subset.sizes = s.sizes.picked(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return end - n
 	})
-	return some
+	return subset
 }
 
-// Fixed returns a set that has the same samples in each epoch. If this one draws them, they are
-// those of its first epoch, without shuffling and with the seed 0.
+// Fixed returns a set that has the same samples in every epoch. For a weighted or mixed set, these are the
+// samples drawn for epoch 0 with seed 0, without shuffling. Other sets are returned unchanged.
 func (s *Set) Fixed() *Set {
 	if s.draw == nil {
 		return s
 	}
-	order, _ := s.draw(sequential) // it can't fail, since the operation has succeeded
+	order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
 	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
 	fixed.scattered = "applying an operation after weighted or mix"
 	return fixed

@@ -12,14 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Set is a node in the tree of views: see the package comment. Exactly one of table, plan, pick and
-// children is set.
+// Set is a view of a dataset: it numbers samples from 0, and maps each number to stored data. Sets form a tree,
+// in which each node sets exactly one of table, plan, pick and children. See the package comment.
 type Set struct {
-	table       *table
-	plan        *groups.Plan  // groups the rows of child
-	pick        func(int) int // maps a sample to one of child
-	child       *Set          // of plan or pick
-	children    []*Set        // of a join, numbered end to end
+	table       *table        // the data of a leaf
+	plan        *groups.Plan  // groups the rows of child into packed rows or buckets
+	pick        func(int) int // for a selection, maps each sample to a sample of child
+	child       *Set          // the input of plan or pick
+	children    []*Set        // the inputs of a join (Concat or Mix), numbered end to end
 	childStarts []int         // the first sample of each child
 
 	source int // which child of the topmost join this set lies in, or -1: see batch.Batch.Sources
@@ -27,31 +27,33 @@ type Set struct {
 	n     int // the samples are numbered from 0 to n-1
 	sizes Sizes
 
-	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
+	// draw is set after Weighted or Mix. It returns an order that draws length samples per epoch, instead of
+	// reading each sample once.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
 	// rowWeights is set after Weighted. It tells which samples have a weight above 0.
 	rowWeights *sampler.Allowed
 
-	// plannedLength returns the length that a row had when the plan above this set was made. It is nil
-	// without own data, since files notice their changes themselves.
+	// plannedLength returns the length that a row had when it was packed or bucketed, to detect changes. It is
+	// set only with custom data, because changes to files are detected elsewhere.
 	plannedLength func(row int) float64
 
-	// A mixture has these.
-	shares      []float64 // of the children
+	// These fields are set only for a mixture.
+	shares      []float64 // the fraction of samples drawn from each child
 	weights     []int     // the shares as whole numbers
-	names       []string  // of the children, or nil
+	names       []string  // the name of each child, or nil
 	givenLength int       // the argument of Mix, which may be 0
 
 	traits
 }
 
-// Sizes has the number of samples in each shard and in each unit: see shards.Table.Units.
+// Sizes lists the number of samples in each shard, and in each unit of downloading: see shards.Table.Units.
 type Sizes struct{ Shards, Units []int }
 
 func oneShard(n int) Sizes { return Sizes{[]int{n}, []int{n}} }
 
-// picked returns the sizes of an ascending selection. below returns how many of its samples lie below end.
+// picked returns the sizes after an ascending selection. below(end) must return the number of selected rows
+// before row end.
 func (s Sizes) picked(below func(end int) int) Sizes {
 	countIn := func(shards []int) (counts []int) {
 		ends := starts(shards)
@@ -66,13 +68,13 @@ func (s Sizes) picked(below func(end int) int) Sizes {
 // traits are the properties that a set inherits from its child.
 type traits struct {
 	name      string   // for messages
-	facts     []string // identify it in a cursor, so their wording must not change
-	packing   *Packing // is set if samples are packed rows
-	tokens    float64  // in a packed row, on average
+	facts     []string // strings that identify the set in saved cursors; their wording must not change
+	packing   *Packing // non-nil if the samples are packed rows
+	tokens    float64  // the average number of tokens in a packed row
 	buckets   bool     // whether samples are buckets
 	sorted    bool     // whether neighbouring buckets have similar lengths
-	streams   bool     // whether it is a stream, or a mixture with one: an epoch then has length samples
-	scattered string   // names an operation that ignores the shards
+	streams   bool     // whether the set is a stream, or a mixture that contains one
+	scattered string   // the operation that has destroyed shard locality, or ""
 }
 
 func (t traits) withFact(fact string, args ...any) traits {
@@ -87,7 +89,8 @@ func (t traits) sampleKind() string {
 	}
 	if t.packing != nil {
 		return fmt.Sprintf("packed rows of %d tokens", t.packing.Length)
-	} else if t.buckets {
+	}
+	if t.buckets {
 		return "buckets"
 	}
 	return "rows"
@@ -136,11 +139,12 @@ func (s *Set) find(sample int) (*Set, int) {
 	}
 }
 
-// markSources sets Set.source in this set and those below it. It reports whether any of them is a join.
+// markSources sets Set.source in this set and its descendants. Pass -1 at the root. It reports whether any of
+// the sets is a join.
 func (s *Set) markSources(source int) bool {
 	s.source = source
 	for i, child := range s.children {
-		if source >= 0 {
+		if source >= 0 { // inside the outermost join, all descendants inherit its index
 			i = source
 		}
 		child.markSources(i)
@@ -152,7 +156,8 @@ func (s *Set) markSources(source int) bool {
 func (s *Set) collect(keep func(*Set) bool) (sets []*Set) {
 	if keep(s) {
 		return []*Set{s}
-	} else if s.child != nil {
+	}
+	if s.child != nil {
 		return s.child.collect(keep)
 	}
 	for _, child := range s.children {
@@ -186,12 +191,20 @@ func starts(counts []int) []int {
 	return sums
 }
 
+func sumOf(counts []int) (sum int) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
+
 // digest returns a hash of numbers.
 func digest[T int | int32 | float64](numbers []T) string { return digestOf(slices.Values(numbers)) }
 
-// digestOf is digest for numbers that aren't stored.
+// digestOf is like digest, but takes an iterator.
 func digestOf[T int | int32 | float64](numbers iter.Seq[T]) string {
-	hash, buffer := sha256.New(), make([]byte, 0, 4096)
+	hash := sha256.New()
+	buffer := make([]byte, 0, 4096)
 	for x := range numbers {
 		buffer = binary.NativeEndian.AppendUint64(buffer, math.Float64bits(float64(x)))
 		if len(buffer) == cap(buffer) {

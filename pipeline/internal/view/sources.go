@@ -5,11 +5,13 @@ import (
 	"strings"
 )
 
+// This file exposes the structure of a Set to the packages that build sampling orders and saved states.
+
 // Source is one source of a mixture.
 type Source struct {
 	*Set
-	Name   string // or ""
-	Weight int    // as sampler.Mixture takes it
+	Name   string // the name given by the user, or ""
+	Weight int    // the integer weight for sampler.Mixture
 }
 
 // Label names the source in a message.
@@ -37,18 +39,18 @@ func (s *Set) GivenLength() int { return s.givenLength }
 // Sizes returns the sizes of the shards that the set's samples lie in.
 func (s *Set) Sizes() Sizes { return s.sizes }
 
-// Rows returns how many different numbers the samples have. It is Len, unless the set draws them.
+// Rows returns the number of distinct samples. It equals Len unless the set is weighted or mixed.
 func (s *Set) Rows() int { return s.n }
 
 // Facts returns the texts that identify the set in a cursor, one or more for each operation.
 func (s *Set) Facts() []string {
-	if s.facts == nil { // the program's own data
+	if s.facts == nil { // custom data
 		return []string{fmt.Sprintf("%d rows", s.n)}
 	}
 	return s.facts
 }
 
-// Paths returns a short name for each table, which stays if the data moves.
+// Paths returns a short name for each table, which stays the same if the dataset is moved.
 func (s *Set) Paths() (names []string) {
 	for _, t := range s.tables() {
 		names = append(names, shortName(t.name))
@@ -56,25 +58,26 @@ func (s *Set) Paths() (names []string) {
 	return names
 }
 
-// Between returns a set that has the shard sizes of the rows from first to end-1. Use it only to make
-// an order, and not to read. It returns nil unless s is one table that has these rows.
+// Between returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
+// to read. It returns nil if s is not a single table, or if the range is out of bounds.
 func (s *Set) Between(first, end int) *Set {
-	if s.table == nil || first < 0 || first > end || end > s.n {
+	inBounds := 0 <= first && first <= end && end <= s.n
+	if s.table == nil || !inBounds {
 		return nil
 	}
 	sizes := s.sizes.picked(func(row int) int { return max(0, min(row, end)-first) })
 	return &Set{table: s.table, n: end - first, sizes: sizes, traits: s.traits}
 }
 
-// OrderedSet is a set of counted rows that gets an order of its own, such as a source of a mixture.
+// OrderedSet is a set that gets a sampling order of its own, such as a source of a mixture.
 type OrderedSet struct {
 	*Set
-	Share float64 // of all samples
+	Share float64 // the fraction of all samples that come from this set
 }
 
-// OrderedSets returns the sets that Order passes to its Orderer: s itself, or the sources of a mixture,
-// also of nested ones. It leaves out the results of Weighted, and of a Concat of sets that draw their
-// samples, since these ignore the shards.
+// OrderedSets returns the sets that Order passes to its Orderer: s itself or, for a mixture, its sources,
+// recursively. It omits weighted sets, and concatenations of weighted or mixed sets, because their orders ignore
+// shard boundaries.
 func (s *Set) OrderedSets() (sets []OrderedSet) {
 	if s.draw == nil {
 		return []OrderedSet{{s, 1}}
@@ -87,8 +90,8 @@ func (s *Set) OrderedSets() (sets []OrderedSet) {
 	return sets
 }
 
-// UnitBytes returns the stored size of each unit that the set reads from. The units of a file
-// share its size by their rows.
+// UnitBytes returns the stored size of each unit (a group of shards that are fetched together). If units do not
+// correspond to files, their sizes are estimated from their row counts.
 func (s *Set) UnitBytes() (bytes []int64) {
 	for _, t := range s.Tables() {
 		var sizes []int64

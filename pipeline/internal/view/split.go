@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Split returns a random fraction of the samples, or else the rest. If classes isn't nil, it has
-// the class of each sample, and each class is split alike.
+// Split divides the samples at random into two sides, of which the first has the given fraction. It returns the
+// first side, or the second if rest is true. If classes is not nil, it contains the class of each sample, and
+// the split is stratified.
 func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*Set, error) {
 	n := s.Len()
 	want := int(math.Round(fraction * float64(n)))
@@ -30,15 +31,16 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	if n <= math.MaxInt32 { // to save memory
 		split = splitRows[int32]
 	}
-	shuffle := sampler.Shuffled(n).Epoch(seed, math.MaxInt32) // unlike any epoch of training
-	some, hash := split(s, shuffle, want, classes, rest)
-	s.warnOfDownloads(some)
-	some.traits = some.withFact("a selection of %d by a split with seed %d (%s)", some.n, seed, hash)
-	return some, nil
+	shuffle := sampler.Shuffled(n).Epoch(seed, math.MaxInt32) // an epoch number that training never uses
+	subset, hash := split(s, shuffle, want, classes, rest)
+	s.warnOfDownloads(subset)
+	subset.traits = subset.withFact("a selection of %d by a split with seed %d (%s)", subset.n, seed, hash)
+	return subset, nil
 }
 
-// splitRows returns one side of a split, and the digest of its samples. Without classes, the first side has the
-// first want samples of a shuffle. Only the smaller side is then computed and stored, and the larger is what that leaves.
+// splitRows returns one side of a split, and a hash of its samples. Without classes, the first side consists of
+// the samples at positions 0 to want-1 of shuffle. To save memory, only the smaller side is stored, and the
+// larger side is represented as its complement.
 func splitRows[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (*Set, string) {
 	var rows []T
 	n := s.Len()
@@ -50,9 +52,11 @@ func splitRows[T int | int32](s *Set, shuffle func(int) int, want int, classes [
 	default:
 		rows = ascending[T](shuffle, want, n, n)
 	}
-	if classes != nil || rest == (want > n/2) {
+	restIsSmaller := want > n/2
+	if classes != nil || rest == restIsSmaller { // rows is the requested side
 		return pickRows(s.fixedFor("split"), rows), digest(rows)
 	}
+	// others yields the samples that are not in rows.
 	others := func(yield func(int) bool) {
 		for sample, left := 0, rows; sample < n; sample++ {
 			if len(left) > 0 && int(left[0]) == sample {
@@ -65,7 +69,8 @@ func splitRows[T int | int32](s *Set, shuffle func(int) int, want int, classes [
 	return omitRows(s.fixedFor("split"), rows), digestOf(others)
 }
 
-// ascending returns the samples at the positions from begin up to end in a shuffle of n, sorted.
+// ascending returns the samples at positions begin to end-1 of a shuffle of n samples. It sorts them with a
+// bitset.
 func ascending[T int | int32](shuffle func(int) int, begin, end, n int) []T {
 	words := make([]uint64, n/64+1)
 	for position := begin; position < end; position++ {
@@ -81,9 +86,11 @@ func ascending[T int | int32](shuffle func(int) int, begin, end, n int) []T {
 	return rows
 }
 
-// stratified returns one side of a split whose first side takes each class's quota from the start of a shuffle.
+// stratified returns one side of a stratified split. It walks through the shuffle, and assigns each sample to
+// the first side until the quota of its class is filled.
 func stratified[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (rows []T) {
-	chosen, quota := make([]bool, len(classes)), quotas(classes, want)
+	chosen := make([]bool, len(classes))
+	quota := quotas(classes, want)
 	for position := 0; want > 0; position++ {
 		if sample := shuffle(position); quota[classes[sample]] > 0 {
 			quota[classes[sample]]--
@@ -91,7 +98,7 @@ func stratified[T int | int32](s *Set, shuffle func(int) int, want int, classes 
 			want--
 		}
 	}
-	s.warnOfLostClasses(classes, chosen, rest)
+	s.warnOfMissingClasses(classes, chosen, rest)
 	for sample := range chosen {
 		if chosen[sample] != rest {
 			rows = append(rows, T(sample))
@@ -107,8 +114,8 @@ func (s *Set) checkFraction(fraction float64) error {
 	return s.errorf("invalid split fraction %v: must be greater than 0 and less than 1", fraction)
 }
 
-// warnOfLostClasses warns if the rows of one side of a split lack some classes.
-func (s *Set) warnOfLostClasses(classes []int, chosen []bool, rest bool) {
+// warnOfMissingClasses warns if the rows of one side of a split lack some classes.
+func (s *Set) warnOfMissingClasses(classes []int, chosen []bool, rest bool) {
 	present, lost := map[int]bool{}, map[int]bool{}
 	for row, class := range classes {
 		if chosen[row] != rest {
@@ -135,7 +142,10 @@ func (s *Set) warnOfLostClasses(classes []int, chosen []bool, rest bool) {
 
 // quotas divides want among the classes by their sizes. The largest remainders are rounded up.
 func quotas(classes []int, want int) map[int]int {
-	sizes, quota, n, left := map[int]int{}, map[int]int{}, len(classes), want
+	sizes := map[int]int{}
+	quota := map[int]int{}
+	n := len(classes)
+	left := want
 	for _, class := range classes {
 		sizes[class]++
 	}
@@ -143,7 +153,10 @@ func quotas(classes []int, want int) map[int]int {
 		quota[class] = size * want / n
 		left -= quota[class]
 	}
-	byRemainder := slices.SortedFunc(maps.Keys(sizes), func(a, b int) int { return cmp.Or(sizes[b]*want%n-sizes[a]*want%n, cmp.Compare(a, b)) })
+	remainder := func(class int) int { return sizes[class] * want % n }
+	byRemainder := slices.SortedFunc(maps.Keys(sizes), func(a, b int) int {
+		return cmp.Or(remainder(b)-remainder(a), cmp.Compare(a, b))
+	})
 	for _, class := range byRemainder[:min(left, len(byRemainder))] {
 		quota[class]++
 	}

@@ -10,7 +10,10 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Units returns the number of samples in each shard that has any. A shard is what can be fetched alone.
+// This file splits a dataset along shard boundaries, so that reading one side does not download the other. In
+// this file, "shard" and "unit" both mean the smallest group of rows that can be fetched separately.
+
+// Units returns the number of samples in each non-empty shard.
 func (s *Set) Units() ([]int, error) {
 	cause := s.scattered
 	if s.draw != nil {
@@ -22,8 +25,8 @@ func (s *Set) Units() ([]int, error) {
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
 }
 
-// SplitShards returns random shards with about a fraction of the samples, or else the rest. units
-// has the number of samples in each shard.
+// SplitShards returns random shards that contain about the given fraction of the samples, or the remaining
+// shards if rest is true. units lists the number of samples in each shard.
 func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool) (*Set, error) {
 	n := s.Len()
 	if err := s.checkShardSplit(fraction, units); err != nil {
@@ -37,20 +40,23 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 			"are kept whole; split by row, or create smaller shards with shardfeed convert",
 			s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
 	}
-	wantsHeld := rest == (fraction > 0.5)
-	var firsts, counts []int // of the runs of samples on this side
+	// held marks the shards of the smaller side.
+	restIsSmaller := fraction > 0.5
+	wantsHeld := rest == restIsSmaller
+	var firsts, counts []int // the start and length of each run of consecutive samples on the requested side
 	for i, first := range starts(units)[:len(units)] {
 		if held[i] != wantsHeld {
 			continue
 		}
 		if i == 0 || held[i-1] != wantsHeld {
-			firsts, counts = append(firsts, first), append(counts, 0)
+			firsts = append(firsts, first)
+			counts = append(counts, 0)
 		}
 		counts[len(counts)-1] += units[i]
 	}
-	some := s.fixedFor("split").pickRuns(firsts, counts)
-	some.traits = some.withFact("a selection of %d by a split of shards with seed %d (%s)", some.n, seed, digest(slices.Concat(firsts, counts)))
-	return some, nil
+	subset := s.fixedFor("split").pickRuns(firsts, counts)
+	subset.traits = subset.withFact("a selection of %d by a split of shards with seed %d (%s)", subset.n, seed, digest(slices.Concat(firsts, counts)))
+	return subset, nil
 }
 
 func (s *Set) checkShardSplit(fraction float64, units []int) error {
@@ -60,7 +66,7 @@ func (s *Set) checkShardSplit(fraction float64, units []int) error {
 	if i := slices.IndexFunc(units, func(n int) bool { return n < 1 || n > s.Len() }); i >= 0 {
 		return s.errorf("cannot split by shard: shard %d has invalid size %d: must be between 1 and %d", i, units[i], s.Len())
 	}
-	if sum := starts(units)[len(units)]; sum != s.Len() {
+	if sum := sumOf(units); sum != s.Len() {
 		return s.errorf("cannot split by shard: the shard sizes add up to %d %s, but the dataset has %d; "+
 			"recreate the split from the current dataset", sum, s.sampleKind(), s.Len())
 	}
@@ -71,8 +77,9 @@ func (s *Set) checkShardSplit(fraction float64, units []int) error {
 	return nil
 }
 
-// holdOut chooses at least one unit, with about want samples in all, and returns their true number.
-// want is at most half of the samples. Users' splits depend on every detail, so none may change.
+// holdOut chooses one or more units that together contain about want samples, and returns their actual total.
+// want is at most half of the samples. Do not change the algorithm, because that would change users' existing
+// splits.
 //
 // It goes through the shuffled units, and takes each that brings the sum closer. With a few uneven
 // units, that can miss by much, so it tries other shuffles until one is close.
@@ -81,7 +88,7 @@ func holdOut(units []int, want int, seed uint64) (best []bool, got int) {
 	for try := range tries {
 		held, sum := make([]bool, len(units)), 0
 		shuffled := sampler.Distributed{Order: sampler.Shuffled(len(units)), Seed: seed}
-		for i := range shuffled.Epoch(math.MaxInt32-try, 0) { // unlike any epoch of training
+		for i := range shuffled.Epoch(math.MaxInt32-try, 0) { // epoch numbers that training never uses
 			if distance(sum+units[i], want) < distance(sum, want) {
 				held[i], sum = true, sum+units[i]
 			}
@@ -92,7 +99,7 @@ func holdOut(units []int, want int, seed uint64) (best []bool, got int) {
 		if best == nil || distance(sum, want) < distance(got, want) {
 			best, got = held, sum
 		}
-		if 20*distance(got, want) <= want {
+		if 20*distance(got, want) <= want { // within 5%
 			break
 		}
 	}
@@ -101,7 +108,8 @@ func holdOut(units []int, want int, seed uint64) (best []bool, got int) {
 
 // smallest marks a random one among the smallest units.
 func smallest(units []int, shuffled sampler.Distributed) []bool {
-	held, least := make([]bool, len(units)), slices.Min(units)
+	held := make([]bool, len(units))
+	least := slices.Min(units)
 	for i := range shuffled.Epoch(math.MaxInt32, 0) {
 		if units[i] == least {
 			held[i] = true
@@ -130,8 +138,8 @@ func (s *Set) pickRuns(firsts, counts []int) *Set {
 	return &Set{child: s, pick: pick, n: before[len(counts)], sizes: s.sizes.picked(pickedBelow), traits: s.traits}
 }
 
-// warnOfDownloads warns if one side of a split by rows downloads over five times what it reads, and
-// whole shards would avoid half of that. It ignores small data that fits into the cache.
+// warnOfDownloads warns if one side of a split by rows downloads more than five times the data that it uses,
+// from at least two shards. It ignores small datasets that fit in the cache.
 func (s *Set) warnOfDownloads(side *Set) {
 	if _, err := s.Units(); err != nil {
 		return
@@ -139,7 +147,8 @@ func (s *Set) warnOfDownloads(side *Set) {
 	touched, shards := 0, 0
 	for i, n := range side.sizes.Units {
 		if n > 0 {
-			touched, shards = touched+s.sizes.Units[i], shards+1
+			touched = touched + s.sizes.Units[i]
+			shards = shards + 1
 		}
 	}
 	if touched <= 5*side.n || shards < 2 {

@@ -20,11 +20,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// OpenStream returns a set whose samples are the rows of a stream's lanes. An epoch has length of
-// them, or doesn't end if that is 0. The caller closes the topmost set.
+// This file integrates streams into the tree of sets. A stream reads files sequentially without counting their
+// rows. It does so in several lanes, each of which is a sequence of files. A sample number encodes a lane and a
+// row within it.
+
+// OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
+// endless epoch. The caller closes the topmost set.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 	t := &table{open: filesAt(cfg.Path), openStream: shards.OpenStream, path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
-	if t.opts.Whole && use < Packed { // single rows aren't padded
+	if t.opts.Whole && use < Packed { // rows that are read individually are not padded
 		t.opts.Pad = nil
 	}
 	reading := &cfg.Options
@@ -36,7 +40,9 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		reading.Whole, reading.Nulls = true, true
 	} else if use >= Packed {
 		reading.Whole = false
-		reading.Nulls = reading.Nulls || use == Kept && cfg.Transform == nil // they stand for documents without values
+		if use == Kept && cfg.Transform == nil {
+			reading.Nulls = true // a null marks a document without values in a column of Packing.Keep
+		}
 	}
 	reading.LooseFill = reading.LooseFill || use >= Packed // see Reader.findFilled
 	if use >= Packed && cfg.Transform == nil {
@@ -54,10 +60,10 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 	return s, nil
 }
 
-// Head returns a set with the first rows of a stream's files. It needn't be closed.
+// Head returns a set with the first rows of a stream's files. It need not be closed.
 func Head(s *stream.Stream) *Set { return Borrowed(s.Head(), s.Path, s.Options) }
 
-// Borrowed returns a set with the rows of an open table. It needn't be closed.
+// Borrowed returns a set with the rows of an open table. It need not be closed.
 func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
 	refuse := func(shards.Options) (Table, error) {
 		return nil, errors.New("pipeline: a table passed to Borrowed cannot be reopened with different columns; use Files instead")
@@ -71,7 +77,7 @@ func (s *Set) HasStreams() bool { return s.streams }
 // Endless reports whether an epoch has no end.
 func (s *Set) Endless() bool { return s.streams && s.length == sampler.LaneRows }
 
-// Stream returns the stream that the set is, or nil.
+// Stream returns the set's stream, or nil if the set is not a single stream.
 func (s *Set) Stream() *stream.Stream {
 	if s.table == nil {
 		return nil
@@ -116,7 +122,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 	return nil
 }
 
-// packStream makes the rows of a stream packed ones.
+// packStream configures a stream to pack its rows.
 func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	t := s.table
 	if t == nil {
@@ -133,7 +139,7 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	if p.TooLong == drop {
 		s.traits = s.withFact("no documents longer than a row")
 	}
-	if len(p.Keep) > 0 { // their bytes limit a window
+	if len(p.Keep) > 0 { // kept columns count toward the size of a shuffle window, so they affect the order
 		s.traits = s.withFact("keeping %s", keptNames(p))
 	}
 	s.packing = &p
@@ -141,7 +147,8 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	return s, nil
 }
 
-// chooseLists is openTokens for the first rows of a stream.
+// chooseLists inspects the first rows of a stream, and returns the columns to pack: the tokens, and the lists
+// that have one value per token in most rows.
 func (t *table) chooseLists(column string, columns []shards.Column, rows []batch.Column) ([]string, error) {
 	packed, others, err := t.choosePacked(column, columns)
 	if err != nil {
@@ -149,7 +156,8 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 	}
 	tokens := cellsOf(rows[columnIndex(columns, t.tokens)])
 	for _, name := range others {
-		lists, votes := cellsOf(rows[columnIndex(columns, name)]), 0
+		lists := cellsOf(rows[columnIndex(columns, name)])
+		votes := 0
 		someLack := false
 		for k := range lists.Rows {
 			_, length := lists.row(k)
@@ -157,7 +165,7 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 			votes += keep.LengthVote(length, want)
 			someLack = someLack || length == 0 && want > 0
 		}
-		if someLack && t.isOptional(name) { // the stream adds it
+		if someLack && t.isOptional(name) { // the stream adds such optional columns itself
 			continue
 		}
 		if votes >= 0 {
@@ -166,7 +174,9 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 			t.warnOfLengths(name)
 		}
 	}
-	if i := columnIndex(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
+	mask := columnIndex(columns, attentionMask)
+	hasUnusedMask := mask >= 0 && isList(columns[mask]) && t.lossMask != attentionMask
+	if hasUnusedMask && hasZero(rows[mask]) {
 		t.opts.Warn(fmt.Sprintf("%s: the rows are padded (attention_mask contains zeros), "+
 			"and packing treats the padding as tokens; %s", t.name, paddingAdvice))
 	}
@@ -200,7 +210,8 @@ func (r *Reader) typedTables() []*table {
 
 func (t *table) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
 
-// Await waits until the streams have the rows of some samples in memory. All their lanes work at once.
+// Await waits until the streams have the given samples in memory. It requests all of them before waiting, so
+// that the lanes work in parallel.
 func (r *Reader) Await(ctx context.Context, samples []int) error {
 	if !r.set.streams {
 		return nil
@@ -235,7 +246,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	return nil
 }
 
-// Origin is stream.Stream.Origin for a sample of a batch. It returns "" for counted data.
+// Origin describes the file and row of a sample from a stream. It returns "" for other samples.
 func (r *Reader) Origin(sample int) string {
 	if !r.set.streams || r.set.check([]int{sample}) != nil {
 		return ""

@@ -8,13 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Under Options.Whole, a fixed-size list of Parquet is a list, while shards have a tensor. Batches
-// have the same column for both. If sources have one each, all their rows get tensors.
+// This file reconciles fixed-size lists with tensors. When rows are read individually (Options.Whole), the same
+// fixed-shape column is a list in Parquet, but a tensor in shards. If sources of both kinds are combined, the
+// lists are converted to tensors.
 
 func isTensor(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) > 0 && !c.Ragged() }
 
-// adoptTensor returns the tensor among column c of table t and column at of the tables before it,
-// if the other has fixed-size lists of its shape and type.
+// adoptTensor reconciles column c of table t with r.Columns[at], the same column in the earlier tables. If one
+// side is a tensor and the other has fixed-size lists of the same shape and type, it returns the tensor column.
 func (r *Reader) adoptTensor(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
 	tensor, lists := r.Columns[at], []*table{t}
 	if isTensor(c) {
@@ -24,7 +25,8 @@ func (r *Reader) adoptTensor(t *table, c shards.Column, at int) (_ shards.Column
 	return tensor, r.whole && isTensor(tensor) && !slices.ContainsFunc(lists, differs)
 }
 
-// hasFixedLists reports whether a column of whole values is this field in batches.
+// hasFixedLists reports whether the table's column of that name contains fixed-size lists with the shape and
+// type of field. It finds out by reopening the column without Options.Whole.
 func (t *table) hasFixedLists(field batch.Field) bool {
 	if i := columnIndex(t.Columns(), field.Name); i < 0 || t.Columns()[i].Kind != "value" {
 		return false
@@ -37,8 +39,8 @@ func (t *table) hasFixedLists(field batch.Field) bool {
 	return len(flat.Columns()) == 1 && isTensor(flat.Columns()[0]) && flat.Columns()[0].Equal(field)
 }
 
-// retypeFixedLists replaces the lists in column i of the tables by tensors, if the Reader has those.
-// A row with nulls stays as it is.
+// retypeFixedLists converts lists to tensors if r.Columns[i] is a tensor. from contains that column's data for
+// each table. Rows that contain nulls are left unchanged.
 func (r *Reader) retypeFixedLists(g *gather, i int, from []cells) {
 	if !r.whole || !isTensor(r.Columns[i]) {
 		return

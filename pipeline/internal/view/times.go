@@ -11,10 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// In a batch, a time is a number in the unit of its files. If sources have different units, all get
-// the finest, as the files of one source do.
+// This file reconciles time columns. In a batch, a time is a number in the unit that its files use, such as
+// milliseconds. If the sources use different units, all are scaled to the finest one.
 
-// matchTimes sets the scales of the tables. Whole values have their own units.
+// matchTimes computes the scale factors of each table. With Options.Whole it does nothing, because each value
+// then carries its own unit.
 func (r *Reader) matchTimes() error {
 	tables := slices.DeleteFunc(r.typedTables(), (*table).isTransformed) // a transform chooses its own units
 	if r.whole || len(tables) < 2 {
@@ -25,13 +26,17 @@ func (r *Reader) matchTimes() error {
 	for i, t := range tables {
 		units[i] = t.batchTraits().Units
 		for name, unit := range units[i] {
-			if k, ok := finest[name]; unit > 0 && t.reads(name) && (!ok || unit < units[k][name]) {
+			if unit <= 0 || !t.reads(name) {
+				continue
+			}
+			if k, ok := finest[name]; !ok || unit < units[k][name] {
 				finest[name] = i
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(finest)) {
-		fine, to := tables[finest[name]], units[finest[name]][name]
+		fine := tables[finest[name]]
+		to := units[finest[name]][name]
 		for i, t := range tables {
 			unit := units[i][name]
 			switch {
@@ -55,14 +60,17 @@ func (r *Reader) matchTimes() error {
 
 func (t *table) isTransformed() bool { return t.stream != nil && t.stream.Transform != nil }
 
-// reads reports whether batches have a column of the files.
+// reads reports whether a stored column ends up in the batches, directly or as part of a matrix
+// (Options.Matrices).
 func (t *table) reads(column string) bool {
 	return columnIndex(t.Columns(), column) >= 0 || t.inMatrix(column)
 }
 
 func (t *table) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
-		if slices.Contains(members, column) || len(members) == 0 && columnIndex(t.Columns(), column) < 0 {
+		// A matrix without a list of members absorbs columns, which then no longer appear by themselves.
+		isAbsorbed := len(members) == 0 && columnIndex(t.Columns(), column) < 0
+		if isAbsorbed || slices.Contains(members, column) {
 			return true
 		}
 	}
@@ -85,7 +93,7 @@ func (t *table) fillOf(column string) (fill float64, ok bool) {
 	return fill, ok
 }
 
-// scale returns a column of the table in the unit of the Reader. If that fails, it also returns the row.
+// scale converts a time column to the common unit. On failure, row is the offending row.
 func (t *table) scale(c batch.Column) (_ batch.Column, row int, err error) {
 	factor := t.scales[c.Name]
 	if factor == 0 {

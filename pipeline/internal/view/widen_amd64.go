@@ -6,7 +6,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// widenVectors converts the usual types of tokens to int64, and reports whether it could.
+// widenVectors converts values of a common token type to int64 with AVX2. It returns false, without writing
+// anything, if the CPU or the type is unsupported, or if there are fewer than 8 values.
 func widenVectors(to, values []byte, of batch.Type) bool {
 	switch n := len(to) / 8; {
 	case !cpu.X86.HasAVX2 || n < 8:
