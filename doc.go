@@ -1,12 +1,13 @@
-// Package shardfeed has no code: this page is a map of the module. Start with examples/chain, one
-// program that uses the packages sampler, batch, loader, pinned and trainer.
+// Package shardfeed contains no code; this page is an overview of the module. Start with examples/chain,
+// a program that uses the sampler, batch, loader, pinned and trainer packages together.
 //
-// shardfeed loads training data on many ranks, and has a small data-parallel trainer. Each rank
-// computes its own order of samples, so a killed run resumes exactly, on any number of ranks.
+// shardfeed loads data for distributed training, and includes a small data-parallel trainer. Each rank
+// (training process) computes its own sampling order, so an interrupted run resumes exactly where it
+// stopped, even with a different number of ranks.
 //
-// # The chain
+// # Core packages
 //
-// Data passes through five packages. The last column has their counterparts in PyTorch:
+// Data passes through five packages. The last column shows their PyTorch counterparts:
 //
 //	sampler   Distributed   which samples a rank reads       DistributedSampler, set_epoch
 //	batch     Plan, From    steps of samples, their data     BatchSampler, collate_fn
@@ -14,12 +15,12 @@
 //	pinned    NewFeeder     copies them on a CUDA stream     pin_memory, non_blocking
 //	trainer   New, DDP      averages gradients over ranks    DistributedDataParallel
 //
-// A program may stop after any of them. The first three need only the standard library and
+// A program can use just the first few. The first three depend only on the standard library and
 // golang.org/x/sync.
 //
-// # Around the chain
+// # Supporting packages
 //
-//	pipeline        sampler, batch and loader, assembled for files: local, in object stores or on the Hub
+//	pipeline        combines sampler, batch and loader for files on disk, in object storage or on the Hub
 //	shards          reads Arrow, Parquet, JSON lines, CSV, images and others, and writes shards
 //	shards/images   decodes images; shards/records converts Arrow's records
 //	trainer/loop    epochs, evaluation, checkpoints and resuming
@@ -29,11 +30,13 @@
 //
 // # GPUs and several machines
 //
-// The default build is pure Go. On CPUs, its ranks share one machine, through trainer/ranks/local.
-// With backend.Config.GPU, it uses pinned/cuda, trainer/cuda/gpu and trainer/cuda/nccl, on any number
-// of machines. The build tag cuda binds them through gorgonia.org/cu. The tag mpi adds
-// trainer/ranks/mpi, for the CPUs of several machines. With trainer/backend, one source serves all
-// three builds.
+// The default build is pure Go. For CPU training, all ranks run on one machine and communicate through
+// trainer/ranks/local. With backend.Config.GPU, training uses pinned/cuda, trainer/cuda/gpu and
+// trainer/cuda/nccl, on any number of machines.
+//
+// The cuda build tag makes these packages call CUDA through gorgonia.org/cu. The mpi build tag adds
+// trainer/ranks/mpi, for CPU training on several machines. A program that uses trainer/backend works
+// unchanged in all three builds.
 //
 // The command is cmd/shardfeed, the Python package is in python, and the manual is in docs.
 package shardfeed

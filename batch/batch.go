@@ -14,8 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// Allocator provides the memory of batches, in slabs. pinned.Pool is one. Get
-// never waits for a slab to be returned: it allocates a new one or fails.
+// Allocator provides the memory for batches. Each batch uses one contiguous buffer, called a slab.
+// Get never waits for a slab to be returned: it allocates a new one or fails. [Heap] and pinned.Pool
+// are Allocators.
 type Allocator interface {
 	Get(n int) ([]byte, error) // returns n bytes, aligned to Align and not zeroed
 	Put(slab []byte)           // takes back a slab from Get, with its length unchanged
@@ -36,29 +37,32 @@ type Batch struct {
 	Layout Layout
 	Slab   []byte  // Layout.Size() bytes; nil after the last Release, and if the host can't access the memory
 	Addr   uintptr // address of the slab in device memory, or 0
-	// Sources is set if a pipeline mixes or concatenates data sets. It has the
-	// number of the data set for each sample.
+
+	// Sources holds the index of the dataset that each sample came from. It is set if a pipeline
+	// mixes or concatenates datasets.
 	Sources []int
-	// Origins is set if a pipeline has Config.Origins. For each sample, it lists the origin of each
-	// document, in the row's order. A row that isn't packed has one document. A document that packing has
-	// split is in each row that has a piece of it.
+	// Origins lists, for each sample, where the documents in its row are stored, in order. It is set if
+	// a pipeline has Config.Origins. An unpacked row has one document. If packing splits a document,
+	// every row that contains a piece of it lists it.
 	Origins [][]Origin
-	// Dropped lists the samples of the step that couldn't be read, and why, if a pipeline has Config.DropBad.
-	// They have no row in the batch, and aren't in Samples. Padding is never listed.
+	// Dropped lists the samples of the step that could not be read, with their errors. It is set if a
+	// pipeline has Config.DropBad. Dropped samples have no row in the batch and are not in Samples.
+	// Padding is never listed.
 	Dropped []*SampleError
-	// Nulls has an element for each row of the columns that had nulls in this batch. A table or
-	// pipeline sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].
+	// Nulls maps each column that has nulls in this batch to one Null per row. A table or pipeline
+	// sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].
 	Nulls map[string][]Null
-	// Kinds says what columns hold, as shards.Column.Kind does, since a "string", "json" and a "bool" all have the
-	// type Uint8. Tables, pipelines and [FromStructs] set it. Batches share the map, so the caller must not change it.
+	// Kinds maps columns to their logical types, as in shards.Column.Kind. It distinguishes "string",
+	// "json" and "bool" columns, which are all stored as Uint8. Tables, pipelines and [FromStructs]
+	// set it. Batches share the map, so the caller must not modify it.
 	Kinds map[string]string
-	// Traits is what else [Scan] needs to know, such as the units of times. It is opaque. A program that makes a batch
-	// of another's unchanged columns copies it along with Kinds.
+	// Traits is opaque metadata for [Scan], such as the units of time columns. If you build a batch
+	// from the unmodified columns of another batch, copy Traits along with Kinds.
 	Traits traits.Traits
 
 	alloc Allocator
 	refs  atomic.Int32
-	moved atomic.Bool // whether Move has released it
+	moved atomic.Bool // whether Move has copied and released this batch
 }
 
 // New returns a batch for the step with a slab from alloc, to be filled by the
@@ -83,11 +87,12 @@ func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	return b, nil
 }
 
-// From returns a batch with a copy of the program's own data. [Values] and
-// [Ragged] make the columns, which need one row for each sample of the step.
-// From fails if the Data and Offsets of a column aren't exactly those of its rows.
+// From returns a batch that contains a copy of the given columns. Create the columns with [Values] or
+// [Ragged]; each must have one row per sample of the step. From returns an error if a column's Data
+// or Offsets do not match its rows exactly.
 func From(step Step, columns ...Column) (*Batch, error) {
-	fields, items := make([]Field, len(columns)), []int(nil)
+	fields := make([]Field, len(columns))
+	var items []int // the item count of each ragged column
 	for i, c := range columns {
 		if c.Rows != len(step.Samples) {
 			return nil, fmt.Errorf("batch: column %v has %d rows, but the step has %d samples", c.Field, c.Rows, len(step.Samples))
@@ -116,11 +121,11 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		return nil, err
 	}
 	for i, c := range columns {
-		to := layout.At(b.Slab, i)
-		copy(to.Data, c.Data)
+		dst := layout.At(b.Slab, i)
+		copy(dst.Data, c.Data)
 		if c.Ragged() {
-			to.Offsets[0] = 0 // a column without rows may have no offsets
-			copy(to.Offsets, c.Offsets)
+			dst.Offsets[0] = 0 // a column without rows may have no offsets
+			copy(dst.Offsets, c.Offsets)
 		}
 	}
 	return b, nil
@@ -132,14 +137,18 @@ func (c Column) items() (int, error) {
 		return 0, nil
 	}
 	if len(c.Offsets) != c.Rows+1 {
-		return 0, fmt.Errorf("batch: column %v has %d Offsets for %d rows; Offsets must contain the start of each row, followed by the total number of items", c.Field, len(c.Offsets), c.Rows)
+		return 0, fmt.Errorf("batch: column %v has %d Offsets for %d rows; "+
+			"Offsets must contain the start of each row, followed by the total number of items",
+			c.Field, len(c.Offsets), c.Rows)
 	}
 	if c.Offsets[0] != 0 {
-		return 0, fmt.Errorf("batch: column %v: Offsets must start at 0, but start at %d; trim Data to the column's rows and adjust the offsets", c.Field, c.Offsets[0])
+		return 0, fmt.Errorf("batch: column %v: Offsets must start at 0, but start at %d; "+
+			"trim Data to the column's rows and adjust the offsets", c.Field, c.Offsets[0])
 	}
 	for row := range c.Rows {
 		if c.Offsets[row+1] < c.Offsets[row] {
-			return 0, fmt.Errorf("batch: column %v: Offsets decrease from %d to %d in row %d; each offset must be the start of a row, not its length", c.Field, c.Offsets[row], c.Offsets[row+1], row)
+			return 0, fmt.Errorf("batch: column %v: Offsets decrease from %d to %d in row %d; "+
+				"each offset must be the start of a row, not its length", c.Field, c.Offsets[row], c.Offsets[row+1], row)
 		}
 	}
 	return int(c.Offsets[c.Rows]), nil
@@ -152,9 +161,11 @@ func (c Column) checkData(p columnSpan) error {
 		return nil
 	}
 	if c.Ragged() {
-		return fmt.Errorf("batch: column %v has %d bytes of Data, but %d items require %d bytes; check the column's Type, Shape and Offsets", c.Field, len(c.Data), p.items, size)
+		return fmt.Errorf("batch: column %v has %d bytes of Data, but %d items require %d bytes; "+
+			"check the column's Type, Shape and Offsets", c.Field, len(c.Data), p.items, size)
 	}
-	return fmt.Errorf("batch: column %v has %d bytes of Data, but %d rows require %d bytes; check the column's Type and Shape", c.Field, len(c.Data), c.Rows, size)
+	return fmt.Errorf("batch: column %v has %d bytes of Data, but %d rows require %d bytes; "+
+		"check the column's Type and Shape", c.Field, len(c.Data), c.Rows, size)
 }
 
 // Column returns the named column. It panics if there is none, if the batch was
@@ -166,20 +177,21 @@ func (b *Batch) Column(name string) Column {
 	return b.Layout.Column(b.Slab, name)
 }
 
-// Move returns a batch with the same content, in memory from alloc, that only the caller refers
-// to. If alloc is nil, any memory will do. The result is b if that is such a batch. Otherwise
-// Move copies b and releases it, even if it fails.
+// Move returns a batch with b's content that the caller owns exclusively, in memory from alloc.
+// If alloc is nil, any allocator is acceptable. If b already meets these conditions, Move returns b.
+// Otherwise it copies b and releases it. It releases b even if the copy fails.
 //
-// The prepare function of loader.Map may move its item, although the loops release that too. If the item's source
-// needs it again, call Retain first.
+// A pipeline calls Move on the batches that user code returns.
 //
-// A pipeline calls it for the batches of the program's own code.
+// The prepare function of loader.Map may also call Move on its input: the extra Release from the
+// loader is ignored. If the source of that input will use it again, call Retain first.
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {
 		return nil, errors.New("batch: cannot move a batch that was released or was not created by New or From")
 	}
-	if refs == 1 && (alloc == nil || sameAllocator(alloc, b.alloc)) {
+	inRightMemory := alloc == nil || sameAllocator(alloc, b.alloc)
+	if refs == 1 && inRightMemory {
 		return b, nil
 	}
 	b.moved.Store(true)
@@ -220,15 +232,18 @@ func (b *Batch) Release() {
 		slab := b.Slab
 		b.Slab = nil // a later use panics instead of reading another batch
 		b.alloc.Put(slab)
-	case n == -1 && b.moved.Load(): // by the loop that had lent it
+	case n == -1 && b.moved.Load():
+		// Move took over the reference that the loader is now releasing.
 	case n < 0:
 		panic("batch: Release called on a batch that was already released")
 	}
 }
 
-// Unlimited reports whether the batch is in memory that has no limit but the machine's, so that a
-// loader may keep more such batches. That holds for [Heap], and for an Allocator a whose method
-// Unlimited(Allocator) bool returns true for a. The argument tells a from a type that embeds it.
+// Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
+// loader may prefetch more batches. This is true for [Heap].
+//
+// A custom Allocator can opt in with a method Unlimited(Allocator) bool. The method receives the
+// batch's allocator, so it can return false when it is called through a wrapper that embeds it.
 func (b *Batch) Unlimited() bool {
 	a, ok := b.alloc.(interface{ Unlimited(Allocator) bool })
 	return ok && a.Unlimited(b.alloc)
@@ -248,7 +263,7 @@ func (heap) Get(n int) ([]byte, error) {
 		return (*slab)[:n], nil
 	}
 	b := make([]byte, n+Align)
-	skip := -address(b) & (Align - 1)
+	skip := -address(b) & (Align - 1) // bytes to the next aligned address
 	return b[skip : skip+uintptr(n) : skip+uintptr(n)], nil
 }
 
@@ -273,17 +288,18 @@ func (e *SampleError) Unwrap() error { return e.Err }
 // step.
 //
 // get is called from several goroutines: up to limit samples of a step are read at
-// once, or 64 if limit is 0. The limit holds for each step, so a loader with 4
-// workers makes up to 4 times as many reads.
+// once, or 64 if limit is 0. The limit applies per step, so a loader with 4
+// workers runs up to 4 times as many reads.
 //
 // If get fails or panics, the function waits for the other reads and returns a
-// *[SampleError]. A cancelled read is no bad sample: its error is returned as it is.
+// *[SampleError]. The error of a cancelled read is not a SampleError, because the sample is not at fault.
 func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, error), join func(step Step, samples []S) (T, error), limit int) func(context.Context, Step) (T, error) {
 	if limit <= 0 {
 		limit = 64 // enough for a slow disk
 	}
 	return func(ctx context.Context, step Step) (t T, err error) {
-		samples, read := make([]S, len(step.Samples)), make([]bool, len(step.Samples))
+		samples := make([]S, len(step.Samples))
+		read := make([]bool, len(step.Samples)) // stays false if get calls runtime.Goexit
 		err = parallel.For(ctx, len(samples), limit, func(ctx context.Context, k int) (err error) {
 			sample := step.Samples[k]
 			defer func() {

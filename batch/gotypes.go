@@ -10,7 +10,11 @@ import (
 	"unsafe"
 )
 
-const mostDimensions = 32 // of a shard's column; it also ends a recursive type
+// This file has the reflection helpers that Scan and FromStructs use to classify Go types.
+// A "list" is a slice or an array.
+
+// maxDimensions is the maximum number of dimensions of a column. It also bounds loops over recursive types.
+const maxDimensions = 32
 
 var (
 	stringType   = reflect.TypeFor[string]()
@@ -18,7 +22,7 @@ var (
 	durationType = reflect.TypeFor[time.Duration]()
 )
 
-// indirect returns the type that t points to, or t if it is no pointer.
+// indirect returns the type that t points to, or t if it is not a pointer.
 func indirect(t reflect.Type) reflect.Type {
 	if t.Kind() == reflect.Pointer {
 		return t.Elem()
@@ -35,12 +39,12 @@ type sqlScanner interface{ Scan(any) error }
 // csvUnmarshaler is gocsv.TypeUnmarshaller.
 type csvUnmarshaler interface{ UnmarshalCSV(string) error }
 
-// methods says which ways to read itself a type has.
+// methods records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
 type methods struct{ text, json, csv, sql bool }
 
 func (m methods) unmarshals() bool { return m.text || m.json || m.csv }
 
-// containsUnmarshaler reports whether t, or a type within it, has a method that only some formats call.
+// containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
 func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] || t == timeType {
 		return false
@@ -64,10 +68,10 @@ func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
 	return false
 }
 
-// mayLackFields reports whether Scan can set a struct of the type t that has no exported fields.
-func mayLackFields(t reflect.Type) bool { return methodsOf(t).sql || methodsOf(t).csv }
+// scansWithoutFields reports whether Scan can set struct type t through a method, without exported fields.
+func scansWithoutFields(t reflect.Type) bool { return methodsOf(t).sql || methodsOf(t).csv }
 
-// knownMethods has the methods for each reflect.Type, since Implements is slow.
+// knownMethods caches the results of methodsOf by reflect.Type, because interface checks are slow.
 var knownMethods sync.Map
 
 func methodsOf(t reflect.Type) methods {
@@ -98,13 +102,17 @@ func hasEncoding(t reflect.Type) bool {
 }
 
 func canBeNil(t reflect.Type) bool {
-	kind := t.Kind()
-	return kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Map || kind == reflect.Interface
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
+		return true
+	}
+	return false
 }
 
-// itemOf returns the type within all pointers and lists of t, and the number of those lists.
+// itemOf strips all pointers and lists from t. It returns the remaining type and the number of lists:
+// for [][]*int, int and 2. A list type with its own encoding is not stripped.
 func itemOf(t reflect.Type) (item reflect.Type, depth int) {
-	for range 2 * mostDimensions {
+	for range 2 * maxDimensions {
 		if isListType(t) && !hasEncoding(t) {
 			depth++
 		} else if t.Kind() != reflect.Pointer {
@@ -115,21 +123,24 @@ func itemOf(t reflect.Type) (item reflect.Type, depth int) {
 	return t, depth
 }
 
-// numberTypes has the Type that stores a kind of Go values, or 0.
+// numberTypes maps the reflect.Kind of a number or bool to the column Type that stores it. Other kinds map to 0.
 var numberTypes = [reflect.UnsafePointer + 1]Type{
 	reflect.Int8: Int8, reflect.Int16: Int16, reflect.Int32: Int32, reflect.Int64: Int64, reflect.Int: Int64,
 	reflect.Uint8: Uint8, reflect.Uint16: Uint16, reflect.Uint32: Uint32, reflect.Uint64: Uint64, reflect.Uint: Uint64,
 	reflect.Float32: Float32, reflect.Float64: Float64, reflect.Bool: Uint8,
 }
 
-// tensorOf returns the kind of numbers or booleans in t, and the lengths of the arrays around them, with -1 for
-// a slice. For any other type, the kind is reflect.Invalid.
+// tensorOf returns the element kind and shape of t, if t is a number, a bool or nested lists of them.
+// A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid.
+// The caller has already removed the pointer that makes a field nullable.
 func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
-	for ; !hasEncoding(indirect(t)) && len(shape) <= mostDimensions; t = t.Elem() {
+	for ; !hasEncoding(indirect(t)) && len(shape) <= maxDimensions; t = t.Elem() {
+		isPointer := t.Kind() == reflect.Pointer
+		isBytePointer := isPointer && t.Elem().Kind() == reflect.Uint8
 		switch {
-		case t.Kind() == reflect.Pointer && shape == nil: // a column has no place for a second null
+		case isPointer && shape == nil: // **T: a column has only one level of nulls
 			return reflect.Invalid, nil
-		case t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Uint8 && slices.Equal(shape, []int{-1}): // nor have bytes for any
+		case isBytePointer && slices.Equal(shape, []int{-1}): // []*byte: a byte string cannot contain nulls
 			return reflect.Invalid, nil
 		case numberTypes[indirect(t).Kind()] != 0:
 			return indirect(t).Kind(), shape
@@ -144,8 +155,8 @@ func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
 	return reflect.Invalid, nil
 }
 
-// memoryOf returns the bytes of an addressable number, or of a slice or array of numbers, if they are
-// laid out as in a column of the type t. Otherwise it returns nil.
+// memoryOf returns the memory of v, an addressable number or list of numbers, so that it can be copied
+// directly to or from a column of type t. It returns nil if the two representations differ.
 func memoryOf(v reflect.Value, t Type) []byte {
 	n := 1
 	if isList(v) && v.Len() > 0 {

@@ -29,8 +29,8 @@ const (
 	Float64
 )
 
-// BFloat16 is the upper half of a float32. Decoded images can have this type. It stands apart
-// from the others, because shards can't store it.
+// BFloat16 is the upper half of a float32. Decoded images can have this type, but
+// shards cannot store it.
 const BFloat16 Type = 16
 
 var types = [...]struct {
@@ -143,7 +143,8 @@ func (f Field) validate() error {
 		shape = shape[1:]
 	}
 	for _, d := range shape {
-		if d < 0 || d > 0 && size > math.MaxInt/d {
+		overflows := d > 0 && size > math.MaxInt/d
+		if d < 0 || overflows {
 			return fmt.Errorf("batch: column %s: invalid shape %v: a dimension is negative or too large", f.Name, f.Shape)
 		}
 		size *= d
@@ -151,15 +152,14 @@ func (f Field) validate() error {
 	return nil
 }
 
-// Layout is the position of each column of a batch in its slab. A copy of the
-// slab in device memory has the same layout. The zero Layout has no columns.
+// Layout describes where each column lies in a batch's slab, the single buffer that holds all its data.
+// A copy of the slab in device memory has the same layout. The zero Layout has no columns.
 //
-// A ragged column consists of offsets and items. The items of all rows follow
-// each other. Before them come the offsets, as int32: the index of the first
-// item of each row, then the number of items.
+// A ragged column is stored as int32 offsets followed by the concatenated items of all rows.
+// The offsets are the index of each row's first item, followed by the total number of items.
 type Layout struct {
 	fields []Field
-	names  map[string]int // the index of each column, if there are many; few are compared faster
+	names  map[string]int // column indices by name; nil if there are so few columns that a linear search is faster
 	spans  []columnSpan
 	rows   int
 	size   int
@@ -167,14 +167,14 @@ type Layout struct {
 
 // columnSpan is the position of a column in a slab, in bytes.
 type columnSpan struct {
-	offsets, begin, end int
-	items               int  // number of items, if ragged
-	bools               bool // Column.Bool
+	offsets    int  // start of the offsets, if ragged
+	begin, end int  // byte range of the values
+	items      int  // number of items, if ragged
+	bools      bool // Column.Bool
 }
 
-// NewLayout returns a layout with the given columns and number of rows. For
-// each ragged column, in order, items holds the number of items in all rows
-// together. Missing numbers are 0.
+// NewLayout returns a layout with the given columns and number of rows. items holds the total
+// item count of each ragged column, in order. Omitted counts are 0.
 //
 // It fails if a field is invalid, two fields have the same name, or a size is
 // too large.
@@ -190,21 +190,29 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 		if err := f.validate(); err != nil {
 			return Layout{}, err
 		}
-		if _, twice := l.names[f.Name]; twice || l.names == nil && slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name }) {
+		_, duplicate := l.names[f.Name]
+		if l.names == nil {
+			duplicate = slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name })
+		}
+		if duplicate {
 			return Layout{}, fmt.Errorf("batch: duplicate column name %s", f.Name)
 		}
 		if l.names != nil {
 			l.names[f.Name] = i
 		}
-		n, what, fits := rows, "rows", true
+		// Reserve space for n rows or, in a ragged column, for the offsets and n items.
+		n, what := rows, "rows"
+		fits := true
 		l.spans[i].offsets = l.size
 		if f.Ragged() {
-			n, what, f = 0, "items", f.Item()
+			n, what = 0, "items"
+			f = f.Item()
 			if len(items) > 0 {
 				n, items = items[0], items[1:]
 			}
 			if n < 0 || n > math.MaxInt32 {
-				return Layout{}, fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; use a smaller batch size", f.Name, n)
+				return Layout{}, fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
+					"use a smaller batch size", f.Name, n)
 			}
 			l.spans[i].items = n
 			fits = l.add(uint(rows)+1, 4)
@@ -216,13 +224,14 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 		l.spans[i].end = l.spans[i].begin + n*f.RowBytes()
 	}
 	if len(items) > 0 {
-		return Layout{}, fmt.Errorf("batch: too many item counts passed to NewLayout (%d extra); pass one count per ragged column", len(items))
+		return Layout{}, fmt.Errorf("batch: too many item counts passed to NewLayout (%d extra); "+
+			"pass one count per ragged column", len(items))
 	}
 	return l, nil
 }
 
-// add reserves space for n pieces of a size. It returns false if the slab gets
-// too large.
+// add reserves space for n elements of size bytes each, rounded up to Align. It returns false if
+// the slab's size would overflow.
 func (l *Layout) add(n uint, size int) bool {
 	if size > 0 && n > uint(max(math.MaxInt-l.size-Align, 0))/uint(size) {
 		return false
@@ -244,7 +253,8 @@ func (l Layout) Size() int { return l.size }
 func (l Layout) At(slab []byte, i int) Column {
 	p := l.spans[i]
 	if slab == nil && l.Size() > 0 {
-		panic(fmt.Sprintf("batch: cannot access column %q: the batch was released or is in device memory; to use a batch after the loop body returns, copy it or call Retain", l.fields[i].Name))
+		panic(fmt.Sprintf("batch: cannot access column %q: the batch was released or is in device memory; "+
+			"to use a batch after the loop body returns, copy it or call Retain", l.fields[i].Name))
 	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end], Bool: p.bools}
 	if c.Ragged() {
@@ -297,8 +307,8 @@ type Column struct {
 	// Offsets holds the index of the first item of each row, then the number of
 	// items. It is nil unless the column is ragged.
 	Offsets []int32
-	// Bool marks the Uint8 values of a program's own data as booleans, so that pipeline.Own doesn't take
-	// them for bytes. [Values] and [Ragged] set it, and [From] keeps it. Batches of files don't have it.
+	// Bool marks a custom Uint8 column as booleans, so that pipeline.Own does not treat it as bytes.
+	// [Values] and [Ragged] set it, and [From] preserves it. It is not set in batches read from files.
 	Bool bool
 }
 
@@ -318,18 +328,18 @@ func (c Column) Row(i int) Column {
 	return row
 }
 
-// Element is a Go type of values. Go has no float16 or bfloat16: view such columns as
+// Element is the set of Go types that a column can store. Go has no float16 or bfloat16: view such columns as
 // uint16.
 type Element interface {
 	int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint64 | float32 | float64
 }
 
-// Values returns a column with the program's own values, to be passed to
+// Values returns a fixed-shape column with the given values, to be passed to
 // [From]. shape is the shape of a row. The column refers to values, without a
 // copy. Values panics if the last row is incomplete.
 //
-// Ints and booleans have the types that they have in files: Int64, and Uint8 with 0 and 1.
-// They are copied. For text, see [Strings].
+// Values of type int and bool are copied, and stored as they are in files: int as Int64, and bool as
+// Uint8 with 0 or 1. For text, see [Strings].
 func Values[T Element | int | bool](name string, values []T, shape ...int) Column {
 	c := Column{Field: Field{Name: name, Shape: shape}}
 	c.Type, c.Data = encode(values)
@@ -343,7 +353,7 @@ func Values[T Element | int | bool](name string, values []T, shape ...int) Colum
 	return c
 }
 
-// Ragged returns a column with a copy of the program's own rows, which may
+// Ragged returns a column with a copy of the given rows, which may
 // differ in length, to be passed to [From].
 func Ragged[T Element | int | bool](name string, rows [][]T) Column {
 	c := Column{Field: Field{Name: name, Shape: []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
@@ -417,7 +427,7 @@ func Append[T Element | int](dst []T, c Column) []T {
 }
 
 func convert[F Element, T Element | int](dst []T, c Column) []T {
-	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 { // as in a page of a Parquet file
+	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 { // data from a Parquet page may be unaligned
 		aligned := bytesOf(make([]F, len(c.Data)/size))
 		c.Data = aligned[:copy(aligned, c.Data)]
 	}
@@ -433,7 +443,11 @@ func convert[F Element, T Element | int](dst []T, c Column) []T {
 func View[T Element](c Column) []T {
 	var zero T
 	want := TypeOf[T]()
-	if c.Type != want && !((c.Type == Float16 || c.Type == BFloat16) && want == Uint16) {
+	stored := c.Type
+	if stored == Float16 || stored == BFloat16 {
+		stored = Uint16
+	}
+	if stored != want {
 		panic(fmt.Sprintf("batch: cannot view column %v as type %v", c.Field, want))
 	}
 	if len(c.Data) == 0 {

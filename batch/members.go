@@ -8,39 +8,39 @@ import (
 	"sync"
 )
 
-// member is a struct of the program, or one of its fields. Scan and FromStructs walk the same tree of
-// members, so they agree on the names of columns.
+// A member is a node in the tree that describes a user's struct type: either the struct itself or a
+// possibly nested field. Scan and FromStructs walk the same tree, so they agree on column names.
 type member struct {
 	typ     reflect.Type
-	index   int      // in the struct that has it
-	path    string   // in Go, as in Review.Author.Name
-	column  string   // as in author.name; "" for the row itself and for an embedded struct
-	members []member // the fields of a struct, also behind a pointer or in a slice
+	index   int      // field index in the parent struct
+	path    string   // Go path for error messages, such as Review.Author.Name
+	column  string   // column name, such as author.name; "" for the root and for embedded structs
+	members []member // child fields, if typ is a struct, a pointer to one or a slice of them
 
-	name            string // of the field
+	name            string // Go field name
 	tag             reflect.StructTag
-	omitsEmpty      bool // whether its writer makes a null of the zero value
-	isQuoted        bool // whether it has the option string of encoding/json
-	isJSONInParquet bool // whether it has the option json of parquet-go
-	scale           int  // how many digits of the integer follow the point, if its tag says decimal
-	inJSON          bool // whether the tree is for JSON objects, where only the tag json leaves a field out
+	omitsEmpty      bool // the zero value is written as null, as with omitempty
+	isQuoted        bool // the json tag has the "string" option
+	isJSONInParquet bool // the parquet tag has the "json" option
+	scale           int  // number of decimal places, if the field is tagged decimal
+	inJSON          bool // the member is decoded from a JSON object instead of from columns
 }
 
-// tree is the member for a whole row, or for a whole JSON object.
+// A tree is the root member of a struct type, with information that is computed once per type.
 type tree struct {
 	member
-	columns map[string]bool
-	keys    []keyField
-	finders sync.Pool // that earlier batches have used
+	columns map[string]bool // the column names of all members
+	keys    []keyField      // the fields, flattened for decoding JSON objects
+	finders sync.Pool       // *finder values from earlier batches, for reuse
 
-	hasUnmarshaler bool  // whether the format may change what Scan does
-	fieldsErr      error // why only the row's own UnmarshalJSON can read it, or nil
+	hasUnmarshaler bool  // some type in the tree has an Unmarshal method, so the file format matters
+	fieldsErr      error // why the struct cannot be read field by field; if set, only its UnmarshalJSON can read it
 }
 
-// These have the *tree for each reflect.Type.
+// rowTrees and objectTrees cache a *tree per reflect.Type, for batch rows and JSON objects respectively.
 var rowTrees, objectTrees sync.Map
 
-// treeOf returns the tree for structs of the type t.
+// treeOf returns the tree for struct type t. inJSON selects the tree for decoding JSON objects.
 func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
 	trees := &rowTrees
 	if inJSON {
@@ -63,7 +63,7 @@ func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
 	return root, nil
 }
 
-// scanTreeOf returns the tree for the rows of Scan. A type with UnmarshalJSON needs no fields.
+// scanTreeOf is like treeOf, but also accepts a row type without usable fields if it has UnmarshalJSON.
 func scanTreeOf(t reflect.Type) (*tree, error) {
 	root, err := treeOf(t, false)
 	if err != nil && methodsOf(t).json {
@@ -72,8 +72,10 @@ func scanTreeOf(t reflect.Type) (*tree, error) {
 	return root, err
 }
 
-// addFields adds the fields of the struct t, whose columns begin with prefix. hidden has the columns that
-// belong to the structs that embed it. enclosing has t and the structs around it, which ends a recursive type.
+// addFields recursively adds the fields of struct type t to m. Their column names start with prefix.
+//
+// If t is embedded, hidden lists the column names that the outer structs already use; they shadow
+// t's fields. enclosing lists t and the structs that contain it, to stop at recursive types.
 func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) error {
 	taken := slices.Clone(hidden)
 	for f := range t.Fields() {
@@ -81,15 +83,19 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 		if m.inJSON {
 			tag = f.Tag.Get("json")
 		}
-		embedded := f.Anonymous && hasFields(indirect(f.Type)) && !slices.Contains(enclosing, indirect(f.Type))
-		if tag == "-" || !f.IsExported() && !embedded {
+		isRecursive := slices.Contains(enclosing, indirect(f.Type))
+		embedded := f.Anonymous && hasFields(indirect(f.Type)) && !isRecursive
+		visible := f.IsExported() || embedded
+		if tag == "-" || !visible {
 			continue
 		}
 		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: m.inJSON}
 		field.readOptions()
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
-			return fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; export the struct type or embed it by value", field.path)
+			return fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; "+
+				"export the struct type or embed it by value", field.path)
 		}
+		// An embedded struct has no column name of its own, unless its json tag sets one.
 		if name := nameIn(f.Tag, "json"); name != "" || !embedded {
 			field.column = prefix + cmp.Or(name, nameIn(f.Tag, "parquet"), nameIn(f.Tag, "csv"), f.Name)
 			taken = append(taken, field.column)
@@ -98,16 +104,23 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 			m.members = append(m.members, field)
 		}
 	}
-	if len(m.members) == 0 && (m.column != "" && !mayLackFields(t) || len(enclosing) == 1) {
+	isRoot := len(enclosing) == 1
+	requiresFields := isRoot || (m.column != "" && !scansWithoutFields(t))
+	if len(m.members) == 0 && requiresFields {
 		return fmt.Errorf("batch: %s has no exported fields", m.path)
 	}
+
+	// Descend into the fields that are structs themselves.
 	for i := range m.members {
 		field := &m.members[i]
 		inner := indirect(field.typ)
 		if inner.Kind() == reflect.Slice && !hasEncoding(inner) {
 			inner = inner.Elem()
 		}
-		if !hasFields(inner) || slices.Contains(enclosing, inner) || m.inJSON && field.column != "" {
+		if m.inJSON && field.column != "" {
+			continue // a nested JSON object gets its own tree when it is parsed
+		}
+		if !hasFields(inner) || slices.Contains(enclosing, inner) {
 			continue
 		}
 		var err error
@@ -120,20 +133,20 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 			return err
 		}
 	}
-	// An embedded struct may have no columns, as a sync.Mutex has none.
+	// Drop embedded structs that contribute no columns, such as sync.Mutex.
 	m.members = slices.DeleteFunc(m.members, func(f member) bool { return f.column == "" && len(f.members) == 0 })
 	return nil
 }
 
 // addColumns adds the columns of the member, and of those within it, to a set.
-func (m *member) addColumns(to map[string]bool) {
-	to[m.column] = true
+func (m *member) addColumns(dst map[string]bool) {
+	dst[m.column] = true
 	for _, field := range m.members {
-		field.addColumns(to)
+		field.addColumns(dst)
 	}
 }
 
-// fail returns the error for a value of the member in one sample.
+// fail wraps err with the sample index and the member's path.
 func (m *member) fail(sample int, err error) error {
 	return &SampleError{sample, fmt.Errorf("batch: field %s: %w", m.path, err)}
 }

@@ -9,10 +9,13 @@ import (
 	"strings"
 )
 
-// tags are the struct tags that name columns, in the order in which they count.
+// This file interprets struct tags: it decides which column name or JSON key belongs to a member,
+// that is, to a field of the user's struct (see members.go).
+
+// tags lists the struct tags that can name a column, in order of precedence.
 var tags = []string{"json", "parquet", "csv"}
 
-// nameIn returns the name that one tag gives a field, or "".
+// nameIn returns the name part of the given tag, or "".
 func nameIn(all reflect.StructTag, tag string) string {
 	name, _, _ := strings.Cut(all.Get(tag), ",")
 	return name
@@ -22,7 +25,7 @@ func hasOption(all reflect.StructTag, tag, option string) bool {
 	return strings.Contains(all.Get(tag)+",", ","+option+",")
 }
 
-// readOptions sets what the member's tags say beside its names.
+// readOptions sets the member's options from its struct tags.
 func (m *member) readOptions() {
 	for _, tag := range tags {
 		m.omitsEmpty = m.omitsEmpty || hasOption(m.tag, tag, "omitempty") || hasOption(m.tag, tag, "omitzero")
@@ -30,17 +33,20 @@ func (m *member) readOptions() {
 	kind := indirect(m.typ).Kind()
 	m.isQuoted = hasOption(m.tag, "json", "string") && (numberTypes[kind] != 0 || kind == reflect.String)
 	m.isJSONInParquet = hasOption(m.tag, "parquet", "json")
-	_, rest, _ := strings.Cut(m.tag.Get("parquet")+m.tag.Get("parquet-element")+m.tag.Get("parquet-value"), ",decimal(")
+
+	// parquet-go writes decimals as "name,decimal(scale:precision)", in any one of these tags.
+	parquetTags := m.tag.Get("parquet") + m.tag.Get("parquet-element") + m.tag.Get("parquet-value")
+	_, rest, _ := strings.Cut(parquetTags, ",decimal(")
 	scale, _, _ := strings.Cut(rest, ":")
 	m.scale, _ = strconv.Atoi(scale)
 }
 
-// names yields the names that the member's column may have in files with a tag, and whether each must match
-// exactly. A writer that finds no tag of its own takes the field's name.
-func (m *member) names(first string) iter.Seq2[string, bool] {
+// names yields the candidate names for the member's column, best first, and whether each is
+// case-sensitive. formatTag is the struct tag of the file's format, whose name takes precedence.
+func (m *member) names(formatTag string) iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
 		isTagged := false
-		for _, tag := range [...]string{first, tags[0], tags[1], tags[2]} {
+		for _, tag := range [...]string{formatTag, tags[0], tags[1], tags[2]} {
 			if name := nameIn(m.tag, tag); name != "" {
 				isTagged = true
 				if !yield(name, false) {
@@ -48,7 +54,9 @@ func (m *member) names(first string) iter.Seq2[string, bool] {
 				}
 			}
 		}
-		if nameIn(m.tag, first) == "" {
+		// Without its own tag, the library that wrote the file uses the Go field name. If another tag
+		// names the field, accept only that exact spelling.
+		if nameIn(m.tag, formatTag) == "" {
 			yield(m.name, isTagged)
 		}
 	}
@@ -57,46 +65,54 @@ func (m *member) names(first string) iter.Seq2[string, bool] {
 // jsonKey returns the name that encoding/json gives the field.
 func (m *member) jsonKey() string { return cmp.Or(nameIn(m.tag, "json"), m.name) }
 
-// takesNull reports whether the member stays zero if all its columns are null.
-func (m *member) takesNull() bool {
-	needsValue := func(field member) bool { return !field.takesNull() }
-	isScanned := m.typ.Kind() == reflect.Struct && isSQLScanner(m.typ)
-	return m.omitsEmpty || canBeNil(m.typ) || isScanned || len(m.members) > 0 && !slices.ContainsFunc(m.members, needsValue)
+// acceptsNull reports whether the member can be left at its zero value when all its columns are null.
+func (m *member) acceptsNull() bool {
+	if m.omitsEmpty || canBeNil(m.typ) {
+		return true
+	}
+	if m.typ.Kind() == reflect.Struct && isSQLScanner(m.typ) {
+		return true
+	}
+	requiresValue := func(field member) bool { return !field.acceptsNull() }
+	return len(m.members) > 0 && !slices.ContainsFunc(m.members, requiresValue)
 }
 
-// keyField is a field of a struct within JSON, or of a struct that it embeds.
+// A keyField is a struct field that is decoded from one key of a JSON object.
 type keyField struct {
 	member
-	key      string // as encoding/json names it
-	indices  []int  // as for reflect.Value.FieldByIndex
-	optional bool   // whether an object may lack the key
+	key      string // the key that encoding/json uses for the field
+	indices  []int  // index path from the outermost struct, as for reflect.Value.FieldByIndex
+	optional bool   // whether the key may be missing
 }
 
-// keyFields returns the fields of a struct, which is at some indices in the outermost one.
+// keyFields returns the fields of struct m, with embedded structs flattened. indices is m's own
+// index path. If optional is true, all the fields are optional.
 func (m *member) keyFields(indices []int, optional bool) (fields []keyField) {
 	for _, f := range m.members {
 		at := append(slices.Clip(indices), f.index)
-		mayLack := optional || f.omitsEmpty || canBeNil(f.typ) || f.tag.Get("parquet") == "-" || f.tag.Get("csv") == "-"
+		skippedByWriter := f.tag.Get("parquet") == "-" || f.tag.Get("csv") == "-"
+		nullable := f.omitsEmpty || canBeNil(f.typ)
+		isOptional := optional || nullable || skippedByWriter
 		if f.column == "" {
-			fields = append(fields, f.keyFields(at, mayLack)...)
+			fields = append(fields, f.keyFields(at, isOptional)...)
 		} else {
-			fields = append(fields, keyField{f, f.jsonKey(), at, mayLack})
+			fields = append(fields, keyField{f, f.jsonKey(), at, isOptional})
 		}
 	}
 	return fields
 }
 
-// keyMatch says how well a key of a JSON object suits a field.
+// keyMatch ranks how well a JSON key matches a field. Higher is better.
 type keyMatch byte
 
 const (
 	noMatch     keyMatch = iota
 	parquetName          // the name that parquet-go gives the field
-	otherCase
-	sameKey
+	otherCase            // the field's JSON key, ignoring case
+	sameKey              // exactly the field's JSON key
 )
 
-// fieldFor returns the index in m.keys of the field that suits a key best.
+// fieldFor returns the index in m.keys of the field that best matches key.
 func (m *tree) fieldFor(key string) (index int, best keyMatch) {
 	for i := range m.keys {
 		if m.keys[i].key == key {

@@ -2,22 +2,22 @@ package batch
 
 import "slices"
 
-// Null says what was null in one row of a column. The batch has a fill value or zero there.
+// Null describes the nulls in one row of a column. The column's data has a fill value or zero in their place.
 type Null struct {
 	// Row is set if the row as a whole was null.
 	Row bool
 	// Values is set if only some values were null: items of a list, or columns of a matrix. It
-	// has an element for each value of the row as it is stored, before cutting or padding.
+	// has one element per value of the stored row, before truncation or padding.
 	Values []bool
 }
 
 // Any reports whether the row or one of its values was null.
 func (n Null) Any() bool { return n.Row || slices.Contains(n.Values, true) }
 
-// Null returns what was null in a row of a column, as far as [Batch.Nulls] tells. It panics if
+// Null returns the nulls in one row of a column, as recorded in [Batch.Nulls]. It panics if
 // there is no such column.
 func (b *Batch) Null(column string, row int) Null {
-	b.Layout.index(column)
+	b.Layout.index(column) // panics if the column does not exist
 	rows := b.Nulls[column]
 	if rows == nil {
 		return Null{}

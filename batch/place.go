@@ -6,24 +6,29 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/match"
 )
 
-// Place gives the batch the position of the step that it was read for. If it has samples of the step,
-// it also gets their padding. They may be left out, repeated or reordered.
+// Place copies the epoch, index and padding count from step to b, which was read for that step.
+// Pipelines and trainer/loop call it on the batches that user code returns.
 //
-// Padding must be last. If it is among the other rows, all rows count, and Place returns false.
+// User code may have dropped, repeated or reordered the step's samples, so Place works out which of
+// b's rows are padding (see Step.Padded). It returns false if it cannot mark the padding, which then
+// counts as real data. This happens in two cases:
 //
-// If [FromStructs] has made up the samples, the rows count as those of the step, in their order. If their number
-// differs, the padding is lost, and Place returns false too.
-//
-// Pipelines and trainer/loop call it for the batches of the program's own code.
+//   - The padding rows are no longer at the end of the batch.
+//   - [FromStructs] created b without sample indices, and b has a different number of rows than the
+//     step. With the same number, the rows are assumed to be the step's samples, in order.
 func (b *Batch) Place(step Step) (ok bool) {
 	b.Epoch = step.Epoch
 	b.Index = step.Index
-	for row, sample := range b.Samples { // the program may have set them since
+
+	// Unnumbered means that Samples holds the placeholders 0, 1, 2, ... from FromStructs.
+	// Clear the flag if user code has replaced them since.
+	for row, sample := range b.Samples {
 		b.Traits.Unnumbered = b.Traits.Unnumbered && sample == row
 	}
 	if b.Traits.Unnumbered {
 		if len(b.Samples) != len(step.Samples) {
-			return step.Padded == 0 || b.Padded != 0
+			paddingLost := step.Padded != 0 && b.Padded == 0
+			return !paddingLost
 		}
 		b.Samples = step.Samples
 		b.Traits.Unnumbered = false
@@ -35,22 +40,24 @@ func (b *Batch) Place(step Step) (ok bool) {
 		}
 		return true
 	}
-	counted := b.Padded != 0 && b.Padded != step.Padded // by the program
-	if step.Padded == 0 || counted {
+	setByUser := b.Padded != 0 && b.Padded != step.Padded
+	if step.Padded == 0 || setByUser {
 		return true
 	}
+
+	// Find each of b's rows in the step. Indices from step.Rows() on are padding.
 	rows := match.Rows(b.Samples, step.Samples)
 	if slices.Contains(rows, -1) {
-		return true
+		return true // b has samples from elsewhere, so the step's padding does not apply
 	}
 	b.Padded = 0
-	first := slices.IndexFunc(rows, func(row int) bool { return row >= step.Rows() })
-	if first < 0 {
+	firstPadding := slices.IndexFunc(rows, func(row int) bool { return row >= step.Rows() })
+	if firstPadding < 0 {
 		return true
 	}
-	if slices.Min(rows[first:]) < step.Rows() {
-		return false
+	if slices.Min(rows[firstPadding:]) < step.Rows() {
+		return false // a real row follows the padding
 	}
-	b.Padded = len(rows) - first
+	b.Padded = len(rows) - firstPadding
 	return true
 }

@@ -13,33 +13,33 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// ReplaceBad is [ReplaceBadFrom] for an order that may read all samples from 0 to n-1. In place of
-// a bad sample comes the next good one of these.
+// ReplaceBad wraps read so that each bad (unreadable) sample is replaced by the next readable one
+// among the samples 0 to n-1. See [ReplaceBadFrom] for details.
 //
-// It doesn't know the order. If that holds out samples, as sampler.Subset, sampler.Exclude and a
-// weight of 0 do, it brings them in: use ReplaceBadFrom then.
+// ReplaceBad may pick any of these samples. If the sampling order holds some out, as sampler.Subset,
+// sampler.Exclude and a weight of 0 do, use ReplaceBadFrom instead.
 func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	others := func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) }
 	return replaceBad(read, n, others, report)
 }
 
-// ReplaceBadFrom returns a function that reads steps with read, and replaces samples that
-// can't be read, such as damaged images. In place of a bad sample comes the first good one that
-// others yields, so steps and epochs keep their length, and a resumed run reads the same. For the
-// steps of a sampler.Distributed d, others is d.Allowed().After.
+// ReplaceBadFrom wraps read so that bad samples, such as corrupt images, are replaced instead of
+// causing an error. The replacement is the first readable sample that others yields, so steps and epochs
+// keep their length, and a resumed run reads the same data. For a sampler.Distributed d, pass
+// d.Allowed().After as others.
 //
-// read must return a *[SampleError] that names the sample. report is called once for each
-// bad one, by one goroutine at a time. If it returns an error, so does the function: use it
-// to limit how many are replaced.
+// read must identify a bad sample by returning a *[SampleError]. report is called once for each
+// bad sample, never concurrently. If report returns an error, the read fails with that error; use this
+// to limit the number of replacements.
 //
-// A cancellation, a timeout, and a failure of the machine or the network, such as too many open
-// files, say nothing about a sample, so their errors are returned. So is an error that names a
-// sample outside the step.
+// Cancellations, timeouts, and machine or network failures such as too many open files do not mean that
+// a sample is bad, so these errors are returned. So is a SampleError for a sample outside the step.
 //
-// It doesn't know the lengths of samples, so for sampler.Bucketed and sampler.Packed, let others yield none
-// that is longer than the bad one. A pipeline with Options.SkipBad keeps such limits by itself.
+// ReplaceBadFrom does not know sample lengths. With sampler.Bucketed and sampler.Packed, others should
+// only yield samples that are no longer than the bad one. A pipeline with Options.SkipBad respects the
+// length limit automatically.
 //
-// When trainer/loop evaluates a model, bad samples are left out, so that no other counts twice.
+// When trainer/loop evaluates a model, bad samples are dropped instead, so that no sample counts twice.
 func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	return replaceBad(read, skipping.None, others, report)
 }
@@ -48,18 +48,24 @@ func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others f
 func replaceBad[T any](read func(context.Context, Step) (T, error), n int, others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	r := &replacer{others: others, report: report}
 	return func(ctx context.Context, asked Step) (t T, err error) {
+		// Each failed attempt identifies one more bad sample. Retry until the step has none.
 		for {
-			step, err := r.good(ctx, asked)
+			step, err := r.resolve(ctx, asked)
 			if err != nil {
 				return t, err
 			}
 			t, err := read(ctx, step)
 			e, ok := errors.AsType[*SampleError](err)
-			if !ok || e.Sample < 0 || e.Sample >= n || cancelled(ctx, err) || fault.IsPassing(err) {
+			namesSample := ok && e.Sample >= 0 && e.Sample < n
+			if !namesSample {
+				return t, err // success, or an unrelated error
+			}
+			if cancelled(ctx, err) || fault.IsPassing(err) { // transient: the sample is not at fault
 				return t, err
 			}
 			if !slices.Contains(step.Samples, e.Sample) {
-				return t, fmt.Errorf("batch: SampleError.Sample must be one of Step.Samples, not a row index within the batch: %w", err)
+				return t, fmt.Errorf("batch: SampleError.Sample must be one of Step.Samples, "+
+					"not a row index within the batch: %w", err)
 			}
 			if err := r.add(e, step.Epoch); err != nil {
 				return t, err
@@ -77,7 +83,7 @@ type replacer struct {
 	bad map[int]*SampleError
 }
 
-// add notes a bad sample.
+// add records and reports a bad sample. It fails if the sample has no replacement.
 func (r *replacer) add(e *SampleError, epoch int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,9 +122,8 @@ func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
 	return 0, fmt.Errorf("cannot replace a bad sample because no readable samples remain: %w", e)
 }
 
-// good returns the step without the samples that are known to be bad. Others replace them, except
-// in an evaluation.
-func (r *replacer) good(ctx context.Context, step Step) (_ Step, err error) {
+// resolve returns the step with its known bad samples replaced or, during evaluation, dropped.
+func (r *replacer) resolve(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.bad == nil || !slices.ContainsFunc(step.Samples, r.isBad) {
@@ -141,8 +146,8 @@ func (r *replacer) good(ctx context.Context, step Step) (_ Step, err error) {
 	return step, nil
 }
 
-// withinLimit replaces the bad samples of each group by others that fit into it, in place. It leaves out
-// a bad sample if no replacement fits.
+// withinLimit replaces bad samples in place, keeping each group (a packed row or a bucketed batch)
+// within its length limit. It drops a bad sample if every replacement is too long.
 func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
@@ -150,7 +155,8 @@ func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error)
 		group := step.Samples[step.Groups[g]:end]
 		limit.Replace(group, r.isBad, candidates)
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
-			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is within the batch's length limit: %w", r.bad[group[0]])
+			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is within the batch's "+
+				"length limit: %w", r.bad[group[0]])
 		}
 	}
 	return r.withoutBad(step)
@@ -159,10 +165,10 @@ func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error)
 func (r *replacer) isBad(sample int) bool { return r.bad[sample] != nil }
 
 // withoutBad removes the bad samples from a step. If none is left, the step gets one sample of
-// padding, since the ranks may communicate at each step.
+// padding, because every rank must take part in each step's communication.
 func (r *replacer) withoutBad(step Step) (Step, error) {
 	kept := Step{Epoch: step.Epoch, Index: step.Index}
-	before := make([]int, len(step.Samples)+1) // how many samples are kept before each
+	before := make([]int, len(step.Samples)+1) // before[i] is the number of samples kept from step.Samples[:i]
 	for i, sample := range step.Samples {
 		if !r.isBad(sample) {
 			kept.Samples = append(kept.Samples, sample)

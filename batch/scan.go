@@ -10,31 +10,34 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// Scan returns the rows of a batch as structs. They are copies, so they stay valid after the loop's
-// body. There is one for each of b.Samples, and rows[:b.Rows()] leaves out the padding. The struct with which
-// encoding/json, parquet-go or gocsv wrote a file also reads it. T may also be a pointer to a struct.
+// Scan decodes the rows of a batch into structs. T is a struct or a pointer to one. A struct type that was
+// used to write a file with encoding/json, parquet-go or gocsv can also be used to read it.
 //
-// A field finds its column by the name in one of the tags json, parquet and csv, or else by its own name. The tag
-// of the file's format comes first, and the case of letters may differ. The fields of an embedded struct count as T's
-// own. Unexported fields are left alone, and so are those with `json:"-"`, in any format. Columns without a field are
-// ignored. A field may be:
+// The result has one element per entry of b.Samples; use rows[:b.Rows()] to exclude padding. The
+// elements are copies, so they stay valid after the batch is released.
 //
-//   - a number or a bool. The value must fit exactly, except that a float64 is rounded to a float32. An integer with
-//     a tag such as `parquet:"price,decimal(2:18)"` gets the digits of a decimal, up to 15 of them.
-//   - a string or a []byte, for text. If a column of CSV has only numbers, or words
-//     such as NA, give it the type "string" in Options.Types.
-//   - a time.Time or a time.Duration. Times without a zone are in UTC. Plain integers of JSON, Parquet and CSV
-//     files are nanoseconds for a Duration.
-//   - a slice or an array, for a list or a tensor. [][]uint8, [28][28]uint8 and a flat []uint8 all take
-//     an image. A list without items gives an empty slice, not nil.
-//   - a struct, a slice of structs or a map, also for columns such as "author.name".
+// Each field is matched to a column by the name in its json, parquet or csv tag, or else by the field name.
+// The tag of the file's format takes precedence, and matching is case-insensitive. Fields of an embedded
+// struct are treated as fields of T. Scan ignores unexported fields, fields tagged `json:"-"` (in any file
+// format), and columns without a field. A field may be:
+//
+//   - a number or a bool. The value must be exactly representable, except that a float64 is rounded to a
+//     float32. An integer with a tag such as `parquet:"price,decimal(2:18)"` receives the unscaled value
+//     of a decimal, up to 15 digits.
+//   - a string or a []byte, for text. If a CSV column contains only numbers or null markers such as NA,
+//     set its type to "string" in Options.Types.
+//   - a time.Time or a time.Duration. Times without a zone are in UTC. A Duration reads plain integers in
+//     JSON, Parquet and CSV files as nanoseconds.
+//   - a slice or an array, for a list or a tensor. An image can be read into [][]uint8, [28][28]uint8 or
+//     a flat []uint8. An empty list becomes an empty slice, not nil.
+//   - a struct, a slice of structs or a map. These also read nested columns such as "author.name".
 //   - a type with unmarshaling methods: see below.
-//   - a sql.Scanner, which gets the values that it can't take in one of these ways.
-//   - anything else that encoding/json reads. A number in an interface is a json.Number.
+//   - a sql.Scanner. Its Scan method is called for values that cannot be stored in any of the ways above.
+//   - any other type that encoding/json can decode. A number in an interface is a json.Number.
 //   - a pointer to one of these.
 //
-// A missing column, or one of the wrong kind, is an error that names the field. So is a value that doesn't
-// fit, which gives a *[SampleError].
+// If a column is missing or has an incompatible type, Scan returns an error that names the field.
+// If a single value cannot be stored, that error is a *[SampleError].
 //
 // # Types with unmarshaling methods
 //
@@ -47,48 +50,59 @@ import (
 //	unknown                        text: UnmarshalText, UnmarshalJSON, copy
 //	                               other values: UnmarshalJSON, copy
 //
-// To copy is to set the value as if its type had no methods. If the column has another kind of value, such as a word
-// for an integer type, the line for an unknown format applies. UnmarshalJSON is also called on T itself, but only
-// for JSON. A method that can't be called, or that fails, gives an error that names the field.
+// "Copy" means setting the value as if its type had no methods. If that is impossible, for example because
+// the column is text and the type is an integer, Scan uses the order for an unknown format. UnmarshalJSON
+// is also called on T itself, but only for JSON. If a method fails or cannot be called, the error names the field.
 //
-// The file's text is gone by then. So a method gets a number's shortest exact text, or the object rebuilt from its
-// columns, and three things are not kept:
+// A batch no longer contains the file's original text. A method therefore receives a number in its shortest
+// exact form, and an object rebuilt from its columns. This loses three things:
 //
-//   - Spelling. 2.50 arrives as 2.5, and TRUE as true. In a CSV column of numbers, NA arrives as an empty cell. To keep a
-//     CSV column as text, give it the type "string" in Options.Types.
+//   - Spelling. 2.50 arrives as 2.5, and TRUE as true. In a numeric CSV column, NA arrives as an empty cell.
+//     To keep a CSV column as text, set its type to "string" in Options.Types.
 //   - The order of keys.
-//   - The difference between null and absent. A rebuilt object leaves out its null keys. A null field that can't
-//     be nil, and has no omitempty, gets UnmarshalJSON("null").
+//   - The difference between null and absent. A rebuilt object omits its null keys. For a null field that
+//     cannot be nil and has no omitempty, Scan calls UnmarshalJSON("null").
 //
-// Shards record the format of the files that they were made from, and a Transform keeps the format of its input, unless it
-// uses FromStructs. The format is unknown for a program's own batches, for rows that Python code has produced, for shards
-// of v0.6.0 or earlier, and for other file formats, except that NumPy and IDX files count as Arrow. If sources have
-// several formats, a row is decoded for each, and different results are an error.
-// If only some of the formats can decode the row, it gets their result. Arrow files that are named like
-// shards, such as part-00000.arrow, count as shards.
+// Other data is assigned a format as follows:
+//
+//   - Shards record the format of the files they were converted from. Arrow files that are named like
+//     shards, such as part-00000.arrow, count as shards.
+//   - A Transform keeps the format of its input, unless it uses FromStructs.
+//   - NumPy and IDX files count as Arrow.
+//   - The format is unknown for all other file types, batches built by user code, rows produced by
+//     Python code, and shards written by v0.6.0 or earlier.
+//   - If a dataset mixes formats, Scan decodes each row once per format. At least one must succeed,
+//     and all that succeed must produce the same result.
 //
 // # Nulls
 //
-// Open files that have nulls with shards.Options.Nulls. A null makes a pointer or an interface nil, even if it was
-// filled. A slice, a map, a field with omitempty or omitzero, and a string from CSV get the value of Options.Fill or
-// FillText, or else stay zero. A struct that is a sql.Scanner scans nil. For other fields, a null is an error, also
-// with parquet-go's option optional: add `json:",omitempty"` to those.
+// To read files that contain nulls, set shards.Options.Nulls. The effect of a null depends on the field:
 //
-// A struct is null if all its columns are. A column without values suits any type. A key of JSON that never has
-// a value gets no column, and counts as null, except in a stream or with Options.Columns. So a wrong name goes unnoticed
-// there if its field has omitempty, or takes a null within an inner struct.
+//   - A pointer or an interface is nil, even if a fill value is configured.
+//   - A slice, a map, a field with omitempty or omitzero, or a string read from CSV receives the value of
+//     Options.Fill or FillText, or else stays zero.
+//   - A struct that implements sql.Scanner receives Scan(nil).
+//   - For any other field, a null is an error. This includes fields with parquet-go's "optional" option;
+//     add `json:",omitempty"` to those.
 //
-// # What differs from the written struct
+// A struct is null if all its columns are null. A column without any values is compatible with every type.
 //
-//   - A []byte gets the bytes of a text column, even if encoding/json has made them base64.
-//   - The keys of JSON objects become columns. So a map loses its nil values, an empty map or a pointer to a struct
-//     without values may become nil, and a dot in a key begins an inner object in a map of maps or interfaces,
-//     and in an object that is rebuilt for UnmarshalJSON.
-//   - In shards, and in a mix of formats, the tag json comes first, its option string has no effect, and an empty
-//     cell of CSV is a plain null for a string.
-//   - A Parquet file may not tell a nil slice or map from an empty one.
-//   - An empty cell of CSV makes a pointer nil, even without omitempty.
-//   - CSV leaves out a row whose cells are all empty, unless Options.CSV has "skip_blank_lines": "false".
+// A JSON key that never has a value gets no column. Scan treats the missing column as null, except in a
+// stream or with Options.Columns. As a result, a misspelled name is not detected if the field has omitempty,
+// or is a nullable field of a nested struct.
+//
+// # Differences from the struct that was written
+//
+//   - A []byte receives the raw bytes of a text column. Base64 written by encoding/json is not decoded.
+//   - The keys of JSON objects become columns. As a result, a map loses its nil values, and an empty map or
+//     a pointer to a struct without values may become nil.
+//   - A dot in a JSON key starts a nested object. This affects maps of maps, maps of interfaces, and
+//     objects rebuilt for UnmarshalJSON.
+//   - For shards and mixed formats, the json tag takes precedence and its "string" option has no effect.
+//     An empty CSV cell is then an ordinary null, even for a string field.
+//   - A Parquet file may not distinguish a nil slice or map from an empty one.
+//   - An empty CSV cell makes a pointer nil, even without omitempty.
+//   - A CSV row whose cells are all empty is skipped, unless Options.CSV has "skip_blank_lines": "false".
 func Scan[T any](b *Batch) ([]T, error) {
 	rows, err := scanRows(b, reflect.TypeFor[[]T]())
 	if err != nil {
@@ -97,15 +111,19 @@ func Scan[T any](b *Batch) ([]T, error) {
 	return rows.Interface().([]T), nil
 }
 
-// scanRows is Scan for the type of a slice.
+// scanRows implements Scan. t is the type of the resulting slice.
 func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 	tree, err := scanTreeOf(indirect(t.Elem()))
 	if err != nil {
 		return rows, err
 	}
-	if b == nil || b.Slab == nil && b.Layout.Size() > 0 {
-		return rows, errors.New("batch: cannot scan a batch that is nil, released, or in device memory; call Scan inside the loop body, before the batch is copied to a device")
+	if b == nil || (b.Slab == nil && b.Layout.Size() > 0) {
+		return rows, errors.New("batch: cannot scan a batch that is nil, released, or in device memory; " +
+			"call Scan inside the loop body, before the batch is copied to a device")
 	}
+
+	// A finder matches fields to columns and builds their scanners. Types with Unmarshal methods are
+	// decoded differently for each file format, so they require one finder per format.
 	var finders []*finder
 	formats := []traits.Format{traits.Unknown}
 	if tree.hasUnmarshaler {
@@ -125,16 +143,17 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 		finders = append(finders, f)
 	}
 	rows = reflect.MakeSlice(t, b.Layout.Rows(), b.Layout.Rows())
-	root, isPointer := finders[0].root, t.Elem().Kind() == reflect.Pointer
+	root := finders[0].root
+	isPointer := t.Elem().Kind() == reflect.Pointer
 	for row := range rows.Len() {
-		to := rows.Index(row)
+		dst := rows.Index(row)
 		if isPointer {
-			to = pointToNew(to)
+			dst = pointToNew(dst)
 		}
 		if len(finders) == 1 {
-			err = root.scan(to, row)
+			err = root.scan(dst, row)
 		} else {
-			err = scanMixed(finders, to, row)
+			err = scanMixed(finders, dst, row)
 		}
 		if err != nil {
 			return rows, err
@@ -143,30 +162,32 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 	return rows, nil
 }
 
-// scanner reads a member from one batch. It has either a column, or a scanner for each field or key.
+// A scanner decodes one member (the row struct or one of its fields) from a batch. Scanners form a tree.
+// A leaf reads a single column. Any other scanner assembles a struct, list or map from its children.
 type scanner struct {
 	member
 	finder  *finder
-	fields  []*scanner
-	mapType reflect.Type // if the fields are the keys of a map
-	key     string       // if this is one of those; in an object, it is quoted
+	fields  []*scanner   // the children; nil for a leaf
+	mapType reflect.Type // set if the children are the entries of a map
+	key     string       // this scanner's key in its parent map, or its quoted key in its parent JSON object
 
-	format   traits.Format // decides which of the type's methods Scan calls
-	isObject bool          // whether the fields are the keys of an object for UnmarshalJSON
+	format   traits.Format // the file format, which decides which Unmarshal method is called
+	isObject bool          // the children are rebuilt into a JSON object for UnmarshalJSON
 
 	columnScanner
 }
 
 var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
-// failIn returns the error for a row, or nil if err is.
-func (s *scanner) failIn(row int, err error) error {
+// rowError wraps err with the row's sample index and the field's path. It returns nil if err is nil.
+func (s *scanner) rowError(row int, err error) error {
 	if err == nil {
 		return nil
 	}
 	return s.fail(s.finder.batch.Samples[row], err)
 }
 
+// isNull reports whether all the scanner's columns are null in a row.
 func (s *scanner) isNull(row int) bool {
 	if s.fields == nil {
 		return s.nulls != nil && s.nulls[row].Row
@@ -174,7 +195,7 @@ func (s *scanner) isNull(row int) bool {
 	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isNull(row) })
 }
 
-// isAbsent reports whether a row is null, and wasn't filled.
+// isAbsent is like isNull, but returns false if a fill value has replaced the null.
 func (s *scanner) isAbsent(row int) bool {
 	if s.fields == nil {
 		return s.isNull(row) && !s.hasFill(row)
@@ -182,53 +203,60 @@ func (s *scanner) isAbsent(row int) bool {
 	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isAbsent(row) })
 }
 
-// scan sets to, which is zero, to the member's value in a row.
-func (s *scanner) scan(to reflect.Value, row int) error {
-	if s.size > 0 && s.nulls == nil {
-		copy(unsafe.Slice((*byte)(unsafe.Pointer(to.UnsafeAddr())), s.size), s.values.Data[row*s.size:])
+// scan decodes the member's value in a row into dst, which must hold the zero value.
+func (s *scanner) scan(dst reflect.Value, row int) error {
+	if s.size > 0 && s.nulls == nil { // fast path for plain numbers
+		copy(unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.size), s.values.Data[row*s.size:])
 		return nil
 	}
-	kind := to.Kind()
-	mayBeZero := !s.passesEmptyCell && (s.omitsEmpty || canBeNil(to.Type()))
-	if mayBeZero && s.isAbsent(row) || (kind == reflect.Pointer || kind == reflect.Interface) && s.isNull(row) {
+	kind := dst.Kind()
+	mayBeZero := !s.passesEmptyCell && (s.omitsEmpty || canBeNil(dst.Type()))
+	if mayBeZero && s.isAbsent(row) {
+		return nil
+	}
+	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
+	if ignoresFill && s.isNull(row) {
 		return nil
 	}
 	if kind == reflect.Pointer {
-		to = pointToNew(to)
+		dst = pointToNew(dst)
 	}
+	if s.fields == nil {
+		if !mayBeZero && s.isNull(row) {
+			return s.rowError(row, s.setNull(dst, row))
+		}
+		return s.rowError(row, s.scanColumn(dst, row))
+	}
+	isNestedObject := s.isObject && s.column != ""
 	switch {
-	case s.fields == nil && !mayBeZero && s.isNull(row):
-		return s.failIn(row, s.setNull(to, row))
-	case s.fields == nil:
-		return s.failIn(row, s.scanColumn(to, row))
-	case s.isObject && s.column != "" && s.isAbsent(row):
-		return s.failIn(row, s.setNull(to, row))
+	case isNestedObject && s.isAbsent(row):
+		return s.rowError(row, s.setNull(dst, row))
 	case s.isObject:
-		return s.failIn(row, s.callUnmarshalJSON(to, row))
+		return s.rowError(row, s.callUnmarshalJSON(dst, row))
 	case s.mapType != nil:
-		return s.scanMap(to, row)
-	case isList(to):
-		return s.scanList(to, row)
+		return s.scanMap(dst, row)
+	case isList(dst):
+		return s.scanList(dst, row)
 	}
 	for _, field := range s.fields {
-		if err := field.scan(to.Field(field.index), row); err != nil {
+		if err := field.scan(dst.Field(field.index), row); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// scanMap joins the columns of the keys into a map.
-func (s *scanner) scanMap(to reflect.Value, row int) error {
+// scanMap reads a map, which is stored as one column (or group of columns) per key.
+func (s *scanner) scanMap(dst reflect.Value, row int) error {
 	entries := reflect.MakeMap(s.mapType)
-	to.Set(entries)
+	dst.Set(entries)
 	for _, field := range s.fields {
 		if field.isAbsent(row) {
 			continue
 		}
 		key := reflect.New(s.mapType.Key()).Elem()
 		if err := setKey(key, field.key); err != nil {
-			return s.failIn(row, err)
+			return s.rowError(row, err)
 		}
 		value := reflect.New(field.typ).Elem()
 		if err := field.scan(value, row); err != nil {
@@ -240,7 +268,7 @@ func (s *scanner) scanMap(to reflect.Value, row int) error {
 }
 
 // scanList reads a list of structs, which is stored as a list for each field.
-func (s *scanner) scanList(to reflect.Value, row int) error {
+func (s *scanner) scanList(dst reflect.Value, row int) error {
 	lists := make([]reflect.Value, len(s.fields))
 	for i, field := range s.fields {
 		lists[i] = reflect.New(field.typ).Elem()
@@ -248,43 +276,46 @@ func (s *scanner) scanList(to reflect.Value, row int) error {
 			return err
 		}
 	}
-	return s.zip(to, lists, row)
+	return s.zip(dst, lists, row)
 }
 
-// zip sets a struct from a value for each field, or a list of structs from a list for each.
-func (s *scanner) zip(to reflect.Value, parts []reflect.Value, row int) error {
-	if canBeNil(to.Type()) && !slices.ContainsFunc(parts, func(part reflect.Value) bool { return !part.IsNil() }) {
+// zip combines parts, which has one entry per struct field, into dst. If dst is a list of structs,
+// each part is a list: {[a1 a2], [b1 b2]} becomes [{a1 b1}, {a2 b2}].
+func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
+	hasValue := func(part reflect.Value) bool { return !part.IsNil() }
+	if canBeNil(dst.Type()) && !slices.ContainsFunc(parts, hasValue) {
 		return nil
 	}
-	switch to.Kind() {
+	switch dst.Kind() {
 	case reflect.Pointer:
-		return s.zip(pointToNew(to), parts, row)
+		return s.zip(pointToNew(dst), parts, row)
 	case reflect.Struct:
-		return s.setFields(to, parts, row)
+		return s.setFields(dst, parts, row)
 	case reflect.Slice:
-		to.Set(reflect.MakeSlice(to.Type(), parts[0].Len(), parts[0].Len()))
+		dst.Set(reflect.MakeSlice(dst.Type(), parts[0].Len(), parts[0].Len()))
 	}
 	for k, list := range parts {
-		if list.Len() != to.Len() {
-			return s.fields[k].failIn(row, fmt.Errorf("list length mismatch: the field has %d items, but the enclosing list has %d", list.Len(), to.Len()))
+		if list.Len() != dst.Len() {
+			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: the field has %d items, "+
+				"but the enclosing list has %d", list.Len(), dst.Len()))
 		}
 	}
 	items := make([]reflect.Value, len(parts))
-	for i := range to.Len() {
+	for i := range dst.Len() {
 		for k, list := range parts {
 			items[k] = list.Index(i)
 		}
-		if err := s.zip(to.Index(i), items, row); err != nil {
+		if err := s.zip(dst.Index(i), items, row); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// setFields sets the fields of a struct. A value that may be null comes as a pointer: see listOf.
-func (s *scanner) setFields(to reflect.Value, values []reflect.Value, row int) error {
+// setFields sets the fields of struct dst. Nullable values arrive wrapped in a pointer; see listOf.
+func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) error {
 	for k, field := range s.fields {
-		item := to.Field(field.index)
+		item := dst.Field(field.index)
 		if !item.CanSet() { // an embedded struct may be unexported
 			item = reflect.NewAt(item.Type(), item.Addr().UnsafePointer()).Elem()
 		}
@@ -295,7 +326,7 @@ func (s *scanner) setFields(to reflect.Value, values []reflect.Value, row int) e
 			item.Set(value.Elem())
 		case !field.omitsEmpty || field.filled:
 			if err := setNull(item); err != nil {
-				return field.failIn(row, err)
+				return field.rowError(row, err)
 			}
 		}
 	}

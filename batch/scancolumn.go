@@ -11,60 +11,106 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// columnScanner is the part of a scanner that reads one column.
+// A columnScanner holds the state that Scan uses to decode one column into one struct field.
+// It is embedded in scanner, next to the member that describes the field.
+//
+// Decoding has three phases: leafScanner chooses a conversion function (the setter) once, bind
+// attaches each new batch, and scanColumn calls the setter for each row.
 type columnScanner struct {
-	position  int // in the layout
-	values    Column
-	nulls     []Null
-	holds     string // from Batch.Kinds
-	filled    bool   // whether the options have a value for its nulls
-	encodings traits.Encodings
-	numbers   numberFormat
+	position   int              // column index in the batch's layout
+	values     Column           // the column in the current batch
+	nulls      []Null           // one per row; nil if the column has no nulls in the current batch
+	columnKind string           // logical type from Batch.Kinds, such as "string" or "json"; "" if unknown
+	filled     bool             // Options.Fill or FillText has a replacement for the column's nulls
+	encodings  traits.Encodings // which values were decimals or binary in the file
+	numbers    numberFormat
 
-	passesEmptyCell bool // whether a null goes to the member's method, as an empty cell of CSV
+	passesEmptyCell bool // a null is passed to the field's Unmarshal method as an empty CSV cell
 
-	size int                                   // in bytes, if the member is a number that can be copied without a check
-	set  func(to reflect.Value, row int) error // nil if the column doesn't suit the member
+	size int    // byte size of the field, if it is a number that can be copied without conversion; otherwise 0
+	set  setter // nil if the column's type is incompatible with the field
 }
 
-// leafScanner returns the scanner for a member that has one column.
+// A setter decodes one row of a column into dst.
+type setter func(dst reflect.Value, row int) error
+
+// leafScanner returns a scanner that reads field m from the named column.
 func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	b := f.batch
 	s := &scanner{member: m, finder: f}
 	s.values = b.Column(column)
 	s.position = b.Layout.index(column)
-	s.holds = b.Kinds[column]
-	s.filled = b.Traits.Filled[column] || b.Traits.FilledText[column]
-	if s.isBytes() {
-		s.filled = s.filled || b.Traits.FilledText["*"]
-	} else {
-		s.filled = s.filled || b.Traits.Filled["*"]
-	}
-	s.encodings = b.Traits.Encodings[column].WithFormat(traits.Unknown)
+	s.columnKind = b.Kinds[column]
+	s.filled = s.isFillConfigured(&b.Traits)
+	s.encodings = b.Traits.Encodings[column].WithFormat(traits.Unknown) // the format is kept in s.format instead
 	s.format = f.formatOf(column)
-	if s.format == traits.Binary && m.isJSONInParquet {
-		s.format = traits.JSON // parquet-go reads such a field with encoding/json
+	s.numbers = numberFormat{
+		typ:      s.values.Type,
+		unit:     b.Traits.Units[column],
+		scale:    m.scale,
+		encoding: s.encodings[""], // the empty path stands for the column itself
 	}
-	if way := decodingOf(m.typ, s.format); s.format == traits.CSV {
-		s.passesEmptyCell = way == byUnmarshalCSV || way == byUnmarshalText
-	}
-	s.numbers = numberFormat{typ: s.values.Type, unit: b.Traits.Units[column], scale: m.scale, encoding: s.encodings[""]}
-	s.omitsEmpty = m.omitsEmpty || b.Traits.Tag == "csv" && m.typ.Kind() == reflect.String
-	if item, _ := itemOf(m.typ); item == durationType && s.numbers.unit == 0 && b.Traits.Tag != "" {
-		s.numbers.unit = time.Nanosecond
-	}
-	if m.isQuoted && b.Traits.Tag == "json" && s.holds == "string" {
-		s.holds = "json"
-	}
+	s.applyFormatRules(b.Traits.Tag)
 	s.chooseSetter()
-	if hasText := b.Traits.HasText; s.set == nil && indirect(m.typ).Kind() == reflect.String && !isSQLScanner(indirect(m.typ)) && hasText != nil && hasText(column) {
+	if s.set == nil && s.wouldLoseText(&b.Traits) {
 		return nil, s.mismatch()
 	}
 	f.leaves = append(f.leaves, s)
 	return s, nil
 }
 
-// bind takes the column of a batch. It fails if that has values which can't suit the member.
+// isFillConfigured reports whether the user set a fill value for the column, by name or with the wildcard "*".
+func (s *scanner) isFillConfigured(t *traits.Traits) bool {
+	if name := s.values.Name; t.Filled[name] || t.FilledText[name] {
+		return true
+	}
+	if s.isBytes() {
+		return t.FilledText["*"]
+	}
+	return t.Filled["*"]
+}
+
+// applyFormatRules makes the scanner follow the conventions of the Go library for the file's format.
+// formatTag is that library's struct tag: "json", "parquet", "csv", or "" if there is none.
+func (s *scanner) applyFormatRules(formatTag string) {
+	// parquet-go decodes a field that has its "json" option with encoding/json.
+	if s.format == traits.Binary && s.isJSONInParquet {
+		s.format = traits.JSON
+	}
+	// gocsv calls Unmarshal methods even for empty cells.
+	if s.format == traits.CSV {
+		method := decodingOf(s.typ, s.format)
+		s.passesEmptyCell = method == byUnmarshalCSV || method == byUnmarshalText
+	}
+	// CSV cannot distinguish an empty string from null.
+	if formatTag == "csv" && s.typ.Kind() == reflect.String {
+		s.omitsEmpty = true
+	}
+	// In all three formats, a plain integer read into a time.Duration counts nanoseconds.
+	item, _ := itemOf(s.typ)
+	isUnitlessDuration := item == durationType && s.numbers.unit == 0
+	if isUnitlessDuration && formatTag != "" {
+		s.numbers.unit = time.Nanosecond
+	}
+	// With the "string" option, encoding/json stores a value's JSON inside a string.
+	isJSONString := formatTag == "json" && s.columnKind == "string"
+	if s.isQuoted && isJSONString {
+		s.columnKind = "json"
+	}
+}
+
+// wouldLoseText reports whether the field is a string and its CSV column has non-empty cells. It is called
+// for columns that were not parsed as text, where a cell such as "NA" became null and would be read as "".
+func (s *scanner) wouldLoseText(t *traits.Traits) bool {
+	field := indirect(s.typ)
+	if field.Kind() != reflect.String || isSQLScanner(field) {
+		return false
+	}
+	return t.HasText != nil && t.HasText(s.values.Name)
+}
+
+// bind points the scanner at its column in b. A column of an incompatible type is an error only if it
+// contains values, because the type of an all-null column is arbitrary.
 func (s *scanner) bind(b *Batch) error {
 	s.values = b.Layout.At(b.Slab, s.position)
 	s.nulls = b.Nulls[s.values.Name]
@@ -80,54 +126,98 @@ func (s *scanner) bind(b *Batch) error {
 }
 
 func (s *scanner) mismatch() error {
-	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
+	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; "+
+		"change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
-// isBytes reports whether a row is text or bytes. They become wider numbers only if they are known to be numbers,
-// because the text "12" would give 49 and 50.
+// isBytes reports whether each row is a byte string (text, JSON or binary data). A variable-length uint8
+// column counts as one unless it is known to be numeric, so that the text "12" is never read as []int{49, 50}.
 func (s *scanner) isBytes() bool {
-	return s.values.Type == Uint8 && len(s.values.Shape) == 1 && s.values.Ragged() && s.holds != "number" && s.holds != "bool"
+	if s.values.Type != Uint8 || len(s.values.Shape) != 1 {
+		return false
+	}
+	return s.values.Ragged() && s.columnKind != "number" && s.columnKind != "bool"
 }
 
-// fitsDepth reports whether a type with so many nested lists can hold a row.
-func (s *scanner) fitsDepth(depth int) bool {
+// matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
+// A type with fewer levels than the column receives the inner dimensions flattened.
+func (s *scanner) matchesDepth(depth int) bool {
 	dimensions := len(s.values.Shape)
-	return depth <= dimensions && (depth == 0) == (dimensions == 0)
+	if depth == 0 {
+		return dimensions == 0
+	}
+	return depth <= dimensions
 }
 
-// chooseSetter sets s.set and s.size.
+// chooseSetter sets s.set and s.size from the types of the field and the column.
 func (s *scanner) chooseSetter() {
 	if s.set = s.formatSetter(); s.set != nil {
-		return
+		return // the field has Unmarshal methods, and the file format decides how to use them
+	}
+	if s.isBytes() {
+		s.set = s.bytesSetter()
+	} else {
+		s.set, s.size = s.numbersSetter()
+	}
+}
+
+// bytesSetter returns the setter for a column of byte strings, or nil if the field is incompatible.
+func (s *scanner) bytesSetter() setter {
+	if s.columnKind == "json" {
+		return s.setFromJSON
 	}
 	t := indirect(s.typ)
 	item, depth := itemOf(t)
-	kind, _ := tensorOf(t)
-	dimensions := len(s.values.Shape)
-	isTime := item == timeType || item == durationType
-	isNumber := numberTypes[item.Kind()] != 0 && !hasEncoding(item)
-	fitsShape := s.fitsDepth(depth)
-	switch {
-	case s.isBytes() && s.holds == "json":
-		s.set = s.setFromJSON
-	case s.isBytes() && fitsShape && (kind == reflect.Uint8 || kind == reflect.Bool && s.holds != "string"):
-		s.set = s.setFromNumbers
-	case s.isBytes() && isNumber && depth == 0:
-	case s.isBytes() && (takesText(t) || s.holds == "string" && (t.Kind() == reflect.Interface || hasEncoding(t))):
-		s.set = func(to reflect.Value, row int) error { return setText(to, string(s.rowOf(row).Data)) }
-	case s.isBytes():
-		s.set = s.setFromJSON
-	case fitsShape && (isNumber || isTime && s.numbers.unit > 0):
-		s.set = s.setFromNumbers
-		if dimensions == 0 && s.numbers.isPlainFor(item) {
-			s.size = len(memoryOf(reflect.New(s.typ).Elem(), s.values.Type))
-		}
-	case !isTime && (item.Kind() == reflect.Interface || parsesJSON(item) || depth > 0 && isSQLScanner(item)):
-		s.set = s.setThroughJSON
+	itemKind, _ := tensorOf(t)
+	isText := s.columnKind == "string"
+
+	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
+	copiesBytes := itemKind == reflect.Uint8 || (itemKind == reflect.Bool && !isText)
+	if copiesBytes && s.matchesDepth(depth) {
+		return s.setFromNumbers
 	}
+	if isPlainNumber(item) && depth == 0 {
+		return nil // text is never parsed as a number
+	}
+	if acceptsText(t) {
+		return s.setFromText
+	}
+	// Interfaces and types with their own encoding accept either text or JSON, so the column decides.
+	acceptsEither := t.Kind() == reflect.Interface || hasEncoding(t)
+	if acceptsEither && isText {
+		return s.setFromText
+	}
+	return s.setFromJSON
 }
 
-// rowOf returns the values of a row, also of a single number.
+// numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
+// It also returns the value for s.size.
+func (s *scanner) numbersSetter() (set setter, size int) {
+	item, depth := itemOf(indirect(s.typ))
+	if item == timeType || item == durationType {
+		if s.numbers.unit > 0 && s.matchesDepth(depth) {
+			return s.setFromNumbers, 0
+		}
+		return nil, 0
+	}
+	if isPlainNumber(item) && s.matchesDepth(depth) {
+		if depth == 0 && s.numbers.isPlainFor(item) {
+			field := reflect.New(s.typ).Elem()
+			size = len(memoryOf(field, s.values.Type)) // 0 if the field and the column have different types
+		}
+		return s.setFromNumbers, size
+	}
+	isListOfScanners := depth > 0 && isSQLScanner(item)
+	if item.Kind() == reflect.Interface || parsesJSON(item) || isListOfScanners {
+		return s.setThroughJSON, 0
+	}
+	return nil, 0
+}
+
+// isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
+func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasEncoding(t) }
+
+// rowOf returns the part of the column that belongs to one row.
 func (s *scanner) rowOf(row int) Column {
 	c := s.values
 	if len(c.Shape) > 0 {
@@ -137,6 +227,7 @@ func (s *scanner) rowOf(row int) Column {
 	return c
 }
 
+// nullsIn returns a null flag for each value in a row, or nil if there are no flags.
 func (s *scanner) nullsIn(row int) []bool {
 	if s.nulls == nil {
 		return nil
@@ -144,59 +235,84 @@ func (s *scanner) nullsIn(row int) []bool {
 	return s.nulls[row].Values
 }
 
-// hasValues reports whether a row has more than nulls and empty lists.
+// hasValues reports whether a row contains anything other than nulls and empty lists.
 func (s *scanner) hasValues(row int) bool {
+	if s.isNull(row) {
+		return false
+	}
+	if !s.isBytes() && len(s.rowOf(row).Data) == 0 {
+		return false // an empty list; an empty string does count as a value
+	}
 	nulls := s.nullsIn(row)
-	return !s.isNull(row) && (s.isBytes() || len(s.rowOf(row).Data) > 0) && (nulls == nil || slices.Contains(nulls, false))
+	return nulls == nil || slices.Contains(nulls, false)
 }
 
-// hasFill reports whether a null row has a fill value that suits the member. A program's own batch may have one too.
+// hasFill reports whether a null row contains a fill value that the field can store.
 func (s *scanner) hasFill(row int) bool {
 	data := s.rowOf(row).Data
-	return s.set != nil && len(data) > 0 && (s.filled || slices.Max(data) > 0)
+	if s.set == nil || len(data) == 0 {
+		return false
+	}
+	// A batch built by user code has no fill options, so any non-zero data also counts as a fill value.
+	return s.filled || slices.Max(data) > 0
 }
 
-func (s *scanner) scanColumn(to reflect.Value, row int) error {
+// scanColumn decodes one row into dst. If there is no setter or the setter fails, it falls back on
+// dst's sql.Scanner method.
+func (s *scanner) scanColumn(dst reflect.Value, row int) error {
 	if s.set != nil {
-		if err := s.set(to, row); err == nil || !isSQLScanner(to.Type()) || s.holds == "json" {
+		err := s.set(dst, row)
+		if err == nil {
+			return nil
+		}
+		// The JSON parser has its own fallback for sql.Scanner.
+		if !isSQLScanner(dst.Type()) || s.columnKind == "json" {
 			return err
 		}
-	}
-	if !isSQLScanner(to.Type()) {
-		return s.setThroughJSON(to, row) // it has no values
+	} else if !isSQLScanner(dst.Type()) {
+		return s.setThroughJSON(dst, row) // bind has checked that the row has only nulls and empty lists
 	}
 	value, err := s.valueOf(row)
 	if err != nil {
 		return err
 	}
-	return setSQLScanner(to, value)
+	return setSQLScanner(dst, value)
 }
 
-func (s *scanner) setFromNumbers(to reflect.Value, row int) error {
+func (s *scanner) setFromText(dst reflect.Value, row int) error {
+	return setText(dst, string(s.rowOf(row).Data))
+}
+
+func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	if len(s.values.Shape) == 0 {
-		return s.numbers.set(to, s.rowOf(row).Data)
+		return s.numbers.set(dst, s.rowOf(row).Data)
 	}
-	return s.numbers.setList(to, s.rowOf(row), s.nullsIn(row))
+	return s.numbers.setList(dst, s.rowOf(row), s.nullsIn(row))
 }
 
-// isConverted reports whether a row's JSON may have been made from a list, a map or a struct of a binary file.
+// isConverted reports whether a row is a JSON array or object. In a binary file (Parquet or Arrow),
+// such a row may be a native list, map or struct that was converted to JSON when the file was read.
 func (s *scanner) isConverted(row int) bool {
 	data := s.rowOf(row).Data
-	return s.holds == "json" && len(data) > 0 && (data[0] == '[' || data[0] == '{')
+	if s.columnKind != "json" || len(data) == 0 {
+		return false
+	}
+	return data[0] == '[' || data[0] == '{'
 }
 
-func (s *scanner) setFromJSON(to reflect.Value, row int) error {
+func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
-	p.NonFinite = s.holds == "json"
-	// A binary file's lists and maps are converted to JSON. Any other JSON, and all JSON in a CSV cell, was written as such.
-	if s.format == traits.CSV || s.format == traits.Binary && !s.isConverted(row) {
+	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
+	// JSON that the file's author embedded in a CSV cell or a binary file follows the rules of encoding/json.
+	embeddedInBinary := s.format == traits.Binary && !s.isConverted(row)
+	if s.format == traits.CSV || embeddedInBinary {
 		p.format = traits.JSON
 	}
-	return p.parse(to, string(s.rowOf(row).Data))
+	return p.parse(dst, string(s.rowOf(row).Data))
 }
 
-// setThroughJSON gives numbers to a type that takes them only as JSON.
-func (s *scanner) setThroughJSON(to reflect.Value, row int) error {
+// setThroughJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
+func (s *scanner) setThroughJSON(dst reflect.Value, row int) error {
 	value, err := s.valueOf(row)
 	if err != nil {
 		return err
@@ -206,24 +322,24 @@ func (s *scanner) setThroughJSON(to reflect.Value, row int) error {
 		return err
 	}
 	p := parser{format: s.format}
-	return p.parse(to, string(text))
+	return p.parse(dst, string(text))
 }
 
-// valueOf returns a row as a driver of database/sql would. Lists become slices of pointers.
+// valueOf returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
 func (s *scanner) valueOf(row int) (any, error) {
 	t := reflect.TypeFor[int64]()
 	switch {
-	case s.holds == "string":
+	case s.columnKind == "string":
 		return string(s.rowOf(row).Data), nil
-	case s.isBytes() || s.holds == "binary":
+	case s.isBytes() || s.columnKind == "binary":
 		return bytes.Clone(s.rowOf(row).Data), nil
-	case s.holds == "bool" || s.values.Bool:
+	case s.columnKind == "bool" || s.values.Bool:
 		t = reflect.TypeFor[bool]()
 	case s.numbers.unit > 0:
 		t = timeType
 	case s.values.Type == Uint64:
 		t = reflect.TypeFor[uint64]()
-	case s.values.Type > Uint64:
+	case s.values.Type > Uint64: // the floating-point types
 		t = reflect.TypeFor[float64]()
 	}
 	t = reflect.PointerTo(t)

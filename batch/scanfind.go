@@ -10,29 +10,43 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// finder finds the columns of a batch for the members of a tree, and makes their scanners. That takes longer than
-// scanning a few rows, so it also serves later batches of the same source.
+// A finder matches the fields of a struct type to the columns of a batch, and builds the scanners that
+// decode them for Scan. The struct type is described by a tree with one member per field (see members.go).
+//
+// Nested data is stored in flat columns with dotted names, such as "author.name" and "author.age".
+// A field therefore matches either a single column or a group: all columns with a prefix such as "author.".
+//
+// Matching takes longer than scanning a few rows, so finders are reused for later batches.
 type finder struct {
-	batch  *Batch
+	batch  *Batch // the batch being scanned
 	tree   *tree
+	format traits.Format // the file format to assume for a column that comes from files of several formats
+
+	// The schema that the scanners were built for.
 	kinds  map[string]string
 	traits traits.Traits
-	format traits.Format // the format to assume for a column that comes from files of several formats
 	fields []Field
-	root   *scanner
-	leaves []*scanner // those that have a column
-	// names has the names of the columns, and their beginnings such as "author.", by their lower case.
-	names map[string][]string
+
+	root   *scanner            // the scanner for a whole row
+	leaves []*scanner          // the scanners that read a single column
+	names  map[string][]string // all column names and group prefixes, keyed by their lowercase form
 }
 
-// finderFor returns a finder with the scanners for a batch.
+// finderFor returns a finder whose scanners can decode b, reusing an earlier one if possible.
 func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) {
 	f, ok := t.finders.Get().(*finder)
-	if ok && f.format == format && f.suits(b) {
+	if ok && f.format == format && f.canReuseFor(b) {
 		f.batch = b
 		return f, nil
 	}
-	f = &finder{batch: b, tree: t, format: format, kinds: maps.Clone(b.Kinds), traits: b.Traits, fields: slices.Clone(b.Layout.fields)}
+	f = &finder{
+		batch:  b,
+		tree:   t,
+		format: format,
+		kinds:  maps.Clone(b.Kinds),
+		traits: b.Traits,
+		fields: slices.Clone(b.Layout.fields),
+	}
 	f.indexNames()
 	switch {
 	case decodingOf(t.typ, format) == byUnmarshalJSON:
@@ -45,12 +59,12 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	return f, err
 }
 
-// suits reports whether a batch has the source and the columns for which the scanners were made.
-func (f *finder) suits(b *Batch) bool {
+// canReuseFor reports whether b has the same data source and schema that the scanners were built for.
+func (f *finder) canReuseFor(b *Batch) bool {
 	return f.traits.SameSource(b.Traits) && slices.EqualFunc(f.fields, b.Layout.fields, Field.Equal) && maps.Equal(f.kinds, b.Kinds)
 }
 
-// matching returns this name if the batch has it, or else those that differ from it in the case of letters.
+// matching returns the column names or group prefixes that equal name, ignoring case. An exact match is returned alone.
 func (f *finder) matching(name string) []string {
 	matches := f.names[strings.ToLower(name)]
 	if slices.Contains(matches, name) {
@@ -59,6 +73,7 @@ func (f *finder) matching(name string) []string {
 	return slices.Clone(matches)
 }
 
+// indexNames builds f.names. The column "a.b.c" adds "a.", "a.b." and "a.b.c".
 func (f *finder) indexNames() {
 	f.names = make(map[string][]string, len(f.batch.Layout.fields))
 	for _, field := range f.batch.Layout.fields {
@@ -91,7 +106,9 @@ func (f *finder) structScanner(m member, prefix string) (*scanner, error) {
 	return s, nil
 }
 
-// listOf returns the type that holds one field of all structs in a list, which may be nested.
+// listOf returns the Go type for reading one field of a list of structs, which is stored as one list
+// per field. For example, the string field of a [][]Author is read as [][]string. A field that may be null
+// is wrapped in a pointer, so the same field of a []*Author is read as []*string.
 func listOf(list, field reflect.Type, mayBeNull bool) reflect.Type {
 	switch {
 	case list.Kind() == reflect.Pointer:
@@ -104,49 +121,68 @@ func listOf(list, field reflect.Type, mayBeNull bool) reflect.Type {
 	return field
 }
 
-// fieldScanner returns the scanner for a field of a struct, or nil if the field's writer has left it out.
+// fieldScanner returns the scanner for field m of a struct whose columns start with prefix.
+// It returns nil if the field has no column and is allowed to stay zero.
 func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
-	if m.column == "" {
+	if m.column == "" { // an embedded struct
 		return f.structScanner(m, prefix)
 	}
-	tag := f.batch.Traits.Tag
-	tagged := nameIn(m.tag, tag)
-	for name, isExact := range m.names(tag) {
-		// As in encoding/json, a column that one field names exactly doesn't fill another.
-		isForeign := func(match string) bool {
+	formatTag := f.batch.Traits.Tag // "json", "parquet", "csv" or ""
+	tagged := nameIn(m.tag, formatTag)
+
+	// Try each candidate name, first as a single column and then as a group.
+	for name, caseSensitive := range m.names(formatTag) {
+		isRejected := func(match string) bool {
 			match = strings.TrimSuffix(match, ".")
-			return isExact && match != prefix+name || match != m.column && match != prefix+tagged && f.tree.columns[match]
+			if caseSensitive && match != prefix+name {
+				return true
+			}
+			if match == m.column || match == prefix+tagged {
+				return false // this field names the column exactly
+			}
+			// As in encoding/json, a column that a different field names exactly belongs to that field.
+			return f.tree.columns[match]
 		}
-		matches := slices.DeleteFunc(f.matching(prefix+name), isForeign)
+		matches := slices.DeleteFunc(f.matching(prefix+name), isRejected)
 		if len(matches) > 1 {
 			return nil, fmt.Errorf("batch: field %s matches multiple columns %q; select one with a json tag", m.path, matches)
 		}
 		if len(matches) == 1 {
 			return f.leafScanner(m, matches[0])
 		}
-		if groups := slices.DeleteFunc(f.matching(prefix+name+"."), isForeign); len(groups) > 0 {
+		if groups := slices.DeleteFunc(f.matching(prefix+name+"."), isRejected); len(groups) > 0 {
 			return f.groupScanner(m, groups[0])
 		}
 	}
-	if tagged == "-" || f.hasNoValues(m, prefix) {
+	if tagged == "-" || f.isAlwaysNull(m, prefix) {
 		return nil, nil
 	}
-	return nil, fmt.Errorf("batch: field %s: column %q not found (available columns: %v); set the column name in a json tag, or skip the field with `json:\"-\"`", m.path, m.column, f.batch.Layout.fields)
+	return nil, fmt.Errorf("batch: field %s: column %q not found (available columns: %v); "+
+		"set the column name in a json tag, or skip the field with `json:\"-\"`", m.path, m.column, f.batch.Layout.fields)
 }
 
-// hasNoValues reports whether a field lacks a column since no row of some JSON files has a value for it. Unless
-// encoding/json omits it, a top-level key must be there, so that a wrong name stays an error.
-func (f *finder) hasNoValues(m member, prefix string) bool {
-	hasKey := f.batch.Traits.HasKey
-	return hasKey != nil && m.takesNull() && (m.omitsEmpty || prefix != "" || hasKey(m.jsonKey()))
+// isAlwaysNull reports whether a field without a column should be treated as null instead of as an error.
+// This only applies to JSON files, where a key that is null or absent in every row gets no column.
+func (f *finder) isAlwaysNull(m member, prefix string) bool {
+	hasKey := f.batch.Traits.HasKey // nil if a missing column cannot be explained this way
+	if hasKey == nil || !m.acceptsNull() {
+		return false
+	}
+	isNested := prefix != ""
+	if m.omitsEmpty || isNested {
+		return true
+	}
+	// encoding/json writes any other key even if it is null. Require it in the file, to catch misspelled names.
+	return hasKey(m.jsonKey())
 }
 
-// groupScanner returns the scanner for a member that has all columns with a prefix.
+// groupScanner returns a scanner that assembles field m from all columns that start with prefix.
 func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	t := indirect(m.typ)
 	first := slices.IndexFunc(f.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
 	format := f.formatOf(f.fields[first].Name)
-	item, _ := copiedItemOf(t, format)
+	item, _ := copiedItemOf(t, format) // the innermost element type if t is a list, otherwise t
+	// isPlain reports whether a type is filled in directly, without calling an Unmarshal method.
 	isPlain := func(t reflect.Type) bool { return !hasEncoding(t) || decodingOf(t, format) == byCopy }
 	switch {
 	case decodingOf(t, format) == byUnmarshalJSON:
@@ -156,10 +192,14 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	case t == reflect.TypeFor[any]():
 		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
 	case item.Kind() == reflect.Struct && methodsOf(item).json && format == traits.Unknown:
-		return nil, fmt.Errorf("batch: field %s of type %v implements UnmarshalJSON, but the columns with prefix %q are not known to come from JSON; regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
+		return nil, fmt.Errorf("batch: field %s of type %v implements UnmarshalJSON, "+
+			"but the columns with prefix %q are not known to come from JSON; "+
+			"regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
 	case item.Kind() != reflect.Struct || !isPlain(item):
-		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; use a struct type", m.path, m.typ, prefix)
-	case len(m.members) == 0: // the tree ends at maps, at nested lists and at recursive types
+		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
+			"use a struct type", m.path, m.typ, prefix)
+	case len(m.members) == 0:
+		// The tree omits the fields of structs inside maps, nested lists and recursive types. Add them now.
 		if err := m.addFields(item, prefix, nil, []reflect.Type{item}); err != nil {
 			return nil, err
 		}
@@ -167,24 +207,32 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	return f.structScanner(m, prefix)
 }
 
-// mapScanner returns the scanner for a map of the type t. The names of the columns with a prefix have its keys.
+// mapScanner returns the scanner for a map of type t. The keys are taken from the column names:
+// with the prefix "scores.", the column "scores.math" becomes the entry "math".
 func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, mapType: t}
 	item, _ := itemOf(t.Elem())
+	// If the map's values can have fields or keys themselves, one entry may span a group of columns.
 	mayNest := hasFields(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
 	seen := map[string]bool{}
 	for _, field := range f.batch.Layout.fields {
 		key, ok := strings.CutPrefix(field.Name, prefix)
-		name, newScanner := field.Name, f.leafScanner
-		if ok && mayNest && strings.Contains(key, ".") {
-			key = outerKey(key, item)
-			name, newScanner = prefix+key+".", f.groupScanner
+		if !ok {
+			continue
 		}
-		if !ok || seen[name] {
+		name := field.Name
+		newScanner := f.leafScanner
+		if mayNest && strings.Contains(key, ".") {
+			key = outerKey(key, item)
+			name = prefix + key + "."
+			newScanner = f.groupScanner
+		}
+		if seen[name] {
 			continue
 		}
 		seen[name] = true
-		inner, err := newScanner(member{typ: t.Elem(), path: m.path + "[" + key + "]", column: prefix + key, omitsEmpty: true}, name)
+		entry := member{typ: t.Elem(), path: m.path + "[" + key + "]", column: prefix + key, omitsEmpty: true}
+		inner, err := newScanner(entry, name)
 		if err != nil {
 			return nil, err
 		}
@@ -194,12 +242,17 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 	return s, nil
 }
 
-// outerKey returns the key of a map in a path such as "example.com.hits". If its values are structs, that is all
-// before the first name of a field. Otherwise it ends at the first dot.
+// outerKey returns the map key at the start of a dotted path. value is the type of the map's values.
+//
+// Keys may contain dots. If value is a struct, the key ends before the first part that names a field:
+// with a field Hits, the key in "example.com.hits" is "example.com". Otherwise it ends at the first dot.
 func outerKey(path string, value reflect.Type) string {
 	parts := strings.Split(path, ".")
 	fields, err := treeOf(value, true)
-	for i := 1; err == nil && i < len(parts); i++ {
+	if err != nil {
+		return parts[0] // value is not a struct with usable fields
+	}
+	for i := 1; i < len(parts); i++ {
 		if _, match := fields.fieldFor(parts[i]); match != noMatch {
 			return strings.Join(parts[:i], ".")
 		}

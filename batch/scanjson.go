@@ -12,57 +12,63 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// parser is json.Unmarshal with the rules of Scan, in one pass. It refuses what encoding/json accepts in silence: a
-// null that a type has no nil for, a missing key, and a list of another length than its array. It also reads the JSON
-// that is made of Arrow's types, in which a map is a list of keys and values.
+// A parser decodes JSON into Go values for Scan, in one pass. It is stricter than json.Unmarshal: it rejects
+// a null for a type that cannot be nil, a missing key, and a list whose length differs from its Go array.
+//
+// It also reads nested Arrow and Parquet values, which are converted to JSON when a file is read.
+// In that JSON, a map is a list of key-value pairs, and binary data is base64.
 type parser struct {
 	jsontext.Reader
-	encodings traits.Encodings
-	path      string        // in encodings, of the current value
-	scale     int           // of the current member
-	format    traits.Format // decides which of a type's methods the parser calls
+	encodings traits.Encodings // which values were binary or decimal before the conversion, by path
+	path      string           // the current value's key in encodings
+	scale     int              // number of decimal places, if the current field is tagged decimal
+	format    traits.Format    // the file format, which decides which Unmarshal method is called
 }
 
-// parse sets to, which is zero.
-func (p *parser) parse(to reflect.Value, text string) error {
+// parse decodes text into dst, which must hold the zero value.
+func (p *parser) parse(dst reflect.Value, text string) error {
 	p.Text = text
-	err := p.value(to)
+	err := p.value(dst)
 	if err == nil {
 		p.End()
 	}
 	if p.Err != nil {
-		return fmt.Errorf("cannot decode the value as JSON into type %v: %w; use a string or []byte for plain text or bytes", to.Type(), p.Err)
+		return fmt.Errorf("cannot decode the value as JSON into type %v: %w; use a string or []byte for plain text or bytes",
+			dst.Type(), p.Err)
 	}
 	return err
 }
 
-func (p *parser) value(to reflect.Value) error {
-	t := to.Type()
+// value decodes the next JSON value into dst, based on its first character.
+func (p *parser) value(dst reflect.Value) error {
+	t := dst.Type()
 	switch first := p.Peek(); {
-	case first == '"' && t == stringType && p.encodings == nil:
-		to.SetString(p.Unquote())
+	case first == '"' && t == stringType && p.encodings == nil: // fast path for plain strings
+		dst.SetString(p.Unquote())
 		return nil
 	case first == 'n':
-		p.Raw()
-		return setNullOf(to, p.format)
+		p.Raw() // skip "null"
+		return setNullOf(dst, p.format)
 	case t.Kind() == reflect.Pointer:
-		return p.value(pointToNew(to))
+		return p.value(pointToNew(dst))
 	case first != '[' && first != '{':
-		return p.scalar(to)
+		return p.scalar(dst)
 	case hasEncoding(t) && !p.copiesItems(t, first):
-	case first == '[' && isList(to):
-		return p.list(to)
+		return unmarshal(dst, p.Raw())
+	case first == '[' && isList(dst):
+		return p.list(dst)
 	case first == '[' && t.Kind() == reflect.Map:
-		return p.pairs(to)
+		return p.pairs(dst)
 	case first == '{' && t.Kind() == reflect.Map:
-		return p.entries(to)
+		return p.entries(dst)
 	case first == '{' && t.Kind() == reflect.Struct && t.NumField() > 0:
-		return p.object(to)
+		return p.object(dst)
 	}
-	return unmarshal(to, p.Raw())
+	return unmarshal(dst, p.Raw())
 }
 
-// copiesItems reports whether a list or an object goes into t item by item, in spite of t's methods. first is its bracket.
+// copiesItems reports whether to bypass t's Unmarshal methods and decode a list or object item by item.
+// first is the opening bracket.
 func (p *parser) copiesItems(t reflect.Type, first byte) bool {
 	if decodingOf(t, p.format) != byCopy {
 		return false
@@ -71,187 +77,224 @@ func (p *parser) copiesItems(t reflect.Type, first byte) bool {
 		_, err := treeOf(t, true)
 		return first == '{' && err == nil
 	}
-	return !isByteList(t) // which keeps the JSON, as json.RawMessage does
+	return !isByteList(t) // a byte list receives the JSON text itself, as json.RawMessage does
 }
 
-func unmarshal(to reflect.Value, text string) error {
+func unmarshal(dst reflect.Value, text string) error {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber() // a float64 in an interface would round large integers
-	return decoder.Decode(to.Addr().Interface())
+	return decoder.Decode(dst.Addr().Interface())
 }
 
-// scalar reads a text, a number or a bool.
-func (p *parser) scalar(to reflect.Value) (err error) {
-	t := to.Type()
+// scalar decodes a string, a number or a bool.
+func (p *parser) scalar(dst reflect.Value) (err error) {
+	t := dst.Type()
 	encoding := p.encodings[p.path]
-	isText := p.Peek() == '"'
 	usesMethods := hasEncoding(t)
 	if usesMethods && decodingOf(t, p.format) == byCopy {
-		switch {
-		case isText && encoding == traits.Base64 && (t.Kind() == reflect.String || isByteList(t)):
-			return copyBase64(to, p.Unquote())
-		case isText && encoding == "" && t.Kind() == reflect.String:
-			to.SetString(p.Unquote())
-			return nil
-		case t.Kind() == reflect.Bool && (p.Peek() == 't' || p.Peek() == 'f'):
-			to.SetBool(p.Raw() == "true")
-			return nil
+		if done, err := p.copyScalar(dst, encoding); done {
+			return err
 		}
 		usesMethods = false
 	}
-	if t == reflect.TypeFor[any]() && p.NonFiniteWord() != "" {
-		to.Set(reflect.ValueOf(json.Number(p.Raw())))
+	if t == reflect.TypeFor[any]() && p.NonFiniteWord() != "" { // NaN or an infinity
+		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
 		return nil
 	}
-	if isText && encoding != "" && (t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)) {
-		return setBase64(to, p.Unquote(), encoding)
+
+	isText := p.Peek() == '"'
+	if isText {
+		if encoding != "" && acceptsBinary(t) {
+			return setBase64(dst, p.Unquote(), encoding)
+		}
+		isTime := t == timeType || t == durationType
+		isPlainString := t.Kind() == reflect.String && !usesMethods
+		if isTime || isPlainString {
+			return setText(dst, p.Unquote())
+		}
 	}
-	if isText && (t == timeType || t == durationType || t.Kind() == reflect.String && !usesMethods) {
-		return setText(to, p.Unquote())
-	}
+
 	text := p.Raw()
+	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool
+	isDecimal := p.scale != 0 && encoding != ""
 	switch {
-	case isText || usesMethods || numberTypes[t.Kind()] == 0 || t.Kind() == reflect.Bool:
-		err = unmarshal(to, text)
-	case p.scale != 0 && encoding != "" && !to.CanFloat():
+	case isText || usesMethods || !isNumberType:
+		err = unmarshal(dst, text)
+	case isDecimal && !dst.CanFloat():
 		x, _ := strconv.ParseFloat(text, 64)
-		err = setDecimal(to, x, p.scale, encoding)
+		err = setDecimal(dst, x, p.scale, encoding)
 	default:
-		err = setNumeral(to, text)
+		err = parseNumber(dst, text)
 	}
-	if err == nil || !isSQLScanner(t) {
-		return err
+	if err != nil && isSQLScanner(t) {
+		return setSQLScannerFromJSON(dst, text)
 	}
+	return err
+}
+
+// copyScalar decodes a string, binary data or a bool without calling dst's methods.
+// If dst cannot store the next value in this way, it consumes nothing and returns false.
+func (p *parser) copyScalar(dst reflect.Value, encoding traits.Encoding) (done bool, err error) {
+	isString := dst.Kind() == reflect.String
+	switch p.Peek() {
+	case '"':
+		if encoding == traits.Base64 && (isString || isByteList(dst.Type())) {
+			return true, copyBase64(dst, p.Unquote())
+		}
+		if encoding == "" && isString {
+			dst.SetString(p.Unquote())
+			return true, nil
+		}
+	case 't', 'f':
+		if dst.Kind() == reflect.Bool {
+			dst.SetBool(p.Raw() == "true")
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// acceptsBinary reports whether setBase64 handles type t. A []byte is left to encoding/json.
+func acceptsBinary(t reflect.Type) bool {
+	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
+}
+
+// setSQLScannerFromJSON passes a JSON scalar to a sql.Scanner. Integers are passed as int64.
+func setSQLScannerFromJSON(dst reflect.Value, text string) error {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return setSQLScanner(to, n)
+		return setSQLScanner(dst, n)
 	}
 	var value any
 	if err := json.Unmarshal([]byte(text), &value); err != nil {
 		return err
 	}
-	return setSQLScanner(to, value)
+	return setSQLScanner(dst, value)
 }
 
-// copyBase64 sets a string or a list of bytes to some bytes of a file, without calling its methods.
-func copyBase64(to reflect.Value, text string) error {
+// copyBase64 decodes base64 text into a string, byte slice or byte array, without calling dst's methods.
+func copyBase64(dst reflect.Value, text string) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
-	case to.Kind() == reflect.String:
-		to.SetString(string(data))
-	case to.Kind() == reflect.Slice:
-		to.SetBytes(data)
-	case to.Len() == len(data):
-		copy(to.Bytes(), data)
+	case dst.Kind() == reflect.String:
+		dst.SetString(string(data))
+	case dst.Kind() == reflect.Slice:
+		dst.SetBytes(data)
+	case dst.Len() == len(data):
+		copy(dst.Bytes(), data)
 	default:
-		return fmt.Errorf("cannot store %d bytes in type %v", len(data), to.Type())
+		return fmt.Errorf("cannot store %d bytes in type %v", len(data), dst.Type())
 	}
 	return err
 }
 
-// setBase64 sets a string, an array or a sql.Scanner to some bytes of a file.
-func setBase64(to reflect.Value, text string, encoding traits.Encoding) error {
+// setBase64 decodes base64 text into a string, a byte array or a sql.Scanner, using dst's methods if it has any.
+func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
 	case err != nil || encoding != traits.Base64:
-		return fmt.Errorf("cannot decode into type %v: the value is binary in some sources but not in others; use the same column type in all sources", to.Type())
-	case to.Kind() == reflect.String:
-		return setText(to, string(data))
-	case isSQLScanner(to.Type()):
-		return setSQLScanner(to, data)
-	case to.Type().Elem().Kind() != reflect.Uint8 || to.Len() != len(data):
-		return fmt.Errorf("cannot store %d bytes in type %v", len(data), to.Type())
+		return fmt.Errorf("cannot decode into type %v: the value is binary in some sources but not in others; "+
+			"use the same column type in all sources", dst.Type())
+	case dst.Kind() == reflect.String:
+		return setText(dst, string(data))
+	case isSQLScanner(dst.Type()):
+		return setSQLScanner(dst, data)
+	case dst.Type().Elem().Kind() != reflect.Uint8 || dst.Len() != len(data):
+		return fmt.Errorf("cannot store %d bytes in type %v", len(data), dst.Type())
 	}
-	copy(to.Bytes(), data)
+	copy(dst.Bytes(), data)
 	return nil
 }
 
-func (p *parser) list(to reflect.Value) error {
+// list decodes a JSON array into a slice or an array.
+func (p *parser) list(dst reflect.Value) error {
 	n := 0
 	for p.Enter(); p.More(']', n); n++ {
-		if to.Kind() == reflect.Slice {
-			if n == to.Cap() {
-				to.Grow(max(4, 2*n))
+		if dst.Kind() == reflect.Slice {
+			if n == dst.Cap() {
+				dst.Grow(max(4, 2*n))
 			}
-			to.SetLen(n + 1)
+			dst.SetLen(n + 1)
 		}
-		if n >= to.Len() {
-			p.Raw()
-		} else if err := p.value(to.Index(n)); err != nil {
+		if n >= dst.Len() {
+			p.Raw() // the array is full; keep counting for the error message
+		} else if err := p.value(dst.Index(n)); err != nil {
 			return err
 		}
 	}
-	if n != to.Len() {
-		return fmt.Errorf("cannot store %d items in type %v", n, to.Type())
+	if n != dst.Len() {
+		return fmt.Errorf("cannot store %d items in type %v", n, dst.Type())
 	}
-	if n == 0 && to.Kind() == reflect.Slice {
-		to.Set(reflect.MakeSlice(to.Type(), 0, 0))
+	if n == 0 && dst.Kind() == reflect.Slice {
+		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0))
 	}
 	return nil
 }
 
-// valueAt reads the value of a key.
-func (p *parser) valueAt(key string, to reflect.Value, scale int) error {
+// valueAt decodes the value of an object's key, with p.path and p.scale set for that value.
+func (p *parser) valueAt(key string, dst reflect.Value, scale int) error {
 	path, outer := p.path, p.scale
 	if p.encodings != nil {
 		p.path += "." + key
 	}
 	p.scale = scale
-	err := p.value(to)
+	err := p.value(dst)
 	p.path, p.scale = path, outer
 	return err
 }
 
 // entries reads an object into a map.
-func (p *parser) entries(to reflect.Value) error {
-	to.Set(reflect.MakeMap(to.Type()))
+func (p *parser) entries(dst reflect.Value) error {
+	dst.Set(reflect.MakeMap(dst.Type()))
 	p.Enter()
 	for n := 0; p.More('}', n); n++ {
 		name := p.Key()
-		key := reflect.New(to.Type().Key()).Elem()
+		key := reflect.New(dst.Type().Key()).Elem()
 		if err := setKey(key, name); err != nil {
 			return err
 		}
-		value := reflect.New(to.Type().Elem()).Elem()
+		value := reflect.New(dst.Type().Elem()).Elem()
 		if err := p.valueAt(name, value, p.scale); err != nil {
 			return err
 		}
-		to.SetMapIndex(key, value)
+		dst.SetMapIndex(key, value)
 	}
 	return nil
 }
 
 // pairs reads a list such as [{"key": 1, "value": 2}] into a map.
-func (p *parser) pairs(to reflect.Value) error {
-	t := to.Type()
-	to.Set(reflect.MakeMap(t))
+func (p *parser) pairs(dst reflect.Value) error {
+	t := dst.Type()
+	dst.Set(reflect.MakeMap(t))
 	p.Enter()
 	for n := 0; p.More(']', n); n++ {
 		pair := []reflect.Value{reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()}
 		isPair := p.Peek() == '{'
 		p.Enter()
+		scales := [...]int{0, p.scale} // a decimal tag applies to the map's values, not its keys
 		for i, name := range []string{"key", "value"} {
-			if isPair = isPair && p.More('}', i) && p.Key() == name; !isPair {
+			isPair = isPair && p.More('}', i) && p.Key() == name
+			if !isPair {
 				break
 			}
-			if err := p.valueAt(name, pair[i], i*p.scale); err != nil {
+			if err := p.valueAt(name, pair[i], scales[i]); err != nil {
 				return err
 			}
 		}
 		if !isPair || p.More('}', len(pair)) || !pair[0].Comparable() {
 			return fmt.Errorf("cannot decode into type %v: expected a JSON object or a list of key-value pairs", t)
 		}
-		to.SetMapIndex(pair[0], pair[1])
+		dst.SetMapIndex(pair[0], pair[1])
 	}
 	return nil
 }
 
-// object reads a struct. A missing key counts as null.
-func (p *parser) object(to reflect.Value) error {
-	tree, err := treeOf(to.Type(), true)
+// object decodes a JSON object into a struct. A missing key is an error unless its field is optional.
+func (p *parser) object(dst reflect.Value) error {
+	tree, err := treeOf(dst.Type(), true)
 	if err != nil {
 		return err
 	}
-	found := make([]keyMatch, len(tree.keys))
+	found := make([]keyMatch, len(tree.keys)) // the best match so far for each field
 	p.Enter()
 	for n := 0; p.More('}', n); n++ {
 		key := p.Key()
@@ -261,39 +304,41 @@ func (p *parser) object(to reflect.Value) error {
 			continue
 		}
 		found[i] = match
-		if err := p.field(key, to, &tree.keys[i]); err != nil {
+		if err := p.field(key, dst, &tree.keys[i]); err != nil {
 			return fmt.Errorf("%s: %w", tree.keys[i].path, err)
 		}
 	}
 	for i, match := range found {
 		if f := &tree.keys[i]; match == noMatch && !f.optional {
-			return fmt.Errorf("%s: the JSON object has no key %q; set the key in the field's json tag, or use a pointer if the key is optional", f.path, f.key)
+			return fmt.Errorf("%s: the JSON object has no key %q; "+
+				"set the key in the field's json tag, or use a pointer if the key is optional", f.path, f.key)
 		}
 	}
 	return nil
 }
 
 // field reads the value of a key into a field of a struct.
-func (p *parser) field(key string, to reflect.Value, f *keyField) error {
+func (p *parser) field(key string, dst reflect.Value, f *keyField) error {
+	// Walk down to the field, allocating embedded struct pointers on the way.
 	for _, i := range f.indices {
-		if to.Kind() == reflect.Pointer && to.IsNil() {
-			pointToNew(to)
+		if dst.Kind() == reflect.Pointer && dst.IsNil() {
+			pointToNew(dst)
 		}
-		to = reflect.Indirect(to).Field(i)
+		dst = reflect.Indirect(dst).Field(i)
 	}
-	if to.CanSet() {
-		to.SetZero() // the key may come twice
+	if dst.CanSet() {
+		dst.SetZero() // the object may repeat a key
 	}
 	switch first := p.Peek(); {
 	case first == 'n' && f.omitsEmpty:
 		p.Raw()
 		return nil
 	case first == '"' && f.isQuoted:
-		return new(parser).parse(to, p.Unquote())
+		return new(parser).parse(dst, p.Unquote())
 	}
 	if p.format == traits.Binary && f.isJSONInParquet {
 		p.format = traits.JSON
 		defer func() { p.format = traits.Binary }()
 	}
-	return p.valueAt(key, to, f.scale)
+	return p.valueAt(key, dst, f.scale)
 }

@@ -14,12 +14,16 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// decoding is a way to set a value of a type that has unmarshaling methods.
+// This file handles fields whose types have Unmarshal methods. Scan calls the same method that the
+// usual Go library for the file's format would call. A scanner decodes one field (see scan.go), and
+// a finder builds the scanners for one format (see scanfind.go).
+
+// A decoding is a strategy for setting a value whose type has Unmarshal methods.
 type decoding byte
 
 const (
-	byDefault decoding = iota // as for a value whose format is unknown
-	byCopy                    // as for the same type without methods
+	byDefault decoding = iota // no format-specific rule applies
+	byCopy                    // ignore the methods and set the underlying value
 	byUnmarshalJSON
 	byUnmarshalText
 	byUnmarshalCSV
@@ -32,33 +36,34 @@ var decodingOrder = map[traits.Format][]decoding{
 	traits.Binary: {byCopy},
 }
 
-// decodingOf returns how a value of the type t is set from a format.
+// decodingOf returns the strategy for decoding type t from the given file format.
 func decodingOf(t reflect.Type, format traits.Format) decoding {
 	has := methodsOf(t)
 	if !has.unmarshals() || t == timeType {
 		return byDefault
 	}
 	supported := [...]bool{byCopy: true, byUnmarshalJSON: has.json, byUnmarshalText: has.text, byUnmarshalCSV: has.csv}
-	for _, way := range decodingOrder[format] {
-		if supported[way] {
-			return way
+	for _, method := range decodingOrder[format] {
+		if supported[method] {
+			return method
 		}
 	}
 	return byDefault
 }
 
-// copiedItemOf is itemOf, but also looks into the lists whose methods don't apply to a format.
+// copiedItemOf returns the innermost element type of t and the number of lists around it. Unlike itemOf,
+// it also unwraps list types with Unmarshal methods, if the format ignores those methods.
 func copiedItemOf(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = itemOf(t)
-	for isListType(item) && decodingOf(item, format) == byCopy && depth < mostDimensions {
+	for isListType(item) && decodingOf(item, format) == byCopy && depth < maxDimensions {
 		inner, innerDepth := itemOf(item.Elem())
 		item, depth = inner, depth+1+innerDepth
 	}
 	return item, depth
 }
 
-// formatSetter returns the setter that decodingOrder asks for, or nil if the default applies.
-func (s *scanner) formatSetter() func(to reflect.Value, row int) error {
+// formatSetter returns the setter that decodingOrder selects, or nil if the default applies.
+func (s *scanner) formatSetter() setter {
 	t := indirect(s.typ)
 	switch decodingOf(t, s.format) {
 	case byUnmarshalJSON:
@@ -66,17 +71,17 @@ func (s *scanner) formatSetter() func(to reflect.Value, row int) error {
 	case byUnmarshalCSV:
 		return s.callWithCell
 	case byUnmarshalText:
-		if s.format == traits.CSV { // encoding/json passes only strings, as the default does
+		if s.format == traits.CSV {
 			return s.callWithCell
 		}
-		return nil
+		return nil // encoding/json calls UnmarshalText only for strings, and so does the default
 	}
 	return s.copyingSetter(t)
 }
 
-// copyingSetter returns a setter that bypasses the methods of t or of its items. It returns nil if they have none,
-// or if the column has another kind of value, such as a word for an integer.
-func (s *scanner) copyingSetter(t reflect.Type) func(to reflect.Value, row int) error {
+// copyingSetter returns a setter that bypasses the methods of t or of its elements. It returns nil if there
+// are no methods to bypass, or if the value cannot be copied, as with a text column and an integer type.
+func (s *scanner) copyingSetter(t reflect.Type) setter {
 	item, depth := copiedItemOf(t, s.format)
 	outerItem, _ := itemOf(t)
 	if decodingOf(outerItem, s.format) != byCopy {
@@ -84,94 +89,104 @@ func (s *scanner) copyingSetter(t reflect.Type) func(to reflect.Value, row int) 
 	}
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
 	if !s.isBytes() {
-		if isNumber && s.fitsDepth(depth) {
+		if isNumber && s.matchesDepth(depth) {
 			return s.setFromNumbers
 		}
 		return nil
 	}
 	switch {
-	case s.holds == "json":
+	case s.columnKind == "json":
 		return nil
 	case t.Kind() == reflect.String:
-		return func(to reflect.Value, row int) error {
-			to.SetString(string(s.rowOf(row).Data))
+		return func(dst reflect.Value, row int) error {
+			dst.SetString(string(s.rowOf(row).Data))
 			return nil
 		}
 	case s.format == traits.CSV && (t.Kind() == reflect.Struct || t.Kind() == reflect.Slice):
-		return func(to reflect.Value, row int) error { // gocsv reads such a cell as JSON
+		return func(dst reflect.Value, row int) error { // gocsv reads such a cell as JSON
 			if cell := s.rowOf(row).Data; json.Valid(cell) {
-				return unmarshal(to, string(cell))
+				return unmarshal(dst, string(cell))
 			}
-			return setText(to, string(s.rowOf(row).Data))
+			return setText(dst, string(s.rowOf(row).Data))
 		}
-	case isByteList(t) && s.holds != "string":
+	case isByteList(t) && s.columnKind != "string":
 		return s.setFromNumbers
 	}
 	return nil
 }
 
-// setNull handles a null for a member that can't be nil. The libraries pass a null or an empty cell to a type's method.
-func (s *scanner) setNull(to reflect.Value, row int) error {
+// setNull stores a null in a field that cannot be nil. Like gocsv and encoding/json, it passes an empty
+// cell or "null" to the field's Unmarshal method, if there is one.
+func (s *scanner) setNull(dst reflect.Value, row int) error {
 	if s.passesEmptyCell {
-		return s.callWithCell(to, row)
+		return s.callWithCell(dst, row)
 	}
-	return setNullOf(to, s.format)
+	return setNullOf(dst, s.format)
 }
 
-// setNullOf is setNull for a value of a format.
-func setNullOf(to reflect.Value, format traits.Format) error {
-	if !canBeNil(to.Type()) && decodingOf(to.Type(), format) == byUnmarshalJSON {
-		return unmarshal(to, "null")
+// setNullOf stores a null in dst, by calling UnmarshalJSON("null") if the format requires that.
+func setNullOf(dst reflect.Value, format traits.Format) error {
+	if !canBeNil(dst.Type()) && decodingOf(dst.Type(), format) == byUnmarshalJSON {
+		return unmarshal(dst, "null")
 	}
-	return setNull(to)
+	return setNull(dst)
 }
 
 // callWithCell passes the text of a CSV cell to UnmarshalCSV or UnmarshalText.
-func (s *scanner) callWithCell(to reflect.Value, row int) (err error) {
+func (s *scanner) callWithCell(dst reflect.Value, row int) (err error) {
 	var cell []byte
 	switch {
 	case s.isAbsent(row):
+		// A null is an empty cell.
 	case s.isBytes():
 		cell = bytes.Clone(s.rowOf(row).Data)
 	case len(s.values.Shape) > 0 || s.numbers.unit > 0:
-		return fmt.Errorf("type %v can only be decoded from CSV text, but the column is %v; set the column's type to \"string\" in Options.Types", to.Type(), s.values.Field)
+		return fmt.Errorf("type %v can only be decoded from CSV text, but the column is %v; "+
+			"set the column's type to \"string\" in Options.Types", dst.Type(), s.values.Field)
 	default:
 		if cell, err = s.appendJSON(nil, row); err != nil {
 			return err
 		}
 	}
-	if decodingOf(to.Type(), s.format) == byUnmarshalCSV {
-		err = to.Addr().Interface().(csvUnmarshaler).UnmarshalCSV(string(cell))
+	if decodingOf(dst.Type(), s.format) == byUnmarshalCSV {
+		err = dst.Addr().Interface().(csvUnmarshaler).UnmarshalCSV(string(cell))
 	} else {
-		err = to.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
+		err = dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
 	}
 	if err != nil && !s.isBytes() {
-		return fmt.Errorf("type %v failed to parse %q: %w; to preserve the original CSV text, set the column's type to \"string\" in Options.Types", to.Type(), cell, err)
+		return fmt.Errorf("type %v failed to parse %q: %w; "+
+			"to preserve the original CSV text, set the column's type to \"string\" in Options.Types",
+			dst.Type(), cell, err)
 	}
 	return err
 }
 
 // callUnmarshalJSON passes a column's value, or the object that several columns came from, to UnmarshalJSON.
-func (s *scanner) callUnmarshalJSON(to reflect.Value, row int) error {
+func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 	text, err := s.appendJSON(nil, row)
 	if err != nil {
 		return err
 	}
-	return to.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(text)
+	return dst.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(text)
 }
 
-// objectScanner returns the scanner for a member whose UnmarshalJSON gets all columns with a prefix as one object.
+// objectScanner returns a scanner that rebuilds a JSON object for m's UnmarshalJSON from the columns that start with prefix.
 func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, format: traits.JSON, isObject: true, fields: []*scanner{}}
 	seen := map[string]bool{}
 	for _, column := range f.batch.Layout.fields {
 		path, ok := strings.CutPrefix(column.Name, prefix)
-		key, _, isNested := strings.Cut(path, ".")
-		name, newScanner := column.Name, f.leafScanner
-		if isNested {
-			name, newScanner = prefix+key+".", f.objectScanner
+		if !ok {
+			continue
 		}
-		if !ok || seen[name] {
+		key, _, isNested := strings.Cut(path, ".")
+		name := column.Name
+		newScanner := f.leafScanner
+		if isNested {
+			name = prefix + key + "."
+			newScanner = f.objectScanner
+		}
+		if seen[name] {
 			continue
 		}
 		seen[name] = true
@@ -198,12 +213,14 @@ func (s *scanner) appendJSON(text []byte, row int) (_ []byte, err error) {
 			if len(text) > start {
 				text = append(text, ',')
 			}
-			if text, err = field.appendJSON(append(append(text, field.key...), ':'), row); err != nil {
+			text = append(text, field.key...)
+			text = append(text, ':')
+			if text, err = field.appendJSON(text, row); err != nil {
 				return nil, err
 			}
 		}
 		return append(text, '}'), nil
-	case s.isBytes() && s.holds == "json":
+	case s.isBytes() && s.columnKind == "json":
 		return append(text, s.rowOf(row).Data...), nil
 	case s.isBytes():
 		return appendQuoted(text, string(s.rowOf(row).Data)), nil
@@ -253,7 +270,7 @@ func formatsOf(b *Batch) []traits.Format {
 	return slices.Compact(all)
 }
 
-// formatOf returns the format to assume for a column. That is the finder's format, unless the column never has it.
+// formatOf returns f.format if the column occurs in files of that format, and otherwise the column's first format.
 func (f *finder) formatOf(column string) traits.Format {
 	formats := f.batch.Traits.FormatOf(column).Split()
 	if slices.Contains(formats, f.format) {
@@ -262,21 +279,22 @@ func (f *finder) formatOf(column string) traits.Format {
 	return formats[0]
 }
 
-// scanMixed scans a row that may come from any of several formats, with a finder for each. The formats that can
-// read the row must agree.
-func scanMixed(finders []*finder, to reflect.Value, row int) (err error) {
+// scanMixed decodes a row of a dataset that mixes file formats. The row's own format is unknown, so it tries
+// the finder for each format. At least one must succeed, and all that succeed must produce the same value.
+func scanMixed(finders []*finder, dst reflect.Value, row int) (err error) {
 	var first *finder
 	for _, f := range finders {
-		value := reflect.New(to.Type()).Elem()
+		value := reflect.New(dst.Type()).Elem()
 		switch failure := f.root.scan(value, row); {
 		case failure != nil:
 			err = failure
 		case first == nil:
 			first = f
-			to.Set(value)
-		case !sameValue(to, value, 0):
-			return f.tree.differingMember(to, value).fail(f.batch.Samples[row], fmt.Errorf(
-				"the dataset mixes file formats, and this type decodes to different values for %s and %s data; scan each format separately, or use a type without unmarshal methods",
+			dst.Set(value)
+		case !sameValue(dst, value, 0):
+			return f.tree.differingMember(dst, value).fail(f.batch.Samples[row], fmt.Errorf(
+				"the dataset mixes file formats, and this type decodes to different values for %s and %s data; "+
+					"scan each format separately, or use a type without unmarshal methods",
 				first.format, f.format))
 		}
 	}
@@ -296,12 +314,12 @@ func (t *tree) differingMember(a, b reflect.Value) *member {
 	return &t.member
 }
 
-// sameValue is like reflect.DeepEqual, but NaN equals NaN. It doesn't look deeper than any column nests, which ends a cycle.
+// sameValue is like reflect.DeepEqual, but NaN equals NaN. It limits the recursion depth to handle cyclic values.
 func sameValue(a, b reflect.Value, depth int) bool {
 	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
 		return !a.IsValid() && !b.IsValid()
 	}
-	if depth > 2*mostDimensions {
+	if depth > 2*maxDimensions {
 		return true
 	}
 	same := true

@@ -7,77 +7,85 @@ import (
 	"time"
 )
 
-// takesText reports whether t is a string, or reads itself from text.
-func takesText(t reflect.Type) bool {
-	return parsesText(t) || t.Kind() == reflect.String && !hasEncoding(t)
+// This file converts text and nulls to Go values for Scan.
+
+// acceptsText reports whether t implements UnmarshalText or is a plain string type.
+func acceptsText(t reflect.Type) bool {
+	return parsesText(t) || (t.Kind() == reflect.String && !hasEncoding(t))
 }
 
-// timeLayouts are those of Arrow and of SQL, beside RFC 3339. Each allows a fraction of a second.
+// timeLayouts lists the Arrow and SQL time layouts accepted in addition to RFC 3339. Fractional seconds are allowed.
 var timeLayouts = []string{time.DateTime, time.DateTime + "Z0700", time.DateTime + "Z07:00", "2006-01-02T15:04:05", time.DateOnly}
 
-// setText sets a value from text. The text "12" never becomes a number.
-func setText(to reflect.Value, text string) error {
-	switch t := to.Type(); {
+// setText decodes text into dst. It does not parse numbers: storing "12" in an int is an error.
+func setText(dst reflect.Value, text string) error {
+	switch t := dst.Type(); {
 	case t == stringType:
-		to.SetString(text)
+		dst.SetString(text)
 		return nil
 	case t == timeType:
-		return setTime(to.Addr().Interface().(*time.Time), text)
+		return setTime(dst.Addr().Interface().(*time.Time), text)
 	case t == durationType:
-		return setDuration(to.Addr().Interface().(*time.Duration), text)
+		return setDuration(dst.Addr().Interface().(*time.Duration), text)
 	case parsesText(t):
-		return to.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
-	case takesText(t):
-		to.SetString(text)
+		return dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
+	case acceptsText(t):
+		dst.SetString(text)
 		return nil
 	}
 	quoted, _ := json.Marshal(text)
-	return json.Unmarshal(quoted, to.Addr().Interface())
+	return json.Unmarshal(quoted, dst.Addr().Interface())
 }
 
-func setTime(to *time.Time, text string) error {
-	err := to.UnmarshalText([]byte(text))
-	for i := 0; err != nil && i < len(timeLayouts); i++ {
-		if parsed, other := time.Parse(timeLayouts[i], text); other == nil {
-			*to = parsed
+// setTime parses text as RFC 3339 or one of timeLayouts. If all fail, it returns the RFC 3339 error.
+func setTime(dst *time.Time, text string) error {
+	err := dst.UnmarshalText([]byte(text))
+	if err == nil {
+		return nil
+	}
+	for _, layout := range timeLayouts {
+		if parsed, err := time.Parse(layout, text); err == nil {
+			*dst = parsed
 			return nil
 		}
 	}
 	return err
 }
 
-// setDuration reads "1.5s". It refuses a time of day, since the text of one drops whole days.
-func setDuration(to *time.Duration, text string) (err error) {
-	*to, err = time.ParseDuration(text)
+// setDuration parses a duration such as "1.5s". It rejects clock times such as "01:30:00", because a duration
+// written in that form may have lost whole days.
+func setDuration(dst *time.Duration, text string) (err error) {
+	*dst, err = time.ParseDuration(text)
 	return err
 }
 
-// setKey sets the key of a map from that of a JSON object.
-func setKey(to reflect.Value, key string) error {
-	isPlain := to.Type() == stringType || !parsesText(to.Type())
-	if isPlain && (to.CanInt() || to.CanUint()) {
-		return setNumeral(to, key)
+// setKey converts the key of a JSON object to the map key dst.
+func setKey(dst reflect.Value, key string) error {
+	isPlain := dst.Type() == stringType || !parsesText(dst.Type())
+	if isPlain && (dst.CanInt() || dst.CanUint()) {
+		return parseNumber(dst, key)
 	}
-	if isPlain && to.Kind() == reflect.String {
-		to.SetString(key)
+	if isPlain && dst.Kind() == reflect.String {
+		dst.SetString(key)
 		return nil
 	}
-	return setText(to, key)
+	return setText(dst, key)
 }
 
 // setSQLScanner passes a value to a sql.Scanner.
-func setSQLScanner(to reflect.Value, value any) error {
-	to.SetZero()
-	return to.Addr().Interface().(sqlScanner).Scan(value)
+func setSQLScanner(dst reflect.Value, value any) error {
+	dst.SetZero()
+	return dst.Addr().Interface().(sqlScanner).Scan(value)
 }
 
-// setNull fails unless a zero value can stand for a null. A sql.Scanner needs a field for that, which a UUID lacks.
-func setNull(to reflect.Value) error {
+// setNull stores a null in dst, or fails if dst's type cannot represent one. A sql.Scanner qualifies only
+// if it is a struct, like sql.NullString. Others, such as a UUID array, have nowhere to record the null.
+func setNull(dst reflect.Value) error {
 	switch {
-	case canBeNil(to.Type()):
+	case canBeNil(dst.Type()):
 		return nil
-	case to.Kind() == reflect.Struct && isSQLScanner(to.Type()):
-		return setSQLScanner(to, nil)
+	case dst.Kind() == reflect.Struct && isSQLScanner(dst.Type()):
+		return setSQLScanner(dst, nil)
 	}
 	return errNull
 }

@@ -7,10 +7,10 @@ import (
 	"iter"
 )
 
-// Of is a batch of the program's own values. [Slice] makes it.
+// Of is a batch of arbitrary Go values, as produced by [Slice].
 type Of[T any] struct {
 	Step
-	Items []T // one for each of Step.Samples, so Items[:Rows()] leaves out the padding
+	Items []T // one per entry of Step.Samples; Items[:Rows()] excludes the padding
 }
 
 // Slice returns a function that reads steps from a slice, to be used by a loader. Sample i is
@@ -20,7 +20,8 @@ func Slice[T any](items []T) func(context.Context, Step) (Of[T], error) {
 		b := Of[T]{Step: step, Items: make([]T, len(step.Samples))}
 		for i, sample := range step.Samples {
 			if sample < 0 || sample >= len(items) {
-				return Of[T]{}, fmt.Errorf("batch: sample %d is out of range for a slice of %d items; create the sampling order with the length of the slice", sample, len(items))
+				return Of[T]{}, fmt.Errorf("batch: sample %d is out of range for a slice of %d items; "+
+					"create the sampling order with the length of the slice", sample, len(items))
 			}
 			b.Items[i] = items[sample]
 		}
@@ -28,9 +29,11 @@ func Slice[T any](items []T) func(context.Context, Step) (Of[T], error) {
 	}
 }
 
-// Chunk groups the items of a source for loader.Map into new slices of size items. The last slice
-// may be shorter. If the source fails, the items before the error come first. A size below 1 is an error.
-// Chunk doesn't retain its items, so they can't be the batches of a loader.
+// Chunk wraps a source for loader.Map so that it yields newly allocated slices of size items. The last slice
+// may be shorter. If the source fails, Chunk yields the items read so far and then the error.
+// A size below 1 is an error.
+//
+// Chunk does not call Retain, so the items must not be batches from a loader.
 func Chunk[T any](source func(context.Context) iter.Seq2[T, error], size int) func(context.Context) iter.Seq2[[]T, error] {
 	return func(ctx context.Context) iter.Seq2[[]T, error] {
 		return func(yield func([]T, error) bool) {

@@ -1,12 +1,12 @@
-// Package batch turns your values into batches, and batches into your values. [Scan] reads the rows of
-// a [Batch] into structs, and [FromStructs] makes one of them. For tensors, read a column without a copy with
-// [Batch.Column] and [View], and make a batch with [From]. To give a loader values of any type, use [Slice] if
-// they are in memory, and [Collate] to read them in parallel.
+// Package batch converts between Go values and batches of training data. [Scan] decodes the rows of
+// a [Batch] into structs, and [FromStructs] does the reverse. For tensors, read a column without copying it
+// with [Batch.Column] and [View], and build a batch with [From]. To load values of any other type, use
+// [Slice] if they are in memory, or [Collate] to read them in parallel.
 //
-// A [Plan] turns an order of samples into steps, as PyTorch's BatchSampler does. Most programs get
-// theirs from sampler.Distributed.Batches. A [Step] lists the samples that one rank reads at a
-// time. A Batch holds their data: all columns in one slab of memory, which one call copies to a
-// device.
+// A [Plan] groups a sequence of samples into steps, as PyTorch's BatchSampler does. Most programs get
+// their plan from sampler.Distributed.Batches. A [Step] lists the samples that one rank (training process)
+// reads at a time. A Batch holds their data. All its columns share one buffer, called a slab, so a single
+// call can copy the batch to a device.
 package batch
 
 import (
@@ -18,12 +18,12 @@ import (
 // Step is what one rank reads in one step of an epoch.
 type Step struct {
 	Epoch, Index int   // Index counts from 0 within the epoch
-	Samples      []int // in the order of the rows in the batch
-	// Padded is the number of padding samples at the end, which repeat others.
-	// Leave them out of loss, gradients and metrics.
+	Samples      []int // sample indices, in the order of the batch's rows
+	// Padded is the number of padding samples at the end: duplicates that even out the ranks' batches.
+	// Exclude them from loss, gradients and metrics.
 	Padded int
-	// Groups is set if the plan has groups, such as packed rows. Group g has the
-	// samples from Groups[g] to Groups[g+1]-1.
+	// Groups is set if the samples form groups, such as documents packed into one row.
+	// Group g consists of Samples[Groups[g]:Groups[g+1]].
 	Groups []int
 }
 
@@ -33,7 +33,7 @@ func (s Step) Rows() int { return len(s.Samples) - s.Padded }
 // Plan groups the samples of one rank into steps. sampler.Distributed.Batches
 // returns one.
 type Plan struct {
-	// Samples yields the samples of an epoch without the first skip.
+	// Samples yields the sample indices of an epoch, omitting the first skip samples.
 	Samples func(epoch, skip int) iter.Seq[int]
 	// Len is the number of samples in an epoch, including padding. If it is 0,
 	// Steps counts the samples.
@@ -44,13 +44,12 @@ type Plan struct {
 	Size int
 	// DropLast omits the last step of an epoch if it is short.
 	DropLast bool
-	// Group is set if Samples yields numbers of groups, such as packed rows.
-	// Group(epoch) returns the samples of each group. Len, Padded and Size then
-	// count groups.
+	// Group is set if Samples yields the indices of groups, such as packed rows, instead of samples.
+	// It returns a function that lists the samples of a group. Len, Padded and Size then count groups.
 	Group func(epoch int) (samples func(group int) []int)
-	// Leftover is the number of samples or groups at the end of an epoch whose step
-	// is short on some rank. DropLast omits them even if they fill this rank's
-	// step, so that all ranks have the same number of steps.
+	// Leftover is the number of samples or groups in this rank's last step, if that step is incomplete
+	// on any rank. DropLast omits them even if this rank's batch is full, so that all ranks have the
+	// same number of steps.
 	Leftover int
 }
 
@@ -79,11 +78,12 @@ func (p Plan) Steps() int {
 
 // count returns the number of samples in epoch 0.
 func (p Plan) count() (n int) {
-	const most = 100_000_000 // which take about a second
+	const limit = 100_000_000 // counting this many takes about a second
 	for range p.Samples(0, 0) {
 		n++
-		if n > most {
-			panic("batch: Plan.Len is 0, and Plan.Samples is infinite or too long to count; set Len to the number of samples in an epoch")
+		if n > limit {
+			panic("batch: Plan.Len is 0, and Plan.Samples is infinite or too long to count; " +
+				"set Len to the number of samples in an epoch")
 		}
 	}
 	return n
@@ -95,7 +95,7 @@ func (p Plan) checkSize() {
 	}
 }
 
-// Epoch yields the steps of the epoch without the first skip. Each step owns
+// Epoch yields the steps of the epoch, starting at step index skip. Each step owns
 // its Samples. Epoch panics if Size is below 1, or Padded or skip is negative.
 func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	p.checkSize()
@@ -118,10 +118,12 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	}
 }
 
-// expand returns the step with the samples of its groups.
+// expand replaces the group indices in s.Samples with the samples of those groups.
 func (s Step) expand(samples func(group int) []int) Step {
 	groups, padded := s.Samples, s.Padded
-	s.Samples, s.Padded, s.Groups = nil, 0, make([]int, 1, len(groups)+1)
+	s.Samples = nil
+	s.Padded = 0
+	s.Groups = make([]int, 1, len(groups)+1)
 	for i, group := range groups {
 		members := samples(group)
 		s.Samples = append(s.Samples, members...)
@@ -133,7 +135,7 @@ func (s Step) expand(samples func(group int) []int) Step {
 	return s
 }
 
-// steps yields the steps without looking into groups.
+// steps splits the output of p.Samples into steps, without expanding groups.
 func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		if skip > math.MaxInt/p.Size {
@@ -143,29 +145,41 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 		if p.DropLast && p.Leftover > 0 {
 			end = p.Steps()
 		}
-		index, samples := skip, p.buffer()
+
+		// The last p.Padded samples are padding, but the end is not known in advance. So hold each step
+		// back until p.Padded more samples have arrived, which proves that it contains no padding.
+		index := skip
+		samples := p.buffer()
 		for sample := range p.Samples(epoch, skip*p.Size) {
 			samples = append(samples, sample)
 			if len(samples)-p.Padded < p.Size {
-				continue // the step may contain padding: wait until Padded samples follow it
+				continue
 			}
 			if index >= end || !yield(Step{Epoch: epoch, Index: index, Samples: samples[:p.Size:p.Size]}) {
 				return
 			}
-			index, samples = index+1, append(p.buffer(), samples[p.Size:]...)
+			index++
+			samples = append(p.buffer(), samples[p.Size:]...)
 		}
-		for len(samples) >= p.Size || len(samples) > 0 && !p.DropLast {
+
+		// Yield the samples that were held back, which end with the padding.
+		for len(samples) > 0 {
 			n := min(p.Size, len(samples))
-			follow := len(samples) - n // padding samples after this step
-			if index >= end || !yield(Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-follow)}) {
+			if n < p.Size && p.DropLast {
 				return
 			}
-			index, samples = index+1, samples[n:]
+			laterPadding := len(samples) - n
+			step := Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-laterPadding)}
+			if index >= end || !yield(step) {
+				return
+			}
+			index++
+			samples = samples[n:]
 		}
 	}
 }
 
-// buffer returns room for a step and the padding after it. The limit saves
+// buffer returns an empty slice with capacity for a step and the padding after it. The limit saves
 // memory if Size is much larger than the epoch.
 func (p Plan) buffer() []int {
 	const enough = 1 << 16

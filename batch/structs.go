@@ -11,14 +11,21 @@ import (
 	"slices"
 )
 
-// FromStructs returns a batch with a copy of the rows, one for each sample of the step. It is the reverse of
-// [Scan], which says how columns are named. Use it in the Read of your own data, or give the batch to
-// shards.Writer.WriteBatch. If step.Samples is nil, the rows are the samples from 0 on. In a pipeline's Transform,
-// pass the step of the input, and drop or move its samples with the rows.
+// FromStructs returns a batch that contains a copy of rows, which must have one element per sample of the step.
+// It is the inverse of [Scan], whose documentation explains how columns are named. Use it in the Read function
+// of a custom dataset, or pass the result to shards.Writer.WriteBatch.
 //
-// An array of numbers gives a column of a fixed shape. A slice of numbers or of such arrays gives a ragged
-// column, and so does text. A struct gives a column for each field, and a nil pointer gives a null, but a nil slice
-// doesn't. Other values, such as a []string, a [][]int or a map, become JSON. If JSON can't hold one, the error is a *[SampleError].
+// If step.Samples is nil, the samples are numbered from 0. In a pipeline's Transform, pass the input batch's
+// step; if you drop or reorder rows, do the same to its Samples.
+//
+// Fields are stored as follows:
+//
+//   - An array of numbers becomes a fixed-shape column.
+//   - Text, a slice of numbers, or a slice of such arrays becomes a ragged (variable-length) column.
+//   - A struct becomes one column per field.
+//   - A nil pointer becomes a null. A nil slice does not.
+//   - Any other value, such as a []string, a [][]int or a map, becomes JSON. If it cannot be encoded,
+//     the error is a *[SampleError].
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	tree, err := treeOf(reflect.TypeFor[T](), false)
 	if err != nil {
@@ -37,7 +44,8 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	for i := range rows {
 		values[i] = reflect.ValueOf(&rows[i]).Elem()
 	}
-	// Nulls that are nil would be unknown, and a pipeline would put back those of its Transform's input.
+	// Nulls must be non-nil even if it stays empty. A pipeline treats nil as "unknown", and would copy
+	// the nulls of the Transform's input to this batch.
 	e := encoder{draft: Batch{Step: step, Nulls: map[string][]Null{}, Kinds: map[string]string{}}}
 	if err := e.add(tree.member, values); err != nil {
 		return nil, err
@@ -55,11 +63,12 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 
 // encoder collects the columns of a batch of structs.
 type encoder struct {
-	draft   Batch // has the step, the nulls and the kinds
+	draft   Batch // only Step, Nulls and Kinds are used
 	columns []Column
 }
 
-// add adds the columns of a member. values has its value in each row, which is invalid within a nil struct.
+// add appends the columns for m, which is the row struct or one of its fields. values holds m's value
+// in each row, or the zero reflect.Value if an enclosing struct pointer is nil.
 func (e *encoder) add(m member, values []reflect.Value) error {
 	for i := range values {
 		values[i] = reflect.Indirect(values[i])
@@ -79,17 +88,24 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 			return err
 		}
 	}
+	if m.typ.Kind() != reflect.Pointer {
+		return nil
+	}
+	// Scan reads a struct whose columns are all null as a nil pointer, so a non-nil one must have some value.
 	for row, v := range values {
 		hasValue := func(c Column) bool { return e.draft.Nulls[c.Name] == nil || !e.draft.Nulls[c.Name][row].Row }
-		if m.typ.Kind() == reflect.Pointer && v.IsValid() && !slices.ContainsFunc(e.columns[first:], hasValue) {
-			return m.fail(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, because it would be read back as nil; use a nil pointer or a non-pointer struct"))
+		if v.IsValid() && !slices.ContainsFunc(e.columns[first:], hasValue) {
+			return m.fail(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, "+
+				"because it would be read back as nil; use a nil pointer or a non-pointer struct"))
 		}
 	}
 	return nil
 }
 
+// addColumn encodes the values of field m as a single column.
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	if item, _ := itemOf(m.typ); hasFields(item) && mayLackFields(item) { // Scan takes one without exported fields
+	// Scan can set some structs without exported fields through their methods, but they cannot be written.
+	if item, _ := itemOf(m.typ); hasFields(item) && scansWithoutFields(item) {
 		if _, err := treeOf(item, true); err != nil {
 			return fmt.Errorf("batch: field %s: %w", m.path, err)
 		}
@@ -118,7 +134,7 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 			e.draft.SetNull(c.Name, row, null)
 		}
 		if c.Ragged() {
-			c.Offsets[row+1] = int32(len(c.Data) / c.Item().RowBytes()) // From finds an overflow
+			c.Offsets[row+1] = int32(len(c.Data) / c.Item().RowBytes()) // From detects an overflow
 		}
 	}
 	e.columns = append(e.columns, c)
@@ -131,22 +147,22 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 	return nil
 }
 
-// columnOf returns the column of a member, without rows, and its kind.
+// columnOf returns an empty column for field m, and its kind: "string", "json", or "" for numbers.
 func columnOf(m member) (Column, string) {
 	t := indirect(m.typ)
 	number, shape := tensorOf(t)
 	c := Column{Field: Field{Name: m.column, Type: numberTypes[number], Shape: shape}, Bool: number == reflect.Bool}
-	if number != reflect.Invalid && !slices.Contains(c.Item().Shape, -1) {
+	if number != reflect.Invalid && !slices.Contains(c.Item().Shape, -1) { // only the first dimension may vary
 		return c, ""
 	}
 	c = Column{Field: Field{Name: m.column, Type: Uint8, Shape: []int{-1}}}
-	if takesText(t) {
+	if acceptsText(t) {
 		return c, "string"
 	}
 	return c, "json"
 }
 
-// appendNumbers appends the numbers in v to c.Data. If they are pointers, it notes which are nil.
+// appendNumbers appends the numbers in v to c.Data. If they are pointers, it records the nil ones in null.
 func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 	if v.Kind() == reflect.Pointer {
 		null.Values = append(null.Values, v.IsNil())
@@ -163,17 +179,18 @@ func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 		c.Data = append(c.Data, make([]byte, c.Type.Size())...)
 	case c.Bool:
 		c.Data = append(c.Data, 1)
-	default: // an int or a uint of 32 bits
+	default: // int or uint on a 32-bit platform
 		c.Data = binary.NativeEndian.AppendUint64(c.Data, v.Convert(reflect.TypeFor[uint64]()).Uint())
 	}
 }
 
-// textOf returns a value of the kind "string" or "json".
+// textOf encodes v for a column of kind "string" or "json".
 func textOf(v reflect.Value, kind string) ([]byte, error) {
 	pointer := v.Addr().Interface()
 	if kind == "json" {
 		text, err := json.Marshal(pointer)
-		// Marshal writes this escape only in place of a byte that it has dropped.
+		// Marshal silently replaces invalid UTF-8 with the escape \ufffd, and never writes that escape otherwise.
+		// Remove escaped backslashes before searching for it, to avoid false matches.
 		if !hasEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
 			return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 		}

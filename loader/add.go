@@ -1,6 +1,6 @@
 package loader
 
-// Add adds the statistics of a loop that fetched the same data without l.
+// Add adds s to the loader's statistics. Use it to account for batches of the same data that were fetched without l.
 func (l *Loader[T]) Add(s Stats) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -11,5 +11,5 @@ func (l *Loader[T]) Add(s Stats) {
 	l.stats.Idle += s.Idle
 	l.stats.Wait += s.Wait
 	l.stats.Work += s.Work
-	l.stats.Ready += s.Ready * float64(s.Steps)
+	l.stats.Ready += s.Ready * float64(s.Steps) // s.Ready is a mean, but l.stats.Ready is a sum
 }

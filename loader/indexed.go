@@ -6,15 +6,17 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// indexed is a Plan whose steps the workers can compute, so that the planner's work doesn't grow
-// with the number of samples. The plan of a pipeline implements it.
+// indexed is implemented by Plans that offer random access to their steps, such as a pipeline's plan.
+// The workers then compute each step's sample list in parallel, so that the single goroutine that
+// schedules the steps does not become a bottleneck.
 type indexed interface {
-	// Indexed returns the number of steps in an epoch, and a function that is safe for concurrent
-	// use. If that is nil, the steps come from Epoch.
+	// Indexed returns the number of steps in an epoch, and a function that computes a step and is safe for
+	// concurrent use. If at is nil, the loader falls back on Plan.Epoch.
 	Indexed(epoch int) (steps int, at func(index int) batch.Step)
 }
 
-// stepsOf returns the steps of an epoch. If at isn't nil, they have only their epoch and index.
+// stepsOf returns the steps of an epoch, starting at index skip. If at is not nil, the steps are
+// placeholders without samples, and the caller must call at to get each complete step.
 func stepsOf(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], at func(index int) batch.Step) {
 	n := 0
 	if p, ok := plan.(indexed); ok && skip >= 0 {
@@ -24,7 +26,10 @@ func stepsOf(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], at func(in
 		return plan.Epoch(epoch, skip), nil
 	}
 	return func(yield func(batch.Step) bool) {
-		for index := skip; index < n && yield(batch.Step{Epoch: epoch, Index: index}); index++ {
+		for index := skip; index < n; index++ {
+			if !yield(batch.Step{Epoch: epoch, Index: index}) {
+				return
+			}
 		}
 	}, at
 }

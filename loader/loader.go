@@ -16,7 +16,7 @@
 // A Loader needs no Close. Its goroutines start with the range loop and end
 // before the loop does, also after a break or a panic.
 //
-// A Loader sets its own pace: see [Config]. In go tool trace, its time is in the
+// A Loader tunes its prefetching automatically; see [Config]. In go tool trace, its time appears in the
 // regions shardfeed.fetch and shardfeed.wait.
 package loader
 
@@ -33,8 +33,8 @@ import (
 
 // Plan lists the steps of an epoch. batch.Plan implements it.
 type Plan interface {
-	// Epoch yields the steps of the epoch without the first skip. It must not
-	// block, because a loop that ends waits for it.
+	// Epoch yields the steps of the epoch, starting at step index skip. It must not
+	// block, because the loader waits for it to return when the loop ends.
 	Epoch(epoch, skip int) iter.Seq[batch.Step]
 }
 
@@ -49,9 +49,10 @@ type Loader[T any] struct {
 	fetch Fetch[T]
 	cfg   Config
 
-	mu    sync.Mutex
-	stats Stats // Ready is the sum, not the mean, and Wait lacks the waits that are in blocked
-	// blocked has the time at which each loop that is now blocked asked for its batch.
+	mu sync.Mutex
+	// stats holds running totals. Its Ready is a sum instead of a mean, and its Wait excludes ongoing waits.
+	stats Stats
+	// blocked maps each loop that is waiting for a batch to the time when it started waiting.
 	blocked map[*run[T]]time.Time
 }
 
@@ -61,15 +62,15 @@ func New[T any](plan Plan, fetch Fetch[T], cfg Config) *Loader[T] {
 	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, blocked: map[*run[T]]time.Time{}}
 }
 
-// Epoch yields the batches of one epoch without the first skip. It is
+// Epoch yields the batches of one epoch, starting at step index skip. It is
 // [Loader.Epochs] for a single epoch.
 func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, error] {
 	return l.Epochs(ctx, epoch, skip, epoch+1)
 }
 
-// Epochs yields the batches of the epochs from first to end-1, without the
-// first skip of epoch first. Unlike a loop over single epochs, it reads ahead
-// across the end of an epoch. If skip is at least the number of steps, it
+// Epochs yields the batches of epochs first to end-1, starting at step index skip
+// of the first one. Unlike repeated calls to Epoch, it prefetches
+// across epoch boundaries. If skip is at least the number of steps, it
 // starts with the next epoch. It stops at an epoch without steps.
 //
 // A batch is valid until the loop's body returns. Then its Release method is
@@ -88,26 +89,27 @@ func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[
 	})
 }
 
-// planner sends the tasks of a run, in order. It keeps the position of the next one in at, for errors.
+// A planner schedules the steps of one loop, by passing a task for each to r.send, in order.
+// It keeps at set to the epoch and index of the next step, so that a failure can be reported there.
 type planner[T any] func(ctx context.Context, r *run[T], at *Error) error
 
-// loop yields the batches of a planner's tasks. first is the position of the first one.
+// loop runs a planner and yields the resulting batches. first holds the epoch and index of the first step.
 func (l *Loader[T]) loop(ctx context.Context, first Error, plan planner[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		ahead, cancel := context.WithCancel(ctx)
-		r := l.start(ahead)
-		r.wait.Go(func() { r.plan(ahead, first, plan) })
+		workerCtx, cancel := context.WithCancel(ctx)
+		r := l.start(workerCtx)
+		r.wait.Go(func() { r.plan(workerCtx, first, plan) })
 		defer r.end()
 		defer cancel()
-		if err := r.deliver(ctx, ahead, yield); err != nil {
+		if err := r.deliver(ctx, workerCtx, yield); err != nil {
 			cancel() // stop fetching before the body handles the error
 			yield(*new(T), err)
 		}
 	}
 }
 
-// Error reports the step that could not be fetched, or before which ctx was
-// cancelled. If the plan failed, it is the step after the last planned one.
+// Error identifies the step at which loading failed or was cancelled. If the plan itself failed,
+// that is the first step that it did not yield.
 type Error struct {
 	Epoch, Step int // Step counts from 0 within the epoch
 	Err         error

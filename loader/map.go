@@ -8,21 +8,25 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
-// Map prepares the items of a source ahead of the loop, and yields the results in the source's order. It is
-// for data without a length, such as the [Rows] of a query or a [Channel]. batch.Chunk groups the items into batches.
+// Map calls prepare on the items of a source in parallel, ahead of the loop, and yields the results in the
+// source's order. Use it for data of unknown length, such as the [Rows] of a query or a [Channel].
+// To group the items into batches, wrap the source in batch.Chunk.
 //
-// Each loop calls source once, and ranges over it on a goroutine of its own, while up to cfg.Workers others call
-// prepare. So the source must not reuse the memory of an item. The exception is an item with the methods Retain
-// and Release, such as the batch of another loader, which Map retains until the loop has used its result.
-// Retained items count towards cfg.PrefetchBytes, and others are dropped after prepare.
+// Each loop calls source once and reads it on a separate goroutine, while up to cfg.Workers goroutines call
+// prepare. The source must therefore not reuse an item's memory, unless the item is reference counted.
 //
-// prepare may return a retained item unchanged, or the result of its method Move. If it returns another value
-// that releases the item's batch, such as a changed copy of the item or a struct that embeds it, it must call Retain.
+// The rules of [Loader.Epochs] apply, with item i as step i of epoch 0. If the source or prepare fails or
+// panics, the loop receives all earlier results and then an *[Error]. When the loop ends, including by break,
+// Map cancels the context of both functions and waits for them to return. Prefetched items are then
+// discarded, so if the source is a message queue, acknowledge messages in the loop body.
 //
-// The rules of [Loader.Epochs] hold, with item i as step i of epoch 0. If the source or prepare fails or
-// panics, the loop gets all earlier results, and then an *[Error]. When the loop ends, also by a break,
-// the context of both is cancelled, and the loop waits for them to return. Items that were read
-// ahead are then dropped, so acknowledge the messages of a queue in the loop's body.
+// An item is reference counted if it has Retain and Release methods, like the batches of another loader.
+// Map retains such an item until the loop has used its result, and counts it toward cfg.PrefetchBytes.
+// Other items are dropped as soon as prepare returns.
+//
+// prepare may return a reference-counted item unchanged, or return the result of its Move method. If it returns
+// any other value whose Release releases the item, such as a modified copy or a struct that embeds the item,
+// it must call Retain first.
 //
 // To measure how long the loop waits, use a [Mapper].
 func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {
@@ -52,14 +56,16 @@ func (m *Mapper[T]) All(ctx context.Context) iter.Seq2[T, error] {
 // waiting for the source, and Fetch is the time spent in prepare.
 func (m *Mapper[T]) Stats() Stats { return m.loader.Stats() }
 
-// Pace returns the current pace, as [Loader.Pace] does.
+// Pace returns the current prefetch settings and wait times, as [Loader.Pace] does.
 func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 
-// planItems returns a planner that makes a task of each item of a source.
+// planItems returns a planner that reads the source and sends one task per item to the workers (see run).
 func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
 	return func(ctx context.Context, r *run[T], at *Error) error {
-		// An item is taken only when a task is free, because the source can't take it back.
-		// Items have no known size, so those that wait for a worker keep to the first depth.
+		// Reserve a task before reading each item, because an item cannot be put back into the source.
+		//
+		// The size of an unprepared item is unknown, so this semaphore limits the number of items that are
+		// waiting for a worker to the initial prefetch depth, even if the depth grows later.
 		waiting := make(chan struct{}, r.pacer.Settings.Depth+1)
 		awaitTask := func() (*task[T], error) {
 			select {
@@ -78,9 +84,9 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 			}
 			t.step.Index = at.Step
 			t.retain(item)
-			own := t
+			current := t // t is reassigned below
 			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) {
-				own.fetch = nil // or the task would keep the item
+				current.fetch = nil // drop this closure, so that the item can be garbage collected
 				<-waiting
 				return prepare(ctx, item)
 			}
@@ -94,7 +100,7 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 	}
 }
 
-// rowsOf returns the number of samples in a result, or 0 if it doesn't tell.
+// rowsOf returns the number of samples in a result, or 0 if it has no Rows method.
 func rowsOf(value any) int {
 	if b, ok := value.(interface{ Rows() int }); ok && !isNil(value) {
 		return b.Rows()
@@ -102,7 +108,7 @@ func rowsOf(value any) int {
 	return 0
 }
 
-// retain keeps an item valid after its source has gone on, if it counts references.
+// retain keeps a reference-counted item valid after the source has moved on to the next one.
 func (t *task[T]) retain(item any) {
 	if counted, ok := item.(refCounted); ok && !isNil(item) {
 		counted.Retain()
@@ -110,27 +116,30 @@ func (t *task[T]) retain(item any) {
 	}
 }
 
-// keepsItemBeside reports whether the task has retained another item than its result.
-func (t *task[T]) keepsItemBeside(value any) bool {
+// hasSeparateItem reports whether the task has retained an input item that is distinct from its result, value.
+func (t *task[T]) hasSeparateItem(value any) bool {
 	return t.item != nil && !isSameItem(t.item, value)
 }
 
-// size returns the argument of Pacer.Made for the result of a task. ofItem is that for its retained item.
-func (t *task[T]) size(cfg *Config, value any, ofItem int) int {
+// size returns the memory that a task uses for its result and its retained item. As in Config.sizeOf,
+// 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
+func (t *task[T]) size(cfg *Config, value any, itemSize int) int {
 	size := cfg.sizeOf(value)
 	switch {
-	case !t.keepsItemBeside(value) || size == 0 || size == pace.Scarce:
+	case !t.hasSeparateItem(value):
 		return size
-	case ofItem == pace.Scarce:
-		return ofItem
+	case size == 0 || size == pace.Scarce:
+		return size
+	case itemSize == pace.Scarce:
+		return itemSize
 	}
-	return size + ofItem
+	return size + itemSize
 }
 
 // release releases the result of a task, which may be nil, and its retained item. If they are the same,
 // the result has taken over the item's reference.
 func (t *task[T]) release(value any) {
-	if t.keepsItemBeside(value) {
+	if t.hasSeparateItem(value) {
 		defer release(t.item)
 	}
 	t.item = nil

@@ -5,17 +5,17 @@ import (
 	"reflect"
 )
 
-// refCounted is an item that Map retains.
+// refCounted is a reference-counted input item, which Map retains while it is in use.
 type refCounted interface {
 	Retain()
 	Release()
 }
 
-// isSameItem reports whether prepare has returned its item unchanged, so that releasing the result releases the item.
-// The operator == can't tell, since an item may have a slice or a NaN.
+// isSameItem reports whether Map's prepare function returned its input unchanged, in which case it must be
+// released only once. The == operator would not work, because an item may contain a slice or a NaN.
 func isSameItem(item, result any) bool { return isCopy(reflect.ValueOf(item), reflect.ValueOf(result)) }
 
-// isCopy reports whether b is what assigning a gives. Slices, maps and functions are compared by their addresses.
+// isCopy reports whether b is a shallow copy of a. Slices, maps and functions are compared by address.
 func isCopy(a, b reflect.Value) bool {
 	if !a.IsValid() || !b.IsValid() {
 		return a.IsValid() == b.IsValid()

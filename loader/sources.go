@@ -5,8 +5,10 @@ import (
 	"iter"
 )
 
-// Channel returns a source for [Map] that receives items until the channel is closed. Map takes a reference of its
-// own to a batch, so the sender's is left: let prepare call Release or Move for it.
+// Channel returns a source for [Map] that receives items until the channel is closed.
+//
+// If the items are reference-counted batches, Map only releases the reference that it adds itself.
+// To release the sender's reference, call Release or Move in prepare.
 func Channel[T any](items <-chan T) func(context.Context) iter.Seq2[T, error] {
 	return func(ctx context.Context) iter.Seq2[T, error] {
 		return func(yield func(T, error) bool) {
@@ -24,12 +26,12 @@ func Channel[T any](items <-chan T) func(context.Context) iter.Seq2[T, error] {
 	}
 }
 
-// Rows returns a source for [Map] that reads a cursor, such as *sql.Rows. Each loop calls query, which should
-// pass on its context so that a break ends the query. scan fills a new item from the current row. The source
-// reports the cursor's Err, and closes it.
+// Rows returns a source for [Map] that reads a database cursor, such as *sql.Rows. Each loop calls query,
+// which should pass its context to the database so that leaving the loop cancels the query. scan fills a new
+// item from the current row. The source reports the cursor's Err and closes the cursor.
 //
-// A cancelled query may take its transaction with it, as in PostgreSQL. There, pass on context.WithoutCancel(ctx).
-// Don't scan into sql.RawBytes, whose memory the next row reuses.
+// In some databases, such as PostgreSQL, cancelling a query can abort its transaction. To avoid that, pass
+// context.WithoutCancel(ctx) instead. Do not scan into sql.RawBytes, because the next row reuses its memory.
 func Rows[C interface {
 	Next() bool
 	Err() error

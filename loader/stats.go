@@ -10,7 +10,7 @@ import (
 // Stats describes all loops over a Loader or a Mapper so far. Every field except Ready
 // is a counter that never decreases, so a monitoring system can compute its rate.
 type Stats struct {
-	// Steps is the number of batches that loops got.
+	// Steps is the number of batches delivered.
 	Steps int
 	// Samples is the number of samples in these batches, without padding. A Mapper
 	// counts them if its results have a method Rows() int, as *batch.Batch and batch.Of do.
@@ -22,7 +22,7 @@ type Stats struct {
 	// Idle is the time that workers waited for a step to fetch, summed.
 	Idle time.Duration
 	// Wait is the time that loops waited for a batch. It includes waits that are
-	// still going on, and those that ended with a cancellation or an error.
+	// still in progress, and those that ended with a cancellation or an error.
 	Wait time.Duration
 	// Work is the time spent in the bodies of loops.
 	Work time.Duration
@@ -32,7 +32,7 @@ type Stats struct {
 	Ready float64
 }
 
-// WaitShare returns the share of time that loops waited for data,
+// WaitShare returns the fraction of time that loops waited for data,
 // Wait/(Wait+Work), or 0 if both are 0.
 func (s Stats) WaitShare() float64 {
 	if s.Wait+s.Work == 0 {
@@ -42,24 +42,27 @@ func (s Stats) WaitShare() float64 {
 }
 
 // Stats returns the current statistics. It may be called at any time. A fetch
-// or a body counts once it has ended.
+// or a loop body is only counted once it has finished.
 func (l *Loader[T]) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.stats
 	s.Ready /= float64(max(s.Steps, 1))
-	for _, asked := range l.blocked {
-		s.Wait += time.Since(asked)
+	for _, waitStart := range l.blocked {
+		s.Wait += time.Since(waitStart)
 	}
 	return s
 }
 
-// Pace has the current Workers and Prefetch of a Loader. It also divides the wait of its loops: Start
-// is the time until the first batch, Gaps is the share of the time that later loops waited for their first,
-// and Wait is the share in recent steps. Stalled is the time that a loop has now been waiting.
+// Pace reports a Loader's current Workers and Prefetch, and breaks down the time spent waiting for data:
+//
+//   - Start is the time until the very first batch.
+//   - Gaps is the fraction of time that later loops spent waiting for their first batch.
+//   - Wait is the fraction of time spent waiting in recent steps.
+//   - Stalled is how long the current wait has lasted.
 type Pace = pace.Report
 
-// Pace returns the current pace. It may be called at any time, and takes longer than Stats.
+// Pace returns the current prefetch settings and wait times. It may be called at any time, but is slower than Stats.
 func (l *Loader[T]) Pace() Pace { return l.cfg.pacer.Report() }
 
 func (l *Loader[T]) fetched(idle, fetch time.Duration) {
@@ -70,16 +73,16 @@ func (l *Loader[T]) fetched(idle, fetch time.Duration) {
 }
 
 // beginWait makes Stats include the wait of a loop that is about to block.
-func (l *Loader[T]) beginWait(r *run[T], asked time.Time) {
+func (l *Loader[T]) beginWait(r *run[T], waitStart time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.blocked[r] = asked
+	l.blocked[r] = waitStart
 }
 
-// endWait records the wait of a loop, and returns its length. The caller holds l.mu,
-// so Stats can't have reported a longer time for the same wait.
-func (l *Loader[T]) endWait(r *run[T], asked time.Time) time.Duration {
-	wait := time.Since(asked)
+// endWait records a finished wait and returns its duration. The caller must hold l.mu. Reading the clock
+// under the lock ensures that Stats.Wait never decreases.
+func (l *Loader[T]) endWait(r *run[T], waitStart time.Time) time.Duration {
+	wait := time.Since(waitStart)
 	delete(l.blocked, r)
 	l.stats.Wait += wait
 	return wait
@@ -89,16 +92,16 @@ func (l *Loader[T]) endWait(r *run[T], asked time.Time) time.Duration {
 func (l *Loader[T]) endWaitWithoutBatch(r *run[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if asked, ok := l.blocked[r]; ok {
-		l.endWait(r, asked)
+	if waitStart, ok := l.blocked[r]; ok {
+		l.endWait(r, waitStart)
 	}
 }
 
-// delivered records a batch and the wait for it, whose length it returns.
-func (l *Loader[T]) delivered(r *run[T], asked time.Time, rows int, value any, ready int64) time.Duration {
+// delivered records the delivery of a batch, and returns how long the loop waited for it.
+func (l *Loader[T]) delivered(r *run[T], waitStart time.Time, rows int, value any, ready int64) time.Duration {
 	bytes := bytesOf(value)
 	if b, ok := value.(*batch.Batch); ok && b != nil && b.Samples != nil {
-		rows = b.Rows() // the fetch may have dropped some
+		rows = b.Rows() // the fetch may have dropped bad samples
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,7 +109,7 @@ func (l *Loader[T]) delivered(r *run[T], asked time.Time, rows int, value any, r
 	l.stats.Samples += rows
 	l.stats.Bytes += int64(bytes)
 	l.stats.Ready += float64(ready)
-	return l.endWait(r, asked)
+	return l.endWait(r, waitStart)
 }
 
 func (l *Loader[T]) worked(work time.Duration) {

@@ -3,11 +3,11 @@
 // program needs [NewPool] for its batches' memory, [NewFeeder] around its loader,
 // and a [Device]: a GPU from package pinned/cuda, or [NewHost] without one.
 //
-// A device can only read page-locked host memory by itself. A [Pool] reuses
-// slabs of it, because locking memory is slow. A [Feeder] copies the batches of
+// A device can only copy asynchronously from page-locked (pinned) host memory. A [Pool] reuses
+// such buffers, called slabs, because locking memory is slow. A [Feeder] copies the batches of
 // a loader to device memory, on a separate stream.
 //
-// Copies and compute run at the same time, so the Feeder orders them in two
+// Copies and compute run concurrently, so the Feeder synchronizes them in two
 // places:
 //
 //	copy before use     Fence.DelayCompute delays compute until its batch is copied
@@ -18,7 +18,7 @@
 // the body. On a GPU it doesn't wait.
 //
 // [Host] simulates a device on machines without a GPU. Its streams are
-// goroutines, so go test -race reports a missing order as a data race.
+// goroutines, so go test -race reports missing synchronization as a data race.
 package pinned
 
 import (
@@ -38,7 +38,7 @@ type Device interface {
 	// Alloc allocates n bytes of device memory, aligned to 64 bytes. The caller
 	// frees it with Free.
 	Alloc(n int) (Mem, error)
-	// Free frees memory from Alloc, which must be whole. All copies and compute
+	// Free frees an entire allocation from Alloc. All copies and compute
 	// that use it must have ended.
 	Free(Mem) error
 	// Copy starts to copy src to the start of dst. The caller must not change
@@ -67,8 +67,8 @@ type Mem struct {
 	// Addr is the address on the device, or 0 on a Host.
 	Addr uintptr
 	// Bytes is the memory itself if the host can access it, as on a Host, and
-	// nil otherwise. Use it in compute on the device, or after Fence.Wait. The
-	// body of a loop over a Feeder may use its batch at once.
+	// nil otherwise. Only access it from the compute stream or after Fence.Wait. A batch from
+	// a Feeder can be accessed immediately.
 	Bytes []byte
 	// Len is the number of bytes.
 	Len int

@@ -15,8 +15,8 @@ import (
 // which run until Close.
 //
 // A loop over a [Feeder] can use its batches directly, or in functions that Queue
-// and Run execute on the compute stream. These are ordered with copies only as
-// [Device] promises, and go test -race reports every missing order.
+// and Run execute on the compute stream. These functions are synchronized with copies only as far as
+// [Device] guarantees, so go test -race reports any missing synchronization.
 type Host struct {
 	copies, compute *workQueue
 	lock            func([]byte) error // replaced in tests
@@ -24,14 +24,14 @@ type Host struct {
 	mu          sync.Mutex
 	closed      bool
 	allocations map[*byte]allocation // allocated memory, by its first byte
-	unlocked    error                // why memory couldn't be locked
-	failed      error                // first panic of a function passed to Queue
+	lockErr     error                // why memory couldn't be locked
+	panicErr    error                // first panic of a function passed to Queue
 }
 
 // allocation is a piece of allocated memory.
 type allocation struct {
 	mem  []byte
-	kind int
+	kind int // onHost or onDevice
 }
 
 const (
@@ -58,7 +58,7 @@ func (h *Host) Alloc(n int) (Mem, error) {
 	return Mem{Bytes: b, Len: len(b)}, err
 }
 
-// Free frees memory from Alloc, which must be whole. All copies and compute
+// Free frees an entire allocation from Alloc. All copies and compute
 // that use it must have ended. It also works after Close.
 func (h *Host) Free(m Mem) error { return h.release("Free", m.Bytes, onDevice) }
 
@@ -68,7 +68,7 @@ func (h *Host) Free(m Mem) error { return h.release("Free", m.Bytes, onDevice) }
 func (h *Host) Locked() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.unlocked
+	return h.lockErr
 }
 
 func (h *Host) alloc(n, kind int) ([]byte, error) {
@@ -84,8 +84,8 @@ func (h *Host) alloc(n, kind int) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pinned: %w", err)
 	}
-	if kind == onHost && h.unlocked == nil {
-		h.unlocked = h.lock(b)
+	if kind == onHost && h.lockErr == nil {
+		h.lockErr = h.lock(b)
 	}
 	h.allocations[unsafe.SliceData(b)] = allocation{b, kind}
 	return b[:n:n], nil
@@ -100,7 +100,8 @@ func (h *Host) release(method string, b []byte, kind int) error {
 		return fmt.Errorf("pinned: %s called on %d bytes that are already freed or were allocated elsewhere", method, len(b))
 	}
 	if len(b) != len(allocation.mem) {
-		return fmt.Errorf("pinned: %s called on %d bytes of a %d-byte allocation; pass the entire allocation", method, len(b), len(allocation.mem))
+		return fmt.Errorf("pinned: %s called on %d bytes of a %d-byte allocation; pass the entire allocation",
+			method, len(b), len(allocation.mem))
 	}
 	delete(h.allocations, first)
 	return free(allocation.mem)
@@ -126,9 +127,14 @@ func (h *Host) Copy(dst Mem, src []byte) (Fence, error) {
 func (h *Host) allocated(m Mem) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if m.Len != len(m.Bytes) {
+		return false
+	}
 	at := address(m.Bytes)
 	for _, b := range h.allocations {
-		if start := address(b.mem); b.kind == onDevice && m.Len == len(m.Bytes) && at >= start && at+uintptr(m.Len) <= start+uintptr(len(b.mem)) {
+		start := address(b.mem)
+		contains := at >= start && at+uintptr(m.Len) <= start+uintptr(len(b.mem))
+		if b.kind == onDevice && contains {
 			return true
 		}
 	}
@@ -155,8 +161,8 @@ func (h *Host) Queue(f func()) {
 		if p != nil {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			if h.failed == nil {
-				h.failed = fmt.Errorf("pinned: a function on the compute stream panicked: %v\n%s", p, debug.Stack())
+			if h.panicErr == nil {
+				h.panicErr = fmt.Errorf("pinned: a function on the compute stream panicked: %v\n%s", p, debug.Stack())
 			}
 		}
 	})
@@ -203,7 +209,7 @@ func (h *Host) Sync() error {
 	<-computed
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.failed
+	return h.panicErr
 }
 
 // Close waits for all copies and compute, and stops the streams. It fails if a
@@ -225,10 +231,11 @@ func (h *Host) Close() error {
 	}
 	var leak error
 	if len(h.allocations) > 0 {
-		leak = fmt.Errorf("pinned: memory is still allocated: %d allocations (%d bytes) on the host, %d allocations (%d bytes) on the device; free them before closing the device",
+		leak = fmt.Errorf("pinned: memory is still allocated: %d allocations (%d bytes) on the host, "+
+			"%d allocations (%d bytes) on the device; free them before closing the device",
 			allocations[onHost], bytes[onHost], allocations[onDevice], bytes[onDevice])
 	}
-	return errors.Join(h.failed, leak)
+	return errors.Join(h.panicErr, leak)
 }
 
 type hostFence struct {

@@ -9,13 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// The race detector only watches the Go heap.
+// allocate provides the memory of a Host. With -race, it uses the Go heap, because the detector ignores mapped memory.
 func allocate(n int) ([]byte, error) {
 	if n > 1<<36 {
 		return nil, fmt.Errorf("cannot allocate %d bytes: out of memory", n) // make would crash the program
 	}
 	b := make([]byte, n+batch.Align)
-	skip := -address(b) & (batch.Align - 1)
+	skip := -address(b) & (batch.Align - 1) // bytes to the next aligned address
 	return b[skip : skip+uintptr(n)], nil
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Pool allocates slabs of page-locked host memory and reuses them, because
-// locking memory is slow. It frees them in Close, or if it needs room for larger ones. Without a
+// Pool allocates slabs (batch buffers) of page-locked host memory and reuses them, because
+// locking memory is slow. It frees them in Close, or to make space for larger ones. Without a
 // limit, it keeps at most about twice the memory that was ever in use at once. Its methods may be
 // called from several goroutines.
 type Pool struct {
@@ -28,8 +28,8 @@ type Pool struct {
 	stats  PoolStats
 	peak   int // the highest stats.InUseBytes so far
 
-	allocating int       // the bytes of the slabs that the device is allocating, or freeing for freeOutgrown
-	allocated  sync.Cond // signals the end of an allocation
+	allocating int       // total size of the slabs in device calls that are running without mu; see withoutLock
+	allocated  sync.Cond // signaled when such a call returns
 }
 
 // PoolConfig configures a Pool. The zero PoolConfig suits most programs.
@@ -66,15 +66,18 @@ func NewPool(dev Device, cfg PoolConfig) *Pool {
 	return p
 }
 
-// Unlimited reports whether a is this pool, and has no limit: see batch.Batch.Unlimited.
+// Unlimited reports whether a is this pool and the pool has no limit. See batch.Batch.Unlimited.
 func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p) && p.cfg.Limit == 0 }
 
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
-// caller returns it with Put. Get never blocks: it takes a free slab or
-// allocates one. If that fails, it uses a larger free slab, or else frees smaller
-// ones to make room. Without a limit, it prefers a free slab of up to twice the size
-// to a new one, and treats twice its peak use as it would a limit, except that it never fails for that reason.
-// Other calls don't wait for an allocation.
+// caller returns it with Put.
+//
+// Get never waits for a Put, and a slow allocation does not block other calls. It reuses a free slab of the
+// right size or allocates a new one. If the allocation fails, it uses a larger free slab, or else frees
+// smaller ones and retries.
+//
+// A pool without a limit also reuses a slab of up to twice the size instead of allocating. Once it has grown
+// to twice its peak usage, it reuses any larger slab, or else frees smaller ones before allocating.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
 		return nil, fmt.Errorf("pinned: invalid buffer size %d", n)
@@ -85,31 +88,12 @@ func (p *Pool) Get(n int) ([]byte, error) {
 	if p.closed {
 		return nil, errors.New("pinned: the pool is closed")
 	}
-	s := p.take(size)
-	if s == nil && p.cfg.Limit == 0 {
-		if larger := p.larger(size); larger/2 <= size || p.isOversized(size) {
-			s = p.take(larger)
-		}
-		if s == nil {
-			p.freeOutgrown(size)
-		}
+	s, err := p.acquire(size)
+	if err != nil {
+		return nil, err
 	}
-	if s == nil {
-		var err error
-		if s, err = p.grow(size); err != nil {
-			s = p.take(p.larger(size))
-		}
-		if s == nil { // one may have come back meanwhile
-			s = p.take(size)
-		}
-		for s == nil && p.makeRoom(size) {
-			s, err = p.grow(size)
-		}
-		if s == nil {
-			return nil, err
-		}
-	}
-	if p.cfg.Poison && s.n < 0 && bytes.Count(s.mem, []byte{poison}) != len(s.mem) {
+	wasPoisoned := p.cfg.Poison && s.n < 0 // a newly allocated slab has n == 0
+	if wasPoisoned && bytes.Count(s.mem, []byte{poison}) != len(s.mem) {
 		panic(fmt.Sprintf("pinned: a buffer of %d bytes was modified after Put; do not use a batch after releasing it", len(s.mem)))
 	}
 	s.n = n
@@ -117,6 +101,37 @@ func (p *Pool) Get(n int) ([]byte, error) {
 	p.stats.InUseBytes += len(s.mem)
 	p.peak = max(p.peak, p.stats.InUseBytes)
 	return s.mem[:n:n], nil
+}
+
+// acquire returns a free or new slab of at least size bytes, as described for Get. The caller holds p.mu.
+func (p *Pool) acquire(size int) (*slab, error) {
+	if s := p.take(size); s != nil {
+		return s, nil
+	}
+	if p.cfg.Limit == 0 {
+		if next := p.nextFreeSize(size); next/2 <= size || p.isOversized(size) {
+			if s := p.take(next); s != nil {
+				return s, nil
+			}
+		}
+		p.freeOutgrown(size)
+	}
+	s, err := p.grow(size)
+	if err == nil {
+		return s, nil
+	}
+
+	// The limit is reached, or the device is out of memory.
+	if s := p.take(p.nextFreeSize(size)); s != nil {
+		return s, nil
+	}
+	if s := p.take(size); s != nil { // Put may have run while grow had released the lock
+		return s, nil
+	}
+	for err != nil && p.makeRoom(size) {
+		s, err = p.grow(size)
+	}
+	return s, err
 }
 
 // Put returns a slab to the pool. It panics if b is not exactly what Get
@@ -187,11 +202,14 @@ func (p *Pool) take(size int) *slab {
 	return slabs[len(slabs)-1]
 }
 
-// larger returns the smallest size above size with a free slab, or 0 if there
+// nextFreeSize returns the smallest size above size with a free slab, or 0 if there
 // is none.
-func (p *Pool) larger(size int) (least int) {
+func (p *Pool) nextFreeSize(size int) (least int) {
 	for k, slabs := range p.free {
-		if k > size && len(slabs) > 0 && (least == 0 || k < least) {
+		if k <= size || len(slabs) == 0 {
+			continue
+		}
+		if least == 0 || k < least {
 			least = k
 		}
 	}
@@ -204,18 +222,18 @@ func (p *Pool) isOversized(size int) bool {
 	return p.stats.SlabBytes+size-peak > peak
 }
 
-// freeOutgrown frees the smallest free slabs, until a new one of this size doesn't make the pool oversized.
+// freeOutgrown frees the smallest free slabs, until a new slab of this size keeps the pool within twice its peak use.
 // Slabs are only ever replaced by larger ones, so batches of varying sizes soon need no more allocations.
 func (p *Pool) freeOutgrown(size int) {
 	for p.isOversized(size) {
-		smallest := p.larger(0)
+		smallest := p.nextFreeSize(0)
 		if smallest == 0 || smallest >= size {
 			return
 		}
 		s := p.take(smallest)
-		p.forget(s) // first, because another allocation may get its address
+		p.forget(s) // before freeing it, because a concurrent allocation may reuse its address
 		var err error
-		p.unlocked(smallest, func() { err = p.dev.FreeHost(s.mem) })
+		p.withoutLock(smallest, func() { err = p.dev.FreeHost(s.mem) })
 		if err != nil { // Close tries again, and returns the error
 			p.register(s)
 			p.free[smallest] = append(p.free[smallest], s)
@@ -224,13 +242,13 @@ func (p *Pool) freeOutgrown(size int) {
 	}
 }
 
-// makeRoom frees the smallest free slab for one of this size, and reports whether it has. It frees
-// none if the slabs in use leave too little of the limit.
+// makeRoom frees the smallest free slab to make space for a new one of this size, and reports whether it did.
+// It frees nothing if the new slab would exceed the limit even with all free slabs gone.
 func (p *Pool) makeRoom(size int) bool {
 	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.allocating {
 		return false
 	}
-	s := p.take(p.larger(0))
+	s := p.take(p.nextFreeSize(0))
 	if s == nil {
 		return false
 	}
@@ -267,12 +285,13 @@ func (p *Pool) forget(s *slab) {
 // grow allocates a slab.
 func (p *Pool) grow(size int) (*slab, error) {
 	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.allocating {
-		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
+		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers "+
+			"totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
 			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.allocating, p.stats.InUse)
 	}
 	var mem []byte
 	var err error
-	p.unlocked(size, func() { mem, err = p.dev.AllocHost(size) })
+	p.withoutLock(size, func() { mem, err = p.dev.AllocHost(size) })
 	if err != nil {
 		return nil, fmt.Errorf("pinned: failed to allocate a buffer of %d bytes: %w", size, err)
 	}
@@ -281,9 +300,9 @@ func (p *Pool) grow(size int) (*slab, error) {
 	return s, nil
 }
 
-// unlocked calls the device for a slab of this size without p.mu, which the loop needs for Put.
-// Meanwhile, the bytes count towards the limit, and Close waits.
-func (p *Pool) unlocked(size int, call func()) {
+// withoutLock releases p.mu during a slow device call for a slab of this size, so that Put is not blocked.
+// During the call, the slab counts toward the limit, and Close waits.
+func (p *Pool) withoutLock(size int, call func()) {
 	p.allocating += size
 	p.mu.Unlock()
 	defer func() {
@@ -299,6 +318,7 @@ func (p *Pool) unlocked(size int, call func()) {
 // from alignment.
 func sizeClass(n int) int {
 	n = max(n, 1)
-	step := max(batch.Align, 1<<bits.Len(uint(n-1))>>3)
+	powerOfTwo := uint(1) << bits.Len(uint(n-1)) // n, rounded up
+	step := max(batch.Align, int(powerOfTwo/8))
 	return (n + step - 1) / step * step
 }

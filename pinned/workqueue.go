@@ -8,16 +8,16 @@ import "sync"
 // functions pushed before it, in any queue. So one of them can always run, and
 // queues never deadlock.
 //
-// Data flows through the queue in one direction, from push to the goroutine. So
-// a function happens before a later push only if the pusher waited for it. This
-// lets the race detector report every missing wait, even if it does no harm in
-// that run. A buffered channel would hide some of them.
+// The queue is a linked list instead of a buffered channel, for the sake of the race detector. A buffered
+// channel also synchronizes receives with later sends, which would hide some missing waits in user code.
+// The list only synchronizes in one direction, from push to the goroutine, so all of them are reported.
 type workQueue struct {
 	mu   sync.Mutex // held by push
-	last *link      // the empty link at the end; nil after end
+	last *link      // the empty link that the next push fills; nil once the queue is stopped
 	done chan struct{}
 }
 
+// A link is a node of the list. The goroutine waits on an empty link until push fills it.
 type link struct {
 	set  chan struct{} // closed when the fields below are set
 	do   func()        // nil ends the queue
@@ -33,7 +33,7 @@ func newWorkQueue() *workQueue {
 func (s *workQueue) run(l *link) {
 	defer func() {
 		if l.do != nil {
-			go s.run(l.next) // the function called runtime.Goexit
+			go s.run(l.next) // l.do called runtime.Goexit, so continue on a new goroutine
 		}
 	}()
 	for {
@@ -47,7 +47,7 @@ func (s *workQueue) run(l *link) {
 	}
 }
 
-// push queues do. It returns false after end.
+// push queues do. A nil function stops the queue. push returns false if the queue is already stopped.
 func (s *workQueue) push(do func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,20 +10,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// Allowed says which samples an order may read, on any rank. Only those may replace a bad one.
-// Several goroutines may use it at once.
+// Allowed is the set of samples that an order may read, on any rank. Replacements for bad (unreadable)
+// samples are chosen from this set, so that held-out data is never used. It is safe for concurrent use.
 //
-// [Subset], [Exclude] and a weight of 0 hold out samples. An order from another package allows the
-// samples of its epoch. They are listed at the first use, which takes 8 bytes for each position.
+// [Subset], [Exclude] and a weight of 0 hold samples out. For a custom Order, the set consists of the
+// samples in the epoch. They are collected on first use, which takes 8 bytes per position.
 type Allowed struct {
 	order Order
 	seed  uint64
 
-	mu     sync.Mutex
-	epochs map[int]skipping.From // the latest
+	mu sync.Mutex
+	// epochs caches the sets of recent epochs. A set is represented as a function that returns the
+	// smallest allowed sample greater than or equal to its argument, or skipping.None.
+	epochs map[int]skipping.From
 }
 
-// Allowed returns the samples that the order may read. Its method After is for batch.ReplaceBadFrom.
+// Allowed returns the samples that the order may read. Pass its After method to batch.ReplaceBadFrom.
 func (d Distributed) Allowed() *Allowed {
 	d.check()
 	return &Allowed{order: d.Order, seed: d.Seed, epochs: map[int]skipping.From{}}
@@ -32,17 +34,18 @@ func (d Distributed) Allowed() *Allowed {
 // Has reports whether the order may read a sample in the epoch.
 func (a *Allowed) Has(epoch, sample int) bool { return sample >= 0 && a.from(epoch)(sample) == sample }
 
-// After yields the other samples that the order may read in the epoch: those with higher numbers,
-// and then those with lower ones.
+// After yields the epoch's other allowed samples in increasing order, starting after sample and
+// wrapping around at the end.
 func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
 	return a.from(epoch).After(max(-1, sample))
 }
 
+// from returns the set for an epoch, computing it if necessary.
 func (a *Allowed) from(epoch int) skipping.From {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.epochs[epoch] == nil {
-		// A loader reads two epochs at once, when one ends.
+		// Keep the adjacent epochs, because a loader prefetches across epoch boundaries.
 		maps.DeleteFunc(a.epochs, func(other int, _ skipping.From) bool { return other != epoch-1 && other != epoch+1 })
 		a.epochs[epoch] = allowedBy(a.order, a.seed, epoch)
 	}
@@ -59,7 +62,7 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 		return skipping.Below(o.Len())
 	case *weighted:
 		return o.allowedFrom
-	case *without:
+	case *exclusion:
 		return o.allowedFrom
 	case *groups:
 		return listed(slices.Clone(o.samples))
@@ -78,7 +81,7 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 	return listed(samples)
 }
 
-// listed allows some samples. It sorts them.
+// listed returns the set of the given samples. It sorts the slice in place.
 func listed(samples []int) skipping.From {
 	slices.Sort(samples)
 	return func(sample int) int {
@@ -89,23 +92,27 @@ func listed(samples []int) skipping.From {
 	}
 }
 
+// allowedFrom returns the first sample at or after the given one that has a positive weight.
 func (o *weighted) allowedFrom(sample int) int {
 	n := len(o.cumulative)
 	before := 0.0
 	if sample > 0 {
 		before = o.cumulative[min(sample, n)-1]
 	}
-	return skipping.Below(n)(sort.Search(n, func(i int) bool { return o.cumulative[i] > before }))
+	first := sort.Search(n, func(i int) bool { return o.cumulative[i] > before })
+	return skipping.Below(n)(first) // None if first is n
 }
 
-func (o *without) allowedFrom(sample int) int {
+// allowedFrom returns the first sample at or after the given one that is not excluded.
+func (o *exclusion) allowedFrom(sample int) int {
 	i, _ := slices.BinarySearch(o.excluded, sample)
-	// The excluded samples that follow each other without a gap.
+	// Skip the run of consecutive excluded samples that starts at sample, if any.
 	run := sort.Search(len(o.excluded)-i, func(k int) bool { return o.excluded[i+k] > sample+k })
 	return skipping.Below(o.all.Len())(sample + run)
 }
 
-// allowed returns the samples of the components. Each component has epochs of its own, so its first one decides.
+// allowed returns the union of the allowed samples of the mixture's datasets. Their epochs do not line up
+// with the mixture's, so it always uses epoch 0 of each dataset.
 func (o *mixture) allowed(seed uint64) skipping.From {
 	components := make([]skipping.From, len(o.components))
 	for i, p := range o.components {
@@ -121,7 +128,7 @@ func (o *mixture) allowed(seed uint64) skipping.From {
 	}
 }
 
-// mixtureOf returns the mixture that an order reads, in its last stage, or nil if it is none.
+// mixtureOf returns the mixture that an order currently reads, or nil if the order is not a mixture.
 func mixtureOf(order Order) *mixture {
 	switch o := order.(type) {
 	case *mixture:

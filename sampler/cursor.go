@@ -14,22 +14,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// Cursor is a position in training, to be saved in a checkpoint: Step steps of
-// Epoch are done. It doesn't depend on the number of ranks, so another number
-// can resume from it.
+// Cursor is a position in training, to be saved in a checkpoint. It records that the first Step steps
+// of Epoch are complete. It does not depend on the number of ranks, so a run can resume from it with a
+// different world size.
 //
 // In JSON the seed is a number of up to 64 bits. Go reads it exactly;
 // JavaScript and other programs that use float64 do not.
 type Cursor struct {
-	Order  string `json:"order"` // the String of the order, then " over " and Distributed.Data if there is any
+	Order  string `json:"order"` // Order.String(), followed by " over " and Distributed.Data if that is set
 	Seed   uint64 `json:"seed"`
 	Tail   Tail   `json:"tail"`
 	Global int    `json:"global"` // size of the global batch
 	Epoch  int    `json:"epoch"`
 	Step   int    `json:"step"`
-	// Bookmarks record the positions of one rank's lanes in the files of a pipeline.Stream, and the rows
-	// that the rank has consumed. They are the only field that differs between ranks: see
-	// pipeline.JoinCursors.
+	// Bookmarks is used only by pipeline.Stream. It records one rank's read positions in the stream's
+	// files, and the rows that the rank has consumed. It is the only field that differs between ranks;
+	// see pipeline.JoinCursors.
 	Bookmarks string `json:"bookmarks,omitempty"`
 }
 
@@ -41,11 +41,11 @@ func (d Distributed) Cursor(epoch, step int) Cursor {
 }
 
 // CursorAfter returns the position after a step of Batches. Save it once the
-// step is trained. A cursor counts steps of Global samples, so the plan must keep
-// its Size. CursorAfter panics if Global is 0.
+// step is trained. A cursor counts steps of Global samples, so do not modify the plan's
+// Size. CursorAfter panics if Global is 0.
 func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.Epoch, step.Index+1) }
 
-// WithBookmarks returns the cursor with the Bookmarks of other ranks too. Each comes once.
+// WithBookmarks returns a copy of c that also includes the Bookmarks of other ranks, without duplicates.
 func (c Cursor) WithBookmarks(others ...string) Cursor {
 	words := strings.Fields(c.Bookmarks + " " + strings.Join(others, " "))
 	slices.Sort(words)
@@ -61,10 +61,10 @@ func (d Distributed) name() string {
 	return d.Order.String() + " over " + d.Data
 }
 
-// ofBatch matches the part of an order's name that depends on the global batch.
-var ofBatch = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
+// batchSizePart matches the part of an order's name that depends on the global batch.
+var batchSizePart = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
 
-// kindAndRows matches the name of an order over all rows of the data, such as keyed/1(400).
+// kindAndRows captures the kind and row count from the name of an order over a whole dataset, such as keyed/1(400).
 var kindAndRows = lazy.Regexp(`^(sequential|keyed|torch|lanes|streaming|streaming-evenly)/\d+\((\d+)`)
 
 // Resume returns the position from which d continues a run that was saved at c,
@@ -73,10 +73,10 @@ var kindAndRows = lazy.Regexp(`^(sequential|keyed|torch|lanes|streaming|streamin
 //
 // The number of ranks and Global may have changed since c. If Global has
 // changed, the saved position in the order must be a multiple of the new
-// Global. Otherwise the error names the nearest steps and global batches that
-// fit. Resume also fails if the order, the seed or the tail has changed, or if
-// c is past the end of its epoch. An order that depends on Global, such as
-// Streaming, allows another only between epochs.
+// Global. Otherwise the error suggests the nearest steps and global batch sizes that
+// would work. If the order depends on Global, as Streaming does, Global can only change between epochs.
+//
+// Resume also fails if Order, Seed or Tail has changed, or if c is past the end of its epoch.
 func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if err := d.Validate(); err != nil {
 		return Cursor{}, err
@@ -88,34 +88,45 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return d.Cursor(0, 0), nil
 	}
 	if c.Epoch < 0 || c.Step < 0 || c.Global < 1 {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is invalid (epoch %d, step %d, global batch size %d): epoch and step must not be negative, and the batch size must be at least 1", c.Epoch, c.Step, c.Global)
+		return Cursor{}, fmt.Errorf("sampler: the cursor is invalid (epoch %d, step %d, "+
+			"global batch size %d): epoch and step must not be negative, and the batch size must be at least 1",
+			c.Epoch, c.Step, c.Global)
 	}
-	var differ []string
-	compare := func(field string, then, now any) {
-		if then != now {
-			differ = append(differ, fmt.Sprintf("%s changed from %v to %v", field, then, now))
+	var changes []string
+	compare := func(field string, saved, current any) {
+		if saved != current {
+			changes = append(changes, fmt.Sprintf("%s changed from %v to %v", field, saved, current))
 		}
 	}
-	then, now := kindAndRows().FindStringSubmatch(c.Order), kindAndRows().FindStringSubmatch(d.name())
-	if then != nil && now != nil && then[1] == now[1] && then[2] != now[2] {
-		differ = append(differ, fmt.Sprintf("the dataset size changed from %s to %s rows; use the same files and options as the original run, or start a new run", then[2], now[2]))
-	} else if ofBatch().ReplaceAllString(c.Order, "") != ofBatch().ReplaceAllString(d.name(), "") || c.Global == d.Global && c.Step > 0 {
+	// Part of an order's name depends on the global batch size. Ignore that part at the start of an epoch,
+	// and if the size has changed, which is checked separately below.
+	otherPartsDiffer := batchSizePart().ReplaceAllString(c.Order, "") != batchSizePart().ReplaceAllString(d.name(), "")
+	mustMatchExactly := c.Global == d.Global && c.Step > 0
+	if savedRows, rows := rowCounts(c.Order, d.name()); savedRows != rows {
+		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
+			"use the same files and options as the original run, or start a new run", savedRows, rows))
+	} else if otherPartsDiffer || mustMatchExactly {
 		compare("order", c.Order, d.name())
 	}
 	compare("seed", c.Seed, d.Seed)
 	compare("tail", c.Tail, d.Tail)
-	if differ != nil {
-		return Cursor{}, errors.New("sampler: the cursor does not match the current run: " + strings.Join(differ, "; "))
+	if changes != nil {
+		return Cursor{}, errors.New("sampler: the cursor does not match the current run: " + strings.Join(changes, "; "))
 	}
 	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, but an epoch has only %d steps with global batch size %d; count steps from the start of each epoch and do not modify Plan.Size, or resume from Cursor(%d, 0) to start the next epoch", c.Step, c.Epoch, steps(n, c.Global), c.Global, c.Epoch+1)
+		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, "+
+			"but an epoch has only %d steps with global batch size %d; "+
+			"count steps from the start of each epoch and do not modify Plan.Size, or resume from Cursor(%d, "+
+			"0) to start the next epoch", c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
 	}
-	end := min(d.total(), d.Order.Len()) // of the epoch, without padding
-	if c.Step >= steps(end, c.Global) {
+	end := min(d.total(), d.Order.Len()) // the length of the epoch without padding
+	if c.Step >= ceilDiv(end, c.Global) {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
 	if c.Step > 0 && c.Order != d.name() {
-		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d, and the global batch size cannot change from %d to %d mid-epoch with this sampling order; keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
+		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d, "+
+			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
+			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
 	}
 	if position := c.Step * c.Global; position%d.Global == 0 {
 		return d.Cursor(c.Epoch, position/d.Global), nil
@@ -123,48 +134,61 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	return Cursor{}, d.misaligned(c, end)
 }
 
-// isPastEnd reports whether c has more steps than an epoch of n samples, with any number of ranks.
-// Two other counts mean the end too, and saved cursors may have them. One includes the attempt that
-// found no step. The other counts equal parts of global batches, with or without a short one.
+// rowCounts extracts the row counts from the names of two orders of the same kind. It returns empty
+// strings if the kinds differ or a name has no row count.
+func rowCounts(savedName, name string) (savedRows, rows string) {
+	saved := kindAndRows().FindStringSubmatch(savedName)
+	current := kindAndRows().FindStringSubmatch(name)
+	if saved == nil || current == nil || saved[1] != current[1] {
+		return "", ""
+	}
+	return saved[2], current[2]
+}
+
+// isPastEnd reports whether c.Step is too large for an epoch of n samples, with any number of ranks.
+// It tolerates two ways in which existing checkpoints overcount the steps of a finished epoch.
 func (c Cursor) isPastEnd(n int) bool {
-	if c.Step-1 <= steps(n, c.Global) {
+	// The training loop may have counted its final attempt to fetch a batch as one more step.
+	if c.Step-1 <= ceilDiv(n, c.Global) {
 		return false
 	}
-	for part := 1; part <= min(c.Global/2, 1<<20); part++ {
-		if c.Global%part == 0 && (c.Step == n/part || c.Step == steps(n, part)) {
+	// It may also have counted micro-batches whose size divides Global, with or without a short last one.
+	for microBatch := 1; microBatch <= min(c.Global/2, 1<<20); microBatch++ {
+		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == ceilDiv(n, microBatch)) {
 			return false
 		}
 	}
 	return true
 }
 
-// steps returns how many global batches n positions make.
-func steps(n, global int) int {
-	if n%global > 0 {
-		return n/global + 1
+// ceilDiv returns n/d rounded up, such as the number of batches of size d in n samples.
+func ceilDiv(n, d int) int {
+	if n%d > 0 {
+		return n/d + 1
 	}
-	return n / global
+	return n / d
 }
 
 // misaligned returns the error for a cursor whose position is not a multiple of
-// Global. It suggests steps and global batches that fit.
+// Global. It suggests steps and global batch sizes that would work. end is the length of the epoch.
 func (d Distributed) misaligned(c Cursor, end int) error {
 	position, global := c.Step*c.Global, d.Global
-	// After every so many old steps, the position is a multiple of Global.
-	every := global / gcd(c.Global, global)
-	before := c.Step / every * every
+	// The old and new batch boundaries coincide once per period, measured in old steps.
+	period := global / gcd(c.Global, global)
+	before := c.Step / period * period
 	after := "the end of the epoch"
-	if every < steps(end, c.Global)-before {
-		after = fmt.Sprintf("step %d (position %d)", before+every, (before+every)*c.Global)
+	if period < ceilDiv(end, c.Global)-before {
+		after = fmt.Sprintf("step %d (position %d)", before+period, (before+period)*c.Global)
 	}
-	var fitting string
+	var alternative string
 	if below, above := d.divisors(position); below > 0 && above > 0 {
-		fitting = fmt.Sprintf(", or resume from this checkpoint with global batch size %d or %d", below, above)
+		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d or %d", below, above)
 	} else if below+above > 0 {
-		fitting = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", below+above)
+		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", below+above)
 	}
-	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with global batch size %d), which is not a multiple of the new global batch size %d; resume from a checkpoint at step %d (position %d) or %s%s",
-		position, c.Epoch, c.Step, c.Global, global, before, before*c.Global, after, fitting)
+	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with global batch size %d), "+
+		"which is not a multiple of the new global batch size %d; resume from a checkpoint at step %d (position %d) or %s%s",
+		position, c.Epoch, c.Step, c.Global, global, before, before*c.Global, after, alternative)
 }
 
 func gcd(a, b int) int {
@@ -174,9 +198,8 @@ func gcd(a, b int) int {
 	return a
 }
 
-// divisors returns the divisors of position next below and above Global that
-// give every rank a sample, or 0 if there is none. It may miss some if position
-// is above 2^40.
+// divisors returns the divisors of position that are closest to Global from below and from above,
+// or 0 where there is none. It may miss some if position is above 2^40.
 func (d Distributed) divisors(position int) (below, above int) {
 	for i := 1; i <= position/i && i <= 1<<20; i++ {
 		if position%i > 0 {
@@ -184,7 +207,7 @@ func (d Distributed) divisors(position int) (below, above int) {
 		}
 		for _, g := range [...]int{i, position / i} {
 			switch {
-			case g < d.world():
+			case g < d.world(): // too small to give every rank a sample
 			case g < d.Global:
 				below = max(below, g)
 			case above == 0 || g < above:
@@ -197,7 +220,7 @@ func (d Distributed) divisors(position int) (below, above int) {
 
 // Fingerprint returns a hash of what all ranks must agree on in the epoch: the
 // order and its samples, the seed, the tail and Global. Compare it between
-// ranks to find a rank with other data or settings, or keep it in a test to
+// ranks to find a rank with different data or settings, or keep it in a test to
 // notice that an order has changed.
 //
 // If the order is longer than 65,536, only that many samples, evenly spread,
@@ -206,7 +229,8 @@ func (d Distributed) Fingerprint(epoch int) uint64 {
 	d.check()
 	h := sha256.New()
 	fmt.Fprintf(h, "%v %d %v %d %d\n", d.Order, d.Seed, d.Tail, d.Global, epoch)
-	n, at := d.Order.Len(), d.Order.Epoch(d.Seed, epoch)
+	n := d.Order.Len()
+	at := d.Order.Epoch(d.Seed, epoch)
 	k := min(n, 1<<16)
 	var sample [8]byte
 	for i := range k {

@@ -1,76 +1,101 @@
 package sampler
 
-// rankPositions lists the positions that a rank gets in an epoch: its share of each whole step,
-// then its share of the short last step, and then perhaps one position of padding.
+// rankPositions describes which positions (indices into an epoch's sampling order) one rank reads.
+// They come in three parts: the rank's share of each full step, its share of the short last step,
+// and at most one repeated position as padding.
+//
+// For example, with 9 samples, a global batch size of 4 and 2 ranks, rank 0 reads positions 0 2 and 4 6
+// in the two full steps, and 8 in the short step. Rank 1 reads 1 3 and 5 7, and then 0 as padding.
 type rankPositions struct {
-	period, stride int // positions from one step to the next, and between those of a step
-	first, share   int // its first position in a whole step, and their number
-	whole          int // number of its positions in all whole steps
-	rest           int // its first position after those
-	real           int // number of its positions without padding
-	padded         int // 0 or 1
-	padding        int // the position that is repeated
+	period      int // number of positions in a full step, over all ranks
+	stride      int // distance between the rank's positions within a step
+	first       int // offset of the rank's first position within a full step
+	batchSize   int // number of positions that the rank reads per full step
+	inFullSteps int // number of positions that the rank reads in all full steps together
+	shortStart  int // the rank's first position in the short step
+	unpadded    int // number of positions that the rank reads, excluding padding
+	padded      int // number of padding positions: 0 or 1
+	padding     int // the position that is repeated as padding
 }
 
 // rankPositions returns the positions of this rank.
 func (d Distributed) rankPositions() rankPositions {
 	n, period, world := d.Order.Len(), d.period(), d.world()
-	h := rankPositions{period: period, stride: world, first: d.Rank, share: PerRank(period, world, d.Rank)}
-	short, slotted := n%period, d.Contiguous()
-	from, count := d.Rank, PerRank(short, world, d.Rank) // in the short step
-	if slotted {
-		h.stride, h.first, from = 1, d.firstRow(period, d.Rank), d.firstRow(short, d.Rank)
-		count = d.firstRow(short, d.Rank+1) - from
+	short := n % period // size of the short step, over all ranks
+
+	// By default, the positions of a step are assigned to the ranks round-robin.
+	own := rankPositions{period: period, stride: world, first: d.Rank, batchSize: PerRank(period, world, d.Rank)}
+	shortOffset := d.Rank
+	shortCount := PerRank(short, world, d.Rank)
+
+	// With a streaming order, each rank reads a contiguous range instead.
+	contiguous := d.Contiguous()
+	if contiguous {
+		own.stride = 1
+		own.first = d.firstRow(period, d.Rank)
+		shortOffset = d.firstRow(short, d.Rank)
+		shortCount = d.firstRow(short, d.Rank+1) - shortOffset
 	}
 	if d.Tail == Drop {
-		count = short / world
+		shortCount = short / world
 	}
-	h.whole, h.rest = n/period*h.share, n-short+from
-	h.real = h.whole + count
-	if d.Tail == Pad && count < min(h.share, steps(short, world)) {
-		h.padded, h.padding = 1, (h.rest+count*h.stride)%n
-		if slotted && h.real > 0 {
-			h.padding = h.position(h.real - 1) // the start of the order is on another machine
+	own.inFullSteps = n / period * own.batchSize
+	own.shortStart = n - short + shortOffset
+	own.unpadded = own.inFullSteps + shortCount
+
+	// Pad up to the largest batch of any rank in the short step, but not beyond this rank's usual batch size.
+	paddedCount := min(own.batchSize, ceilDiv(short, world))
+	if d.Tail == Pad && shortCount < paddedCount {
+		own.padded = 1
+		own.padding = (own.shortStart + shortCount*own.stride) % n // wraps around to the start of the order
+		if contiguous && own.unpadded > 0 {
+			// Repeat the rank's own last position, to avoid downloading another rank's shard.
+			own.padding = own.position(own.unpadded - 1)
 		}
 	}
-	return h
+	return own
 }
 
-// firstRow returns the first of the neighbouring positions that a rank gets in a step of n.
+// firstRow returns the start of a rank's contiguous range within a step of n positions.
 func (d Distributed) firstRow(n, rank int) int {
 	world := d.world()
 	if d.Global%world == 0 {
-		return grid{n: n, slots: world}.before(rank)
+		return grid{n: n, slots: world}.inLowerSlots(rank) // spreads the remainder evenly over the ranks
 	}
-	return n/world*rank + min(rank, n%world)
+	return n/world*rank + min(rank, n%world) // gives the remainder to the first ranks
 }
 
-func (h *rankPositions) len() int { return h.real + h.padded }
+func (own *rankPositions) len() int { return own.unpadded + own.padded }
 
-// position returns position number i.
-func (h *rankPositions) position(i int) int {
+// position returns the rank's i-th position in the epoch.
+func (own *rankPositions) position(i int) int {
 	switch {
-	case i < h.whole:
-		return i/h.share*h.period + h.first + i%h.share*h.stride
-	case i < h.real:
-		return h.rest + (i-h.whole)*h.stride
+	case i < own.inFullSteps:
+		step, row := i/own.batchSize, i%own.batchSize
+		return step*own.period + own.first + row*own.stride
+	case i < own.unpadded:
+		return own.shortStart + (i-own.inFullSteps)*own.stride
 	}
-	return h.padding
+	return own.padding
 }
 
-// positions writes the positions from number i on.
-func (h *rankPositions) positions(to []int, i int) {
-	if len(to) > h.whole-i {
-		for k := range to {
-			to[k] = h.position(i + k)
+// positions fills dst with the rank's positions, starting at the i-th.
+func (own *rankPositions) positions(dst []int, i int) {
+	if len(dst) > own.inFullSteps-i {
+		for k := range dst {
+			dst[k] = own.position(i + k)
 		}
 		return
 	}
-	first, row := i/h.share*h.period+h.first, i%h.share
-	for k := range to {
-		to[k] = first + row*h.stride
-		if row++; row == h.share {
-			first, row = first+h.period, 0
+	// All positions lie in full steps, so avoid a division for each one.
+	step, row := i/own.batchSize, i%own.batchSize
+	first := step*own.period + own.first
+	for k := range dst {
+		dst[k] = first + row*own.stride
+		row++
+		if row == own.batchSize {
+			first += own.period
+			row = 0
 		}
 	}
 }

@@ -5,40 +5,41 @@
 //
 // # Orders and positions
 //
-// An Order is a function: for a seed and an epoch, it says which sample stands at each position,
-// from 0 to its length. It knows nothing about ranks, and stores nothing between epochs. There is
-// no set_epoch, since each call names its epoch.
+// An Order is a pure function: given a seed and an epoch, it maps each position, from 0 to its
+// length, to a sample index. It knows nothing about ranks, and keeps no state between epochs. There is
+// no set_epoch, because every call takes the epoch as an argument.
 //
-// Distributed deals the positions to the ranks. With a global batch of G, step s has the positions
-// s·G to (s+1)·G-1, however many ranks share them. So every rank can compute what the others read,
-// and none has to ask.
+// Distributed divides the positions among the ranks. With global batch size G, step s covers positions
+// s·G to (s+1)·G-1, regardless of the number of ranks. Every rank can therefore compute what the others
+// read, without communication.
 //
-// # Resuming on other ranks
+// # Resuming with a different world size
 //
-// A [Cursor] holds the name of the order, the seed, the global batch, an epoch and a step. It holds
-// no rank, and no list of samples. Take a run with a global batch of 6 that stops after 2 steps. It
-// has read the positions 0 to 11, so its next step has 12 to 17:
+// A [Cursor] contains the name of the order, the seed, the global batch size, an epoch and a step. It
+// contains no rank and no list of samples. Suppose that a run with global batch size 6 stops after 2 steps.
+// It has read positions 0 to 11, so its next step covers 12 to 17:
 //
 //	on 2 ranks   rank 0: 12 14 16   rank 1: 13 15 17
 //	on 3 ranks   rank 0: 12 15      rank 1: 13 16      rank 2: 14 17
 //
-// Distributed.Resume checks that the order, the seed and the tail are the same, and returns the
+// Distributed.Resume checks that the order, the seed and the [Tail] are unchanged, and returns the
 // step that begins at the saved position. With a global batch of 4, that is step 3. With 5, no step
 // begins at position 12, and Resume fails.
 //
 // # Slots
 //
-// Dealing positions in turn gives each rank samples from all shards, so each machine would download
-// everything. [Streaming] avoids that with slots. A slot is a fixed share of every global batch,
-// with a sequence of samples of its own. Each rank gets neighbouring slots, and those read the same
-// few shards in every epoch. On another number of ranks, the slots go to other ranks, and their
-// samples stay the same. In a streaming order, a slot has one row of each step, so Resume allows
-// another global batch only between epochs. In [Endless], the order for files that were never
-// counted, a slot may have several rows.
+// Assigning positions round-robin gives each rank samples from all shards, so every machine would download
+// the whole dataset. [Streaming] avoids that with slots. A slot is a fixed row of the global batch: slot 0
+// is the first row of every step, slot 1 the second, and so on. Each slot has its own sequence of samples,
+// which come from the same few shards in every epoch, and each rank reads a contiguous range of slots.
+//
+// If the world size changes, the slots are reassigned to the ranks, but their samples stay the same.
+// The global batch size is the number of slots, so it can only change between epochs. The exception is
+// [Endless], the order for files with unknown row counts, where a slot may supply several rows per step.
 //
 // # Mixtures that change
 //
-// A [Mixture] draws from several data sets by weight, and each of those goes through the epochs of
+// A [Mixture] draws from several datasets by weight, and each dataset advances through the epochs of
 // its own order at its own pace. If the weights or the sources change during a run, the run has a
 // new [Stage], and [Staged] computes each source's position by replaying the earlier stages.
 package sampler

@@ -2,11 +2,13 @@ package sampler
 
 import "fmt"
 
-// Drawn returns how many samples a [Staged] order draws from each source in each of its stages, by
-// Source.ID. The last stage ends at a position of an epoch. It is plumbing: see pipeline.Consumed.
+// Drawn counts the samples that a [Staged] order has drawn up to the given epoch and position.
+// result[i][id] is the count for the source with that Source.ID in stage i. Programs should use
+// pipeline.Consumed instead.
 //
-// The stages need only their lengths, and the IDs and weights of their sources. slots is the global batch
-// of streaming orders, or 0 without any, and evenly says that one of them is [StreamingEvenly].
+// The sources only need an ID and a weight, and every stage must have a Length. If the sources use
+// streaming orders, slots is their global batch size, and evenly reports whether any of them is
+// [StreamingEvenly]. Otherwise slots is 0.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position int) ([]map[int]int, error) {
@@ -18,8 +20,10 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 			return nil, err
 		}
 		if given.Epoch < 0 || given.Epoch >= maxTime/mixture.n || given.Position < 0 {
-			return nil, fmt.Errorf("sampler: the start of mixture stage %d is out of range (position %d of epoch %d)", i, given.Position, given.Epoch)
+			return nil, fmt.Errorf("sampler: the start of mixture stage %d is out of range (position %d of epoch %d)",
+				i, given.Position, given.Epoch)
 		}
+		// A stage ends where the next one starts. The last one ends at the requested position.
 		s := stage{mixture: mixture, start: given.Epoch*mixture.n + min(given.Position, mixture.n)}
 		next := Stage{Epoch: epoch, Position: min(position, mixture.n)}
 		if i+1 < len(stages) {
@@ -28,6 +32,7 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 		if err := s.endAt(next); err != nil {
 			return nil, err
 		}
+		// Subtract each source's draws before the stage's start from its draws before the stage's end.
 		schedule := o.schedule(s, seed)
 		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
 		drawn[i] = map[int]int{}

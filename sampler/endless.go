@@ -8,39 +8,45 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// LaneRows is the most rows that a lane of a stream can have, and the length of an epoch that
-// doesn't end. Row r of lane l is the stream's sample l·LaneRows+r.
+// LaneRows is the maximum number of rows in one lane of a stream (see [Endless]). Row r of lane l has
+// the sample index l·LaneRows+r. LaneRows also serves as the length of an unbounded epoch.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 const LaneRows = math.MaxInt>>23 + 1
 
-// Endless is the order of a pipeline with streams, whose rows are not counted. It is plumbing: see
-// pipeline.Stream.
+// Endless is the sampling order for streams: files that are read sequentially, without knowing their row
+// counts. Programs should use pipeline.Stream instead. Rows flow from lanes through slots to ranks:
 //
-// Each slot mixes the sources by itself, and never ends. A step takes about equally many rows from
-// each slot, and a rank gets neighbouring slots, so it keeps its lanes. Each epoch continues from the
-// end of the previous one.
+//   - A lane is a sequence of a stream's files that are read one after another.
+//   - A slot is an infinite sequence of samples. It mixes the sources by weight, and always takes
+//     a stream's rows from the same few lanes.
+//   - Each step takes about the same number of rows from every slot. A rank reads a fixed, contiguous
+//     range of slots, so it only opens the lanes behind them.
+//
+// Each epoch continues where the previous one ended. When settings such as the weights change, the run
+// starts a new stage; see [EndlessStage].
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Endless struct {
-	Name    string // for String
-	Slots   int    // in the last stage; divides Global, unless that stage has a Global
-	Global  int
+	Name    string // the result of String
+	Slots   int    // number of slots in the last stage; must divide Global unless that stage sets its own Global
+	Global  int    // global batch size
 	Sources []EndlessSource
-	// Stages says how the sources were mixed so far. The order has the positions from the start of
-	// the last one on. Earlier positions have the sample -1.
+	// Stages is the history of the run, ending with the current stage. Positions before the start
+	// of the current stage map to sample -1.
 	Stages []EndlessStage
 }
 
-// EndlessSource is a stream or a data set. A source that is no longer read may be zero.
+// EndlessSource is a stream or a dataset of known size. A source that is no longer read may be the zero value.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessSource struct {
-	First int   // the number of its sample 0 in the order
-	Lanes int   // of a stream
-	Order Order // of a data set, which is read epoch after epoch
+	First int   // offset added to the source's sample indices
+	Lanes int   // number of lanes, if the source is a stream
+	Order Order // sampling order, if the source is a dataset; it is read epoch after epoch
 }
 
+// stage returns the current stage.
 func (o *Endless) stage() EndlessStage { return o.Stages[len(o.Stages)-1] }
 
 // Len returns the length of an epoch.
@@ -65,11 +71,12 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 		if o.stage().beginsAfter(at) {
 			return -1
 		}
+		// Find the row within its step, move at back to the start of that step, and find the row's slot.
 		row := (pos - o.stage().shift(epoch)) % o.Global
 		at[1] -= row
 		g := o.stage().grid(o.Global, o.Slots, at)
 		slot := g.slotOfRow(row)
-		return d.sample(at, slot, row-g.before(slot))
+		return d.sample(at, slot, row-g.inLowerSlots(slot))
 	}
 }
 
@@ -82,12 +89,12 @@ type EndlessRank struct {
 	rank, world int
 	tail        Tail
 
-	mixing  mixing      // of the last stage
-	mixed   []int       // the rows that it has given in the stages before, by slot
-	sources []numbering // by source
+	mixing  mixing      // the mixing of the current stage
+	mixed   []int       // for each slot, the rows that earlier stages already drew with this same mixing
+	sources []numbering // for each source, the mapping from slots to its samples
 }
 
-// mixing says which source a slot reads next.
+// A mixing decides which source a slot reads next, for one set of weights.
 type mixing struct {
 	tree
 	sources []int // the source of each leaf
@@ -105,7 +112,8 @@ func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
 	return m
 }
 
-// add adds the first rows of each slot to counts, which returns those of a source by slot.
+// add works out how many of the first rows[slot] rows of each slot come from each source,
+// and adds the result to counts(source)[slot].
 func (m mixing) add(counts func(source int) []int, rows []int) {
 	for leaf, source := range m.sources {
 		bySlot := slices.Clone(rows)
@@ -126,7 +134,7 @@ func (o *Endless) FirstSlots() int {
 	return slots
 }
 
-// Deal returns the part of a rank.
+// Deal returns the part of the order that one rank reads. It replays the earlier stages to find each source's position.
 func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, mixed: make([]int, o.FirstSlots())}
 	d.sources = make([]numbering, len(o.Sources))
@@ -152,6 +160,7 @@ func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 		for slot := range d.mixed {
 			d.mixed[slot] += stage.taken(len(d.mixed), slot, stage.To)
 		}
+		// If the next stage starts a new mixing, credit the rows drawn with this one to their sources.
 		if !o.Stages[i+1].Continues(stage) {
 			stage.mixing(seed, len(d.mixed)).add(func(id int) []int { return d.sources[id].earlier }, d.mixed)
 			clear(d.mixed)
@@ -161,52 +170,63 @@ func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 	return d
 }
 
-// samples returns sample k of a slot. The slots of a lane take its rows in turn. If the lanes can't
-// have equally many slots, their borders move in each turn, so that all are read equally fast.
+// samples returns a function that computes the k-th sample that a slot reads from this source.
+//
+// Slots that share a lane take its rows round-robin. If the slots do not divide evenly among the lanes,
+// the extra slots rotate with k, so that all lanes are read at the same rate.
 func (s EndlessSource) samples(seed uint64, slots int) func(slot, k int) int {
 	if s.Order != nil {
 		return endlessOf(s.Order, seed, slots)
 	}
 	return func(slot, k int) int {
-		g := grid{n: slots, slots: s.Lanes, turn: k}
+		g := grid{n: slots, slots: s.Lanes, turn: k} // here the grid divides slots among lanes
 		lane := g.slotOfRow(slot)
-		return lane*LaneRows + g.earlier(lane) + slot - g.before(lane)
+		indexInLane := slot - g.inLowerSlots(lane)
+		return lane*LaneRows + g.inEarlierTurns(lane) + indexInLane
 	}
 }
 
-// sample returns row i of those that a slot has in the step at a position.
+// sample returns the i-th sample that a slot supplies to a step. at is the step's {epoch, position}.
 func (d *EndlessRank) sample(at [2]int, slot, i int) int {
 	o := d.order
 	if o.stage().beginsAfter(at) {
 		return -1
 	}
-	leaf, k := d.mixing.pick(slot, d.mixed[slot]+o.stage().taken(o.Slots, slot, at)+i)
+	rowInSlot := d.mixed[slot] + o.stage().taken(o.Slots, slot, at) + i
+	leaf, k := d.mixing.pick(slot, rowInSlot)
 	source := d.mixing.sources[leaf]
 	numbers := &d.sources[source]
 	return o.Sources[source].First + numbers.sample(slot, numbers.earlier[slot]+k)
 }
 
-// firstRow returns the first row of the global batch that a rank has in a whole step.
+// firstRow returns the index of a rank's first row within a full global batch.
 func (d *EndlessRank) firstRow(rank int) int {
 	return rank*(d.order.Global/d.world) + min(rank, d.order.Global%d.world)
 }
 
-// ownSlots returns the first slot that the rank reads, and the one after its last.
+// ownSlots returns the range [first, end) of slots that the rank reads.
 func (d *EndlessRank) ownSlots() (first, end int) {
 	o := d.order
-	return mulDiv(d.firstRow(d.rank), o.Slots, o.Global), mulAddDiv(d.firstRow(d.rank+1), o.Slots, o.Global-1, o.Global)
+	first = mulDiv(d.firstRow(d.rank), o.Slots, o.Global)
+	end = mulDivCeil(d.firstRow(d.rank+1), o.Slots, o.Global)
+	return first, end
 }
 
-// rowsBefore returns how many rows of a step belong to the ranks before one. A slot's rows go to the
-// same ranks in a short step as in a whole one.
+// rowsBefore returns how many rows of a step belong to the ranks below rank. g divides the step's rows
+// among the slots. A slot's rows go to the same ranks in an epoch's short last step as in a full step.
 func (d *EndlessRank) rowsBefore(g grid, rank int) int {
-	o, row := d.order, d.firstRow(rank)
-	if o.stage().Global > 0 { // a row is Slots/Global slots wide, so this is g.before of a fraction
-		return steps(mulAddDiv(row*o.Slots, g.n, o.Global-1, o.Global)+g.turn*g.n, o.Slots) - g.edge(g.turn)
+	o := d.order
+	row := d.firstRow(rank)
+	if o.stage().Global > 0 {
+		// The rank starts at slot row*Slots/Global, which may be fractional. Evaluate g.inLowerSlots for that
+		// slot, with both terms multiplied by Slots to stay in integers.
+		scaled := mulDivCeil(row*o.Slots, g.n, o.Global) + g.turn*g.n
+		return ceilDiv(scaled, o.Slots) - g.edge(g.turn)
 	}
-	width := o.Global / o.Slots
-	slot := row / width
-	return g.before(slot) + steps(row%width*g.size(slot), width)
+	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
+	rowsPerSlot := o.Global / o.Slots
+	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
+	return g.inLowerSlots(slot) + ceilDiv(rowInSlot*g.size(slot), rowsPerSlot)
 }
 
 // Steps returns the number of steps in an epoch, which is the same on all ranks.
@@ -215,11 +235,11 @@ func (d *EndlessRank) Steps() int {
 	if d.tail == Drop && o.Len()%o.Global < d.world {
 		return o.Len() / o.Global
 	}
-	return steps(o.Len(), o.Global)
+	return ceilDiv(o.Len(), o.Global)
 }
 
-// Step returns a step of the rank. It has only rows of the rank's own slots, also if it is short.
-// Padding repeats its last row. If it has none, the padding is the row that it reads next.
+// Step returns the rank's samples for one step. They always come from the rank's own slots. A short step is
+// padded by repeating the rank's last row or, if the rank has no rows in it, the row that it will read next.
 func (d *EndlessRank) Step(epoch, index int) batch.Step {
 	step := batch.Step{Epoch: epoch, Index: index}
 	o := d.order
@@ -227,7 +247,7 @@ func (d *EndlessRank) Step(epoch, index int) batch.Step {
 	g := o.stage().grid(o.Global, o.Slots, at)
 	for row, end := d.rowsBefore(g, d.rank), d.rowsBefore(g, d.rank+1); row < end; row++ {
 		slot := g.slotOfRow(row)
-		step.Samples = append(step.Samples, d.sample(at, slot, row-g.before(slot)))
+		step.Samples = append(step.Samples, d.sample(at, slot, row-g.inLowerSlots(slot)))
 	}
 	if g.n == o.Global {
 		return step
@@ -263,24 +283,27 @@ func (d *EndlessRank) shortSize(g grid) int {
 	return max(1, size)
 }
 
-// Lanes is LanesOf for a stream with so many lanes, unless it is older than a split of the slots.
+// Lanes is like LanesOf, but takes the stream's lane count. It assumes that no slots were split since the stream began.
 func (d *EndlessRank) Lanes(lanes int) (first, end int) { return d.lanesAmong(lanes, d.order.Slots) }
 
-// LanesOf returns the first lane that the rank reads of one of Endless.Sources, and the one after its last.
+// LanesOf returns the range [first, end) of lanes that the rank reads from Endless.Sources[source].
 func (d *EndlessRank) LanesOf(source int) (first, end int) {
-	return d.lanesAmong(d.order.Sources[source].Lanes, d.sources[source].firstSlots())
+	return d.lanesAmong(d.order.Sources[source].Lanes, d.sources[source].originalSlots())
 }
 
-// lanesAmong is LanesOf for a stream whose lanes serve so many slots.
+// lanesAmong implements LanesOf. slots is the number of slots that the run had when the stream began.
 func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 	firstSlot, endSlot := d.ownSlots()
+	// Convert the rank's slots to the original ones, each of which has since been split into parts.
 	parts := d.order.Slots / slots
 	firstSlot /= parts
-	endSlot = steps(endSlot, parts)
-	return firstSlot * lanes / slots, (endSlot*lanes-gcd(lanes, slots))/slots + 1
+	endSlot = ceilDiv(endSlot, parts)
+	// Slots rotate between adjacent lanes, so include the highest lane that the last slot ever reaches.
+	lastLane := (endSlot*lanes - gcd(lanes, slots)) / slots
+	return firstSlot * lanes / slots, lastLane + 1
 }
 
-// counts returns how many rows each slot has had before a step, by source and slot.
+// counts returns the number of rows read before a step, indexed by source and slot.
 func (d *EndlessRank) counts(epoch, step int) [][]int {
 	o := d.order
 	at := o.stage().Position(o.Global, epoch, step)
@@ -296,17 +319,17 @@ func (d *EndlessRank) counts(epoch, step int) [][]int {
 	return counts
 }
 
-// laneRows returns the rows that each lane has given once all slots have had some turns.
+// laneRows returns the number of rows read from each lane after every slot has read turns rows of the source.
 func (s EndlessSource) laneRows(slots, turns int) []int {
 	rows := make([]int, s.Lanes)
 	for lane := range rows {
-		rows[lane] = grid{n: slots, slots: s.Lanes, turn: turns}.earlier(lane)
+		rows[lane] = grid{n: slots, slots: s.Lanes, turn: turns}.inEarlierTurns(lane)
 	}
 	return rows
 }
 
-// Passed returns for each lane of each stream a number of rows that no step from this one on needs.
-// It falls short of the rows that were read by a few at most.
+// Passed returns a low-water mark for each lane of each stream: all rows below it were read before
+// the given step. Slots advance at slightly different rates, so a few later rows may have been read too.
 func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
 		bySource = append(bySource, d.passed(id, bySlot, nil))
@@ -314,19 +337,19 @@ func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 	return bySource
 }
 
-// passed is Passed for one source, whose slots have had some rows. Unless ahead is nil, passed calls it
-// for each later row that a slot has had.
+// passed implements Passed for source id, given the rows that each slot has read from it. If ahead is
+// not nil, it is called for each row at or above the low-water mark that was already read.
 func (d *EndlessRank) passed(id int, bySlot []int, ahead func(lane, row int)) []int {
 	source := d.order.Sources[id]
 	var visit func(sample int)
 	if ahead != nil && source.Lanes > 0 {
 		visit = func(sample int) { ahead(sample/LaneRows, sample%LaneRows) }
 	}
-	return source.laneRows(d.sources[id].firstSlots(), d.sources[id].turns(bySlot, visit))
+	return source.laneRows(d.sources[id].originalSlots(), d.sources[id].turns(bySlot, visit))
 }
 
-// Reached returns for each lane of each stream one more than the highest row that any rank has had
-// before a step, or 0. Some rows between Passed and Reached are still to come.
+// Reached returns a high-water mark for each lane of each stream: one more than the highest row that any
+// rank read before the given step, or 0. Some rows between Passed and Reached are still unread.
 func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
 		reached := make([]int, d.order.Sources[id].Lanes)
@@ -339,8 +362,8 @@ func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	return bySource
 }
 
-// Ahead returns for each lane of each stream the rows from Passed on that some rank has had before a
-// step, in any order.
+// Ahead lists, for each lane of each stream, the rows between Passed and Reached that were read before
+// the given step, in no particular order.
 func (d *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
 		ahead := make([][]int, d.order.Sources[id].Lanes)
@@ -350,20 +373,21 @@ func (d *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 	return bySource
 }
 
-// Taken returns how many rows of each source all ranks together have had before a step. That
-// includes the rows which the tail Drop has left out, and no padding.
+// Taken returns how many rows of each source all ranks together consumed before the given step.
+// The counts include rows omitted by [Drop], but not padding.
 func (d *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(d.order.Sources))
 	for id, bySlot := range d.counts(epoch, step) {
-		rows[id] = d.sources[id].gone + total(bySlot)
+		rows[id] = d.sources[id].retiredRows + total(bySlot)
 	}
 	return rows
 }
 
-// Validate returns an error if the order is impossible, as one from a damaged cursor may be.
+// Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
 func (o *Endless) Validate() error {
-	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().suits(o.Global, o.Slots) {
-		return fmt.Errorf("sampler: invalid stream configuration: slot count %d, stage count %d and global batch size %d are inconsistent", o.Slots, len(o.Stages), o.Global)
+	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().supports(o.Global, o.Slots) {
+		return fmt.Errorf("sampler: invalid stream configuration: slot count %d, "+
+			"stage count %d and global batch size %d are inconsistent", o.Slots, len(o.Stages), o.Global)
 	}
 	slots := o.Slots
 	for i, s := range slices.Backward(o.Stages) {

@@ -2,53 +2,57 @@ package sampler
 
 import "slices"
 
-// numbering says which samples of one source the slots of an [Endless] order get.
+// A numbering assigns the samples of one source to the slots of an [Endless] order. A slot is an
+// independent sequence of samples that fills a fixed share of every global batch.
 //
-// A source is divided among the slots that the run had when the source began or restarted. If a stage
-// splits those slots, the parts of a slot continue from its position, and take its samples in turn. So a split
-// neither repeats nor loses a sample of any source, in any order.
+// The source is first divided among the slots that exist when it starts: the original slots. The run may
+// later split every slot into parts, which take the old slot's remaining samples round-robin. If a slot
+// has read its samples 0 to 9 and is split in two, one part reads 10, 12, ... and the other 11, 13, ...
+// A split therefore never repeats or loses a sample.
 type numbering struct {
-	sample  func(slot, k int) int // returns sample k of a present slot
-	earlier []int                 // the rows that each present slot has had before the last mixing
-	splits  []slotSplit           // since the source began or restarted
-	gone    int                   // the rows before the last split or restart
+	sample      func(slot, k int) int // returns the k-th sample of a current slot
+	earlier     []int                 // rows that each current slot read before the current weights took effect
+	splits      []slotSplit           // the splits since the source started or restarted, oldest first
+	retiredRows int                   // total rows read before the last split or restart
 }
 
-// slotSplit describes the slots before a split.
+// A slotSplit records the state of the slots just before a split.
 type slotSplit struct {
-	parts  int                   // of each slot
-	counts []int                 // the rows that each had had
-	sample func(slot, k int) int // as in numbering
+	parts  int                   // number of new slots per old slot
+	counts []int                 // rows that each old slot had read
+	sample func(slot, k int) int // returns the k-th sample of an old slot
 }
 
-// restart begins another numbering for some slots.
+// restart starts over with a new assignment of samples, keeping only the total number of rows read.
 func (n *numbering) restart(sample func(slot, k int) int, slots int) {
-	*n = numbering{sample: sample, earlier: make([]int, slots), gone: n.gone + total(n.earlier)}
+	*n = numbering{sample: sample, earlier: make([]int, slots), retiredRows: n.retiredRows + total(n.earlier)}
 }
 
 // split divides each slot into parts.
 func (n *numbering) split(parts int) {
 	old := slotSplit{parts: parts, counts: n.earlier, sample: n.sample}
 	n.splits = append(n.splits, old)
-	n.gone += total(old.counts)
+	n.retiredRows += total(old.counts)
 	n.earlier = make([]int, len(old.counts)*parts)
 	n.sample = func(slot, k int) int {
-		return old.sample(slot/parts, old.counts[slot/parts]+k*parts+slot%parts)
+		parent, part := slot/parts, slot%parts
+		return old.sample(parent, old.counts[parent]+k*parts+part)
 	}
 }
 
-// firstSlots returns the number of slots among which the source was divided.
-func (n *numbering) firstSlots() int {
+// originalSlots returns the number of original slots.
+func (n *numbering) originalSlots() int {
 	if len(n.splits) == 0 {
 		return len(n.earlier)
 	}
 	return len(n.splits[0].counts)
 }
 
-// turns returns how many rows all of the first slots have had, given the rows of each present slot. Unless
-// ahead is nil, turns calls it for each later sample that some slot has had.
+// turns returns a row count t such that every original slot has read its first t samples. counts holds
+// the rows read by each current slot. If ahead is not nil, it is called for every other sample already read.
 func (n *numbering) turns(counts []int, ahead func(sample int)) int {
 	sample := n.sample
+	// Undo the splits one at a time, newest first.
 	for level := len(n.splits); ; level-- {
 		turns := slices.Min(counts)
 		for slot, count := range counts {
@@ -59,6 +63,7 @@ func (n *numbering) turns(counts []int, ahead func(sample int)) int {
 		if level == 0 {
 			return turns
 		}
+		// Every part has read at least turns rows, so its parent has advanced by turns*parts rows without gaps.
 		old := n.splits[level-1]
 		sample = old.sample
 		counts = slices.Clone(old.counts)

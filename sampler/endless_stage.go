@@ -2,137 +2,162 @@ package sampler
 
 import "slices"
 
-// EndlessStage is a part of a run that has one length, one set of weights, and one rule for the rows
-// that a step takes from each slot.
+// EndlessStage is a period of an [Endless] run during which the epoch length and the weights are constant.
+// It also determines how many rows each step takes from each slot. A slot is an independent sequence of
+// samples that fills a fixed share of every global batch. There are two modes:
 //
-// Without Global, a whole step takes equally many rows from each slot. What the slots have given
-// then depends only on the position, so the stage suits any global batch that is a multiple of the
-// slots, at a position that is a multiple of that batch.
+// If Global is 0, every full step takes the same number of rows from each slot. The stage then works with
+// any global batch size that is a multiple of the slot count and divides the current position.
 //
-// Any other global batch needs a stage with Global. A step then takes Global/slots rows from each
-// slot, rounded up or down, and the slots that give one more take turns: 6 rows come from 4 slots as
-// 2 1 2 1, and then as 1 2 1 2. The steps of the first epoch begin at From. They are numbered so that
-// the last one has the same number as in any other epoch.
+// If Global is set, the stage only works with that batch size, which can be any number. A step takes
+// Global/slots rows from each slot, rounded up or down, and the extra rows rotate: 4 slots supply 6 rows as
+// 2 1 2 1, and then as 1 2 1 2. The stage's first step starts exactly at From. The steps of that partial
+// epoch are numbered backward from its end, so that the last step has the same index in every epoch.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessStage struct {
-	Length  int   `json:"rows,omitempty"`    // of an epoch
-	Weights []int `json:"weights,omitempty"` // by source; those that came later are missing
+	Length  int   `json:"rows,omitempty"`    // number of samples in an epoch
+	Weights []int `json:"weights,omitempty"` // weight of each source; sources added later have no entry
 	Global  int   `json:"global,omitempty"`
-	// From and To have an epoch and a position in it. Without Global, that is a multiple of the slots.
-	// The last stage has no To.
+	// From and To are the start and end of the stage, as {epoch, position}. If Global is 0, the positions
+	// are multiples of the slot count. To is unset in the last stage.
 	From [2]int `json:"from,omitzero"`
 	To   [2]int `json:"to,omitzero"`
 
-	// Split divides each slot into so many when the stage begins. They take the rows that it would have
-	// had in turn.
+	// Split, if above 1, divides each slot into that many new slots at the start of the stage.
+	// They take the old slot's remaining rows round-robin.
 	Split int `json:"split,omitempty"`
-	// Restarts lists the streams that get new lanes when the stage begins, after Split. Those serve the
-	// present slots, and count their rows from 0.
+	// Restarts lists the streams whose files are divided into new lanes at the start of the stage, after
+	// any Split. The new lanes feed the current slots, and number their rows from 0.
 	Restarts []int `json:"restarts,omitempty"`
 }
 
 // Renumbers reports whether the stage has a Split or Restarts.
 func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
-// Continues reports whether the slots go on mixing as in the stage before. Otherwise they begin
-// anew, which rounds the share of each source once more.
+// Continues reports whether s keeps alternating between the sources where the previous stage left off.
+// Otherwise the pattern restarts, which adds a rounding error to each source's share.
 func (s EndlessStage) Continues(before EndlessStage) bool {
-	return (s.Global > 0 || before.Global > 0) && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
+	if s.Global == 0 && before.Global == 0 {
+		return false
+	}
+	return slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
 }
 
-// Position returns the epoch and the position at which a step of a global batch begins. After the
-// last step comes the next epoch. A step before the stage has a position before From.
+// Position returns the {epoch, position} at which a step starts, for the given global batch size. A step past
+// the end of the epoch maps to the start of the next one. A step before the stage maps to a position before From.
 func (s EndlessStage) Position(global, epoch, step int) [2]int {
-	if step >= steps(s.Length, global) {
+	if step >= ceilDiv(s.Length, global) {
 		return [2]int{epoch + 1, 0}
 	}
 	return [2]int{epoch, step*global + s.shift(epoch)}
 }
 
-// Step undoes Position within an epoch.
+// Step is the inverse of Position within an epoch.
 func (s EndlessStage) Step(global int, at [2]int) int {
-	return steps(at[1]-s.shift(at[0]), global)
+	return ceilDiv(at[1]-s.shift(at[0]), global)
 }
 
-// shift returns how far the steps of an epoch begin after the multiples of the global batch. It may
-// be negative.
+// shift returns the offset of each step's start from step*Global, which may be negative. It is nonzero
+// only in the stage's first epoch, where the steps are aligned to From.
 func (s EndlessStage) shift(epoch int) int {
 	if s.Global == 0 || epoch != s.From[0] {
 		return 0
 	}
-	firstStep := steps(s.Length, s.Global) - steps(s.Length-s.From[1], s.Global)
+	remainingSteps := ceilDiv(s.Length-s.From[1], s.Global)
+	firstStep := ceilDiv(s.Length, s.Global) - remainingSteps
 	return s.From[1] - firstStep*s.Global
 }
 
 func (s EndlessStage) beginsAfter(at [2]int) bool { return slices.Compare(at[:], s.From[:]) < 0 }
 
-// turn returns the turn of the whole step at a position, in a stage with Global. Each whole step
-// adds one.
+// turn returns how far the extra rows have rotated by the given {epoch, position}. It increases by one
+// with each full step. Global must be set.
 func (s EndlessStage) turn(at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
-	if at[0] == s.From[0] {
-		return steps(at[1], s.Global)
+	epoch, pos := at[0], at[1]
+	firstEpoch, firstPos := s.From[0], s.From[1]
+	if epoch == firstEpoch {
+		return ceilDiv(pos, s.Global)
 	}
-	inFirstEpoch := (s.Length - s.From[1]) / s.Global
-	inWholeEpochs := (at[0] - s.From[0] - 1) * (s.Length / s.Global)
-	return s.turn(s.From) + inFirstEpoch + inWholeEpochs + at[1]/s.Global
+	inFirstEpoch := (s.Length - firstPos) / s.Global
+	inWholeEpochs := (epoch - firstEpoch - 1) * (s.Length / s.Global)
+	return s.turn(s.From) + inFirstEpoch + inWholeEpochs + pos/s.Global
 }
 
-// grid divides the rows of the step at a position among the slots. Short steps take turns of their
-// own, by epoch.
+// grid returns how the rows of the step at the given {epoch, position} are divided among the slots.
 func (s EndlessStage) grid(global, slots int, at [2]int) grid {
-	if rest := s.Length - at[1]; rest < global {
-		return grid{rest, slots, at[0] % slots}
+	epoch, pos := at[0], at[1]
+	if rest := s.Length - pos; rest < global {
+		// The short last steps have a separate rotation, which advances once per epoch.
+		return grid{n: rest, slots: slots, turn: epoch % slots}
 	}
 	if s.Global == 0 {
-		return grid{global, slots, 0}
+		return grid{n: global, slots: slots}
 	}
-	return grid{global, slots, s.turn(at) % slots}
+	return grid{n: global, slots: slots, turn: s.turn(at) % slots}
 }
 
-// taken returns how many rows a slot has had in the stage before the step at a position.
+// taken returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
 func (s EndlessStage) taken(slots, slot int, at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
-	inTurns := func(rows, first, end int) int {
-		return grid{rows, slots, end}.earlier(slot) - grid{rows, slots, first}.earlier(slot)
+	// inTurns returns the slot's total share if n rows are divided in each of the turns [first, end).
+	inTurns := func(n, first, end int) int {
+		return grid{n, slots, end}.inEarlierTurns(slot) - grid{n, slots, first}.inEarlierTurns(slot)
 	}
-	first := s.From[0]
+	epoch, pos := at[0], at[1]
+	firstEpoch, firstPos := s.From[0], s.From[1]
 	if s.Global == 0 {
-		return inTurns(s.Length, first, at[0]) + (at[1]-s.From[1])/slots
+		return inTurns(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
 	}
-	rows := inTurns(s.Global, s.turn(s.From), s.turn(at))
-	if at[0] > first { // the short steps
-		rows += inTurns((s.Length-s.From[1])%s.Global, first, first+1)
-		rows += inTurns(s.Length%s.Global, first+1, at[0])
+	rows := inTurns(s.Global, s.turn(s.From), s.turn(at)) // the full steps
+	if epoch > firstEpoch {
+		// Add the short last step of the first epoch, and then those of the later epochs.
+		rows += inTurns((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
+		rows += inTurns(s.Length%s.Global, firstEpoch+1, epoch)
 	}
 	return rows
 }
 
-// suits reports whether the stage can be read with a global batch.
-func (s EndlessStage) suits(global, slots int) bool {
-	return s.Global == global || s.Global == 0 && global%slots == 0
+// supports reports whether the stage can be read with the given global batch size.
+func (s EndlessStage) supports(global, slots int) bool {
+	if s.Global == 0 {
+		return global%slots == 0
+	}
+	return s.Global == global
 }
 
-// valid reports whether the numbers of the stage are possible.
+// valid reports whether all fields are in range for the given numbers of slots and sources.
 func (s EndlessStage) valid(slots, sources int) bool {
-	within := func(n, most int) bool { return n >= 0 && n <= most }
-	valid := s.Length > 0 && s.Length <= LaneRows && len(s.Weights) <= sources && within(s.Global, LaneRows)
-	valid = valid && s.Split >= 0 && slots%max(1, s.Split) == 0
-	for _, id := range s.Restarts {
-		valid = valid && within(id, sources-1)
+	inRange := func(n, low, high int) bool { return low <= n && n <= high }
+	if !inRange(s.Length, 1, LaneRows) || !inRange(s.Global, 0, LaneRows) {
+		return false
 	}
-	sum := 0
-	for _, weight := range s.Weights {
-		sum += weight
-		valid = valid && within(weight, maxWeights)
+	if s.Split < 0 || slots%max(1, s.Split) != 0 {
+		return false
+	}
+	for _, id := range s.Restarts {
+		if !inRange(id, 0, sources-1) {
+			return false
+		}
 	}
 	for _, at := range [][2]int{s.From, s.To} {
-		valid = valid && within(at[0], LaneRows/s.Length) && within(at[1], s.Length) && (s.Global > 0 || at[1]%slots == 0)
+		epoch, pos := at[0], at[1]
+		if !inRange(epoch, 0, LaneRows/s.Length) || !inRange(pos, 0, s.Length) {
+			return false
+		}
+		if s.Global == 0 && pos%slots != 0 {
+			return false
+		}
 	}
-	return valid && sum > 0 && sum <= maxWeights
+	for _, weight := range s.Weights {
+		if !inRange(weight, 0, maxWeights) {
+			return false
+		}
+	}
+	return len(s.Weights) <= sources && inRange(total(s.Weights), 1, maxWeights)
 }

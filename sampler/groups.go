@@ -13,19 +13,18 @@ import (
 
 // Bucketed returns an order for samples of different lengths, such as texts. It
 // puts samples of similar length into a batch, to be padded to the longest of
-// them. A batch has as many samples as fit into the number of tokens, including
+// them. Each batch has as many samples as fit within the limit of tokens, including
 // padding. lengths holds the length of each sample; shards.Table.Lengths returns
 // it.
 //
-// [Distributed] deals whole batches to the ranks. Its Global is the number of
+// [Distributed] assigns whole batches to the ranks. Its Global is the number of
 // batches in a step, such as one for each rank. If a rank gets several in a
-// step, batch.Step.Groups tells them apart.
+// step, batch.Step.Groups marks their boundaries.
 //
 // The samples are sorted into buckets by length. In each epoch, the samples of
 // a bucket are shuffled and split into batches, and all batches are shuffled.
-// There are about as many buckets as batches in a bucket: more buckets would
-// need less padding, but mix less. [Distributed.Waste] returns the share of
-// padding.
+// The number of buckets is about the square root of the number of batches. More buckets would
+// reduce padding, but also randomness. [Distributed.Waste] returns the fraction of padding.
 //
 // Samples with a negative length are left out. Bucketed fails if a sample is
 // longer than tokens. It takes 12 bytes for each sample.
@@ -38,14 +37,18 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	for _, n := range lengths {
 		total += float64(max(0, n))
 	}
-	batches := max(1, int(math.Sqrt(total/float64(tokens)))) // in a bucket
+	batchesPerBucket := max(1, int(math.Sqrt(total/float64(tokens))))
+
+	// Cut the sorted samples into buckets. A bucket's first sample is its longest, and sets its batch size.
 	o.classes = nil
-	for at, n := 0, len(o.samples); at < n; {
-		size, end := tokens/max(1, lengths[o.samples[at]]), n
-		if size <= (n-at)/batches {
-			end = at + size*batches
+	n := len(o.samples)
+	for at := 0; at < n; {
+		batchSize := tokens / max(1, lengths[o.samples[at]])
+		end := n
+		if batchSize <= (n-at)/batchesPerBucket {
+			end = at + batchSize*batchesPerBucket
 		}
-		for ; at < end; at += min(size, end-at) {
+		for ; at < end; at += min(batchSize, end-at) {
 			o.first = append(o.first, at)
 		}
 		o.classes = append(o.classes, end)
@@ -55,20 +58,20 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 }
 
 // Packed returns an order for samples of different lengths, such as texts. It
-// packs them into rows of a number of tokens, which hold whole samples and
+// packs them into rows of the given number of tokens, which contain whole samples and
 // little padding at the end. lengths holds the length of each sample;
 // shards.Table.Lengths returns it.
 //
-// [Distributed] deals whole rows to the ranks. Its Global is the number of rows
+// [Distributed] assigns whole rows to the ranks. Its Global is the number of rows
 // in a step. Row r of a step has the samples from Groups[r] to Groups[r+1]-1;
 // see batch.Step.
 //
-// A sample goes into the fullest row that has room for it, the longest samples
-// first. In each epoch, the rows are shuffled, and samples of equal length
-// change places. [Distributed.Waste] returns the share of padding.
+// Packing uses best-fit decreasing: starting with the longest, each sample goes into the fullest row
+// that has space for it. In each epoch, the rows are shuffled, and samples of equal length
+// swap places. [Distributed.Waste] returns the fraction of padding.
 //
 // Samples with a negative length are left out. Packed fails if a sample is
-// longer than a row. To truncate such samples, give their truncated length, and
+// longer than a row. To truncate such samples, pass their truncated length, and
 // truncate them when you copy them into the row. Packed takes 20 bytes for each
 // sample.
 func Packed(lengths []int, tokens int) (Order, error) {
@@ -81,26 +84,27 @@ func Packed(lengths []int, tokens int) (Order, error) {
 	return o, nil
 }
 
-// groups is an order of groups of samples: batches or packed rows. Distributed
-// deals the groups, and batch.Plan replaces them by their samples.
+// groups implements Bucketed and Packed. Its positions map to groups of samples (batches or packed rows)
+// instead of single samples. Distributed assigns the groups to ranks, and batch.Plan expands them.
 //
-// samples holds the samples from the longest to the shortest. Those of a class
-// have equal or similar lengths, and change places in each epoch. So every epoch has the
-// same number of groups, and any group can be computed without the others.
+// The samples are sorted by length and divided into classes of interchangeable samples: a bucket for
+// Bucketed, and all samples of one length for Packed. A group is a fixed list of indices into the sorted
+// samples, and each epoch shuffles the samples within their classes. So every epoch has the same number of
+// groups, and any group can be computed independently.
 type groups struct {
 	name    string
-	digest  uint64
-	row     int   // length of a packed row, or 0
-	samples []int // before an epoch shuffles them
-	classes []int // end of each class in samples
-	indices []int // the indices in samples that belong to the groups, or nil if they are in order
-	first   []int // the start of each group in indices, followed by the end of the last
+	digest  uint64 // hash of the sample lengths
+	row     int    // length of a packed row; 0 for Bucketed
+	samples []int  // all samples, longest first
+	classes []int  // end of each class in samples
+	indices []int  // indices into samples, group after group; nil means 0, 1, 2, ...
+	first   []int  // group g consists of indices[first[g]:first[g+1]]
 
-	tokens  int     // the limit of a group
-	lengths []int32 // of each sample
+	tokens  int     // maximum number of tokens in a group
+	lengths []int32 // length of each sample
 }
 
-// Limit tells a pipeline which samples fit into a group in place of bad ones.
+// Limit returns the length limit that a pipeline must respect when it replaces a bad sample in a group.
 func (o *groups) Limit() *grouplimit.Limit {
 	return &grouplimit.Limit{
 		Packed: o.row > 0,
@@ -109,6 +113,7 @@ func (o *groups) Limit() *grouplimit.Limit {
 	}
 }
 
+// newGroups sorts the samples by length, and creates one class per length. The caller forms the groups.
 func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 	o := &groups{digest: digest(len(lengths), func(i int) uint64 { return uint64(lengths[i]) })}
 	o.name = fmt.Sprintf("%s/1(%d samples %016x, %d tokens)", name, len(lengths), o.digest, tokens)
@@ -120,12 +125,15 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 	longest := 0
 	for sample, n := range lengths {
 		if n > tokens {
-			return nil, fmt.Errorf("sampler: sample %d has length %d, which exceeds the limit of %d tokens; raise the limit, or set the sample's length to -1 to skip it", sample, n, tokens)
+			return nil, fmt.Errorf("sampler: sample %d has length %d, which exceeds the limit of %d tokens; "+
+				"raise the limit, or set the sample's length to -1 to skip it", sample, n, tokens)
 		}
 		o.lengths[sample] = int32(n)
 		longest = max(longest, n)
 	}
-	next := make([]int, longest+2) // index in samples for the next one of each length, the longest first
+
+	// Counting sort, longest first. next[longest-n] becomes the index in o.samples for the next sample of length n.
+	next := make([]int, longest+2)
 	for _, n := range lengths {
 		if n >= 0 {
 			next[longest-n+1]++
@@ -135,7 +143,7 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 		next[i+1] += next[i]
 	}
 	o.samples = make([]int, next[longest+1])
-	at := Shuffled(len(lengths)).Epoch(0, 0) // neighbours in the data don't stay neighbours
+	at := Shuffled(len(lengths)).Epoch(0, 0) // break ties randomly, to separate samples that are adjacent in the dataset
 	for pos := range lengths {
 		sample := at(pos)
 		if n := lengths[sample]; n >= 0 {
@@ -144,21 +152,23 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 		}
 	}
 	if len(o.samples) > 0 {
-		o.classes = slices.Compact(next[:longest+1])
+		o.classes = slices.Compact(next[:longest+1]) // each entry now points to the end of its length
 	}
 	return o, nil
 }
 
-// pack puts the samples into rows, the longest first, each into the fullest row
-// that has room.
+// pack assigns the samples to rows by best-fit decreasing, and sets o.first and o.indices.
 func (o *groups) pack(lengths []int) {
 	rowOf := make([]int, len(o.samples))
-	rows, index := bestfit.NewRows(o.row), 0
+	rows := bestfit.NewRows(o.row)
+	index := 0
 	for _, end := range o.classes {
 		for n := max(1, lengths[o.samples[index]]); index < end; index++ {
 			rowOf[index] = rows.Add(n)
 		}
 	}
+
+	// Sort the indices by row, with a counting sort.
 	next := make([]int, rows.Len())
 	o.first = make([]int, len(next)+1)
 	for _, row := range rowOf {
@@ -184,14 +194,14 @@ func (o *groups) Epoch(seed uint64, epoch int) func(pos int) int {
 	return newPermutation(o.Len(), &random).at
 }
 
-// members returns the samples of each group.
+// members returns a function that lists the samples of a group in the given epoch.
 func (o *groups) members(seed uint64, epoch int) func(group int) []int {
 	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newRowKeys(&random)
 	return func(group int) []int {
 		samples := make([]int, o.first[group+1]-o.first[group])
-		var begin, end int // of the class
-		var w network
+		var begin, end int // range of the current class in o.samples
+		var w network      // permutes the current class
 		for i := range samples {
 			index := o.first[group] + i
 			if o.indices != nil {
@@ -205,7 +215,8 @@ func (o *groups) members(seed uint64, epoch int) func(group int) []int {
 				}
 				w = newNetwork(end - begin)
 			}
-			samples[i] = o.samples[begin+w.forward(&keys.keys, keys.tweak(begin), index-begin)]
+			shuffledIndex := begin + w.forward(&keys.keys, keys.tweak(begin), index-begin)
+			samples[i] = o.samples[shuffledIndex]
 		}
 		return samples
 	}
@@ -224,9 +235,9 @@ func (d Distributed) steps(epoch, skip int) iter.Seq[batch.Step] {
 	return d.Batches().Epoch(epoch, skip)
 }
 
-// Waste returns the share of padding in the batches that this rank reads in an
-// epoch, from 0 to 1, if they are padded to equal lengths: rows of Packed to
-// their number of tokens, all others to the longest sample of the batch. lengths
+// Waste returns the fraction of tokens, from 0 to 1, that are padding in this rank's batches of an epoch.
+// It assumes that Packed rows are padded to their full length, and that with any other order,
+// samples are padded to the longest one in their batch. lengths
 // holds the length of each sample. Waste panics if Global is 0.
 func (d Distributed) Waste(epoch int, lengths []int) float64 {
 	used, size := 0, 0

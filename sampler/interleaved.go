@@ -12,15 +12,15 @@ import (
 // Otherwise Shuffled mixes better.
 //
 // rows holds the number of rows of each shard, which may be 0. Samples are
-// numbered through the shards: sample 0 is the first row of the first shard.
+// numbered consecutively across the shards: sample 0 is the first row of the first shard.
 //
-// In each epoch, the shards are shuffled, laid end to end and split into lanes of
-// equal length. Position p reads the next row of lane p modulo lanes. So each
-// batch has rows from all lanes, and as many shards as lanes are in use at
-// once. To spread shard changes over time, each lane starts in the middle of a
-// shard and reads the skipped part at the end of the epoch. An epoch opens
-// about len(rows) + lanes shards. If World divides both lanes and Global, each
-// rank has its own lanes and opens only their shards.
+// In each epoch, the shards are shuffled and concatenated, and the result is cut into equally long
+// pieces, called lanes. The order reads the lanes round-robin, so each batch has rows from all lanes,
+// and one shard per lane is open at a time.
+//
+// To avoid opening many shards at the same moment, each lane starts partway through a shard, and reads
+// the skipped rows at the end of the epoch. An epoch opens about len(rows) + lanes shards. If World divides
+// both lanes and Global, each rank has its own lanes and opens only their shards.
 //
 // More lanes mix better, but keep more shards in memory. If lanes is 0, it is
 // 128. There are never more lanes than shards.
@@ -43,15 +43,16 @@ func Interleaved(rows []int, lanes int) Order {
 	return o
 }
 
-// interleaved is the order that Interleaved returns. An offset is an index into
-// the shuffled shards, laid end to end.
+// interleaved implements Interleaved. In this file, an offset is a row index into the concatenation
+// of the shuffled shards.
 type interleaved struct {
 	shardList
-	laneLen, longer int   // number of offsets in a lane, and of lanes that have one more
-	start           []int // offset at which each lane starts
+	laneLen int   // number of rows per lane, rounded down
+	longer  int   // number of lanes, at the front, that have one extra row
+	start   []int // offset at which each lane starts
 }
 
-// lane returns the offsets of a lane: first to end-1.
+// lane returns the range [first, end) of a lane's offsets.
 func (o *interleaved) lane(lane int) (first, end int) {
 	first = lane*o.laneLen + min(lane, o.longer)
 	end = first + o.laneLen
@@ -65,24 +66,35 @@ func (o *interleaved) lane(lane int) (first, end int) {
 // different rows of their shards, evenly spread, so that they change shards one
 // after the other. It assumes that shards have equal lengths.
 func (o *interleaved) laneStarts(lanes int) []int {
-	start, bySpot := make([]int, lanes), make([]int, lanes)
-	size := 0
+	size := 0 // rows in the largest shard
 	for shard := range o.shards() {
 		size = max(size, o.first[shard+1]-o.first[shard])
 	}
-	spot := func(lane int) int { first, _ := o.lane(lane); return first % size }
-	for lane := range bySpot {
-		bySpot[lane] = lane
+
+	// Sort the lanes by how far into a shard their range begins.
+	rowInShard := func(lane int) int {
+		first, _ := o.lane(lane)
+		return first % size
 	}
-	slices.SortStableFunc(bySpot, func(a, b int) int { return spot(a) - spot(b) })
-	late := 0
-	for i, lane := range bySpot {
-		start[lane] = i*(size/lanes) + i*(size%lanes)/lanes - spot(lane) // i*size/lanes may overflow
-		late = max(late, -start[lane])
+	sorted := make([]int, lanes)
+	for lane := range sorted {
+		sorted[lane] = lane
 	}
-	for lane := range start {
+	slices.SortStableFunc(sorted, func(a, b int) int { return rowInShard(a) - rowInShard(b) })
+
+	// The i-th of these should start i/lanes of the way through a shard. Compute the rows to skip for that.
+	start := make([]int, lanes)
+	shift := 0 // added to every skip, so that none is negative
+	for i, lane := range sorted {
+		target := i*(size/lanes) + i*(size%lanes)/lanes // i*size/lanes, without overflow
+		start[lane] = target - rowInShard(lane)
+		shift = max(shift, -start[lane])
+	}
+
+	// Convert the skips to offsets, wrapping around within each lane.
+	for lane, skip := range start {
 		first, end := o.lane(lane)
-		start[lane] = first + int(uint(start[lane]+late)%uint(end-first))
+		start[lane] = first + int(uint(skip+shift)%uint(end-first))
 	}
 	return start
 }
@@ -115,9 +127,15 @@ type interleavedEpoch struct {
 // boundary is the first offset and the first sample of a shard.
 type boundary struct{ offset, sample int }
 
+// shuffle shuffles the shards for an epoch, and builds the tables that map offsets to shards.
 func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
-	s := &interleavedEpoch{interleaved: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random), boundaries: make([]boundary, o.shards()+1)}
+	s := &interleavedEpoch{
+		interleaved: o,
+		rows:        newRowKeys(&random),
+		order:       newPermutation(o.shards(), &random),
+		boundaries:  make([]boundary, o.shards()+1),
+	}
 	for i := range o.shards() {
 		shard := s.order.at(i)
 		s.boundaries[i].sample = o.first[shard]
@@ -135,14 +153,16 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	return s
 }
 
+// at returns the sample at a position.
 func (s *interleavedEpoch) at(pos int) int {
 	checkPosition(pos, s.Len())
 	lane := pos % len(s.start)
 	first, end := s.lane(lane)
 	offset := s.start[lane] + pos/len(s.start)
-	if uint(offset) >= uint(end) { // as int, the sum may have overflowed
+	if uint(offset) >= uint(end) { // wrap around within the lane; uint, because the sum may overflow int
 		offset -= end - first
 	}
+	// Binary search for the shard that contains the offset.
 	i, last := s.lookup[offset>>s.step], s.lookup[offset>>s.step+1]
 	for i < last {
 		if middle := (i + last + 1) / 2; s.boundaries[middle].offset <= offset {
@@ -151,17 +171,22 @@ func (s *interleavedEpoch) at(pos int) int {
 			last = middle - 1
 		}
 	}
+	// Shuffle the row within that shard.
 	begin := s.boundaries[i]
 	w := newNetwork(s.boundaries[i+1].offset - begin.offset)
 	return begin.sample + w.forward(&s.rows.keys, s.rows.tweak(begin.sample), offset-begin.offset)
 }
 
+// inverse returns the position of a sample, by undoing the steps of at.
 func (s *interleavedEpoch) inverse(sample int) int {
 	checkSample(sample, s.Len())
-	next, _ := slices.BinarySearch(s.first, sample+1)
-	begin := s.first[next-1]
-	w := newNetwork(s.first[next] - begin)
-	offset := s.boundaries[s.order.inverse(next-1)].offset + w.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
+	shard := interval(s.first, sample)
+	begin := s.first[shard]
+	w := newNetwork(s.first[shard+1] - begin)
+	row := w.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
+	offset := s.boundaries[s.order.inverse(shard)].offset + row
+
+	// Find the lane that contains the offset. The first s.longer lanes have one extra row.
 	lane := (offset - s.longer) / s.laneLen
 	if lane < s.longer {
 		lane = offset / (s.laneLen + 1)
@@ -173,8 +198,8 @@ func (s *interleavedEpoch) inverse(sample int) int {
 	return (offset-s.start[lane])*len(s.start) + lane
 }
 
-// rowKeys shuffle the rows of all shards in an epoch. The shards share the keys
-// and differ in the tweak.
+// rowKeys holds the keys of the Feistel network (see Shuffled) that shuffles the rows within each shard.
+// All shards share the keys. A per-shard value, the tweak, is mixed in to give each its own permutation.
 type rowKeys struct {
 	keys keys
 	salt [2]uint64

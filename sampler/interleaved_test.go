@@ -161,7 +161,7 @@ func TestInterleavedPlaces(t *testing.T) {
 }
 
 // Each batch reads from most lanes' shards, and at most two of these shards are
-// new. The last shard is shorter, as in most data sets.
+// new. The last shard is shorter, as in most datasets.
 func TestInterleavedIsLocal(t *testing.T) {
 	const rows, lanes = 200, 16
 	for _, shards := range []int{160, 159, 100, 17, 16} {

@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 )
 
-// Dataset is a part of a [Mixture].
+// Dataset is one of the inputs of a [Mixture].
 type Dataset struct {
-	// Rows is the number of rows of the data set.
+	// Rows is the number of rows of the dataset.
 	Rows int
-	// Weight is the share of the data set, relative to the other weights. If it
-	// is 0, the data set is not read.
+	// Weight is the share of the dataset, relative to the other weights. If it
+	// is 0, the dataset is not read.
 	Weight int
-	// Order is the order of the data set's samples, which count from 0. If it is
+	// Order is the order of the dataset's samples, which count from 0. If it is
 	// nil, it is Shuffled(Rows).
 	Order Order
 }
@@ -24,29 +24,27 @@ type Dataset struct {
 // and memory that an epoch takes.
 const maxWeights = 1 << 16
 
-// Mixture returns an order that mixes data sets by weight: with the weights 7,
-// 2 and 1, it reads 70, 20 and 10 % from them. The data sets lie one after the
-// other in a table: the samples of the second follow the Rows of the first.
+// Mixture returns an order that mixes datasets by weight: with the weights 7,
+// 2 and 1, it draws 70%, 20% and 10% of the samples from them. Sample indices refer to the
+// concatenation of the datasets, so those of the second dataset start at the Rows of the first.
 //
-// The first p samples of an epoch have p times the share of each data set,
-// rounded up or down, for every p. Within this limit, the mix is random and
-// changes in each epoch.
+// Every prefix of an epoch contains each dataset's exact share, rounded up or down.
+// Within this constraint, the mix is random and changes in each epoch.
 //
-// An epoch has as many samples as the orders of all data sets together. It may
-// read some of a data set several times, and others not at all. The next epoch
-// goes on from there: a data set starts its next order after it was read to the
-// end.
+// The length of an epoch is the sum of the lengths of the datasets' orders. Depending on its weight,
+// a dataset may be read several times in an epoch, or only in part. Each dataset keeps its position
+// from one epoch to the next, and is reshuffled only after it has been read completely.
 //
-// If the orders are [Streaming], each slot of the global batch mixes by itself, so
-// that a rank keeps its shards. The shares then hold to within a part of a batch.
+// If the orders are [Streaming], each row of the global batch is mixed independently, so
+// that a rank keeps its shards. The shares are then accurate to a fraction of a batch.
 //
-// Mixture fails if a number is negative, if a data set with a weight is empty,
-// or if the weights have a sum of 0 or, without their common divisor, above
-// 65,536. Starting an epoch takes about 0.5 ms, and more if that sum is above
-// 4,096 or if there are many data sets.
+// Mixture fails if a row count or weight is negative, if a dataset with a positive weight is empty,
+// if all weights are 0, or if their sum exceeds 65,536 after dividing by their greatest common divisor.
+// Starting an epoch takes about 0.5 ms, and more if that sum is above
+// 4,096 or if there are many datasets.
 func Mixture(datasets ...Dataset) (Order, error) { return MixtureN(0, datasets...) }
 
-// MixtureN is [Mixture] with n samples in an epoch, unless n is 0. It panics if n is negative.
+// MixtureN is like [Mixture], but an epoch has n samples. 0 selects the default length. It panics if n is negative.
 func MixtureN(n int, datasets ...Dataset) (Order, error) {
 	sources := make([]Source, len(datasets))
 	for i, d := range datasets {
@@ -55,7 +53,7 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 	return Staged(Stage{Length: n, Sources: sources})
 }
 
-// newMixture returns the mixture of some sources, with n samples in an epoch unless n is 0.
+// newMixture returns a mixture of the sources with n samples per epoch, or the default length if n is 0.
 func newMixture(n int, sources []Source) (*mixture, error) {
 	o := &mixture{}
 	var names []string
@@ -65,12 +63,13 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 		if d.Order == nil && d.Rows >= 0 {
 			d.Order = Shuffled(d.Rows)
 		}
-		if err := checkSamples(d.Order); err != nil {
+		if err := checkUngrouped(d.Order); err != nil {
 			return nil, err
 		}
 		switch {
 		case d.Rows < 0 || d.Weight < 0:
-			return nil, fmt.Errorf("sampler: dataset %d of the mixture has a negative row count or weight (%d rows, weight %d)", i, d.Rows, d.Weight)
+			return nil, fmt.Errorf("sampler: dataset %d of the mixture has a negative row count or weight (%d rows, "+
+				"weight %d)", i, d.Rows, d.Weight)
 		case d.Weight > 0 && d.Order.Len() == 0:
 			return nil, fmt.Errorf("sampler: dataset %d of the mixture has no samples; set its weight to 0", i)
 		case d.Weight > 0:
@@ -83,70 +82,76 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 		}
 	}
 	if checkLength(n) > 0 {
-		o.n, names = n, append(names, fmt.Sprintf("%d samples", n))
+		o.n = n
+		names = append(names, fmt.Sprintf("%d samples", n))
 	}
 	o.name = fmt.Sprintf("mixture/1(%s)", strings.Join(names, ", "))
 	return o, o.divide()
 }
 
-// divide reduces the weights, and divides the epoch into rounds.
+// divide reduces the weights to lowest terms, and divides the epoch into rounds: equally long stretches
+// that contain each dataset in exact proportion to its weight.
 func (o *mixture) divide() error {
 	divisor := 0
-	for _, p := range o.components {
-		divisor = gcd(divisor, p.Weight)
+	for _, c := range o.components {
+		divisor = gcd(divisor, c.Weight)
 	}
 	if divisor == 0 {
 		return errors.New("sampler: at least one dataset in the mixture must have a positive weight")
 	}
-	for _, p := range o.components {
-		if p.Weight /= divisor; p.Weight > maxWeights-o.sum {
+	for _, c := range o.components {
+		c.Weight /= divisor
+		if c.Weight > maxWeights-o.sum {
 			return fmt.Errorf("sampler: the sum of the mixture weights exceeds %d; use smaller weights, such as 70 and 30", maxWeights)
 		}
-		o.sum += p.Weight
+		o.sum += c.Weight
 	}
-	o.round = (4096 + o.sum - 1) / o.sum * o.sum // long enough that the same mix doesn't come again soon
-	for _, p := range o.components {
-		p.round = o.round / o.sum * p.Weight
+	const minRound = 4096 // long enough that the pattern does not repeat soon
+	o.round = ceilDiv(minRound, o.sum) * o.sum
+	for _, c := range o.components {
+		c.round = o.round / o.sum * c.Weight
 	}
-	for _, pick := range o.deal(o.n%o.round, func(p *component) int { return p.round }, nil) {
+	// Count each dataset's samples in the incomplete last round.
+	for _, pick := range o.deal(o.n%o.round, func(c *component) int { return c.round }, nil) {
 		o.components[pick.component].rest++
 	}
 	return nil
 }
 
-// mixture is the order that Mixture returns. An epoch consists of equal rounds
-// and the start of another one. A round reads the data sets exactly by weight.
+// mixture implements Mixture. An epoch consists of full rounds, which all visit the datasets in the
+// same pattern, followed by one incomplete round.
 type mixture struct {
 	components []*component
-	sum        int // of the weights
-	n          int
+	sum        int // sum of the weights
+	n          int // number of samples in an epoch
 	name       string
 	round      int // number of samples in a round: a multiple of sum
 }
 
-// component is a data set of a mixture whose weight is above 0.
+// component is a dataset of a mixture whose weight is above 0.
 type component struct {
 	Dataset
-	offset int    // number of its first sample in the mixture
+	offset int    // index of the dataset's first sample in the mixture
 	index  uint64 // Source.ID
 	round  int    // number of its samples in a round
 	rest   int    // number of its samples in the last, incomplete round
 }
 
-// seed returns the seed of the data set's own order.
-func (p *component) seed(ofMixture uint64) uint64 { return sourceSeed(p.index, ofMixture) }
+// seed returns the seed of the dataset's own order.
+func (c *component) seed(mixtureSeed uint64) uint64 { return sourceSeed(c.index, mixtureSeed) }
 
-func sourceSeed(id, ofMixture uint64) uint64 {
-	own := newGenerator("mixture/1 part", id, ofMixture, 0)
+func sourceSeed(id, mixtureSeed uint64) uint64 {
+	own := newGenerator("mixture/1 part", id, mixtureSeed, 0)
 	return own.Uint64()
 }
 
-// inMixture returns the number that a sample of the data set has in the mixture.
-func (p *component) inMixture(sample int) int {
-	if uint(sample) >= uint(p.Rows) {
-		panic(fmt.Sprintf("sampler: dataset %d of the mixture: sample %d is out of range for %d rows; Dataset.Order must only return indices below Dataset.Rows", p.index, sample, p.Rows))
+// inMixture converts a sample index of the dataset to a sample index of the mixture.
+func (c *component) inMixture(sample int) int {
+	if uint(sample) >= uint(c.Rows) {
+		panic(fmt.Sprintf("sampler: dataset %d of the mixture: sample %d is out of range for %d rows; "+
+			"Dataset.Order must only return indices below Dataset.Rows", c.index, sample, c.Rows))
 	}
-	return p.offset + sample
+	return c.offset + sample
 }
 
 func (o *mixture) Len() int       { return o.n }
@@ -155,8 +160,8 @@ func (o *mixture) String() string { return o.name }
 func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	picks := o.picks(seed, epoch)
 	readers := make([]reader, len(o.components))
-	for i, p := range o.components {
-		readers[i] = reader{order: p.Order, seed: p.seed(seed), first: uint64(epoch) * uint64(o.inEpoch(p))}
+	for i, c := range o.components {
+		readers[i] = reader{order: c.Order, seed: c.seed(seed), first: uint64(epoch) * uint64(o.inEpoch(c))}
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
@@ -167,12 +172,13 @@ func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // inEpoch returns the number of a component's samples in each epoch.
-func (o *mixture) inEpoch(p *component) int { return o.n/o.round*p.round + p.rest }
+func (o *mixture) inEpoch(c *component) int { return o.n/o.round*c.round + c.rest }
 
-// epochPicks is the picks of an epoch: those of each whole round, and of the rest.
+// epochPicks records which dataset each position of an epoch reads.
 type epochPicks struct {
 	*mixture
-	whole, rest []pick
+	whole []pick // the pattern of every full round
+	rest  []pick // the pattern of the incomplete last round
 }
 
 func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
@@ -180,9 +186,9 @@ func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
 	random := rand.New(&pcg)
 	e := &epochPicks{mixture: o}
 	if o.n >= o.round {
-		e.whole = o.deal(o.round, func(p *component) int { return p.round }, random)
+		e.whole = o.deal(o.round, func(c *component) int { return c.round }, random)
 	}
-	e.rest = o.deal(o.n%o.round, func(p *component) int { return p.rest }, random)
+	e.rest = o.deal(o.n%o.round, func(c *component) int { return c.rest }, random)
 	return e
 }
 
@@ -194,19 +200,19 @@ func (e *epochPicks) ofRound(round int) []pick {
 	return e.whole
 }
 
-// at returns the component that a position reads, and how many of its samples the epoch had before.
+// at returns the component that a position reads, and the number k of its samples that come earlier in the epoch.
 func (e *epochPicks) at(pos int) (component, k int) {
 	round := pos / e.round
 	next := e.ofRound(round)[pos%e.round]
 	return int(next.component), round*e.components[next.component].round + int(next.item)
 }
 
-// reader reads a data set epoch after epoch.
+// reader reads a dataset epoch after epoch.
 type reader struct {
 	order  Order
 	seed   uint64
 	first  uint64                         // number of samples that were read in earlier epochs of the mixture
-	recent [8]atomic.Pointer[cachedEpoch] // epochs of the data set: positions may be read in any order
+	recent [8]atomic.Pointer[cachedEpoch] // cache of the dataset's epochs, because positions may be read in any order
 }
 
 type cachedEpoch struct {
@@ -214,7 +220,7 @@ type cachedEpoch struct {
 	at    func(pos int) int
 }
 
-// sample returns sample number k since the start of training.
+// sample returns the dataset's k-th sample since the start of training.
 func (r *reader) sample(k uint64) int {
 	n := uint64(r.order.Len())
 	recent := &r.recent[k/n%uint64(len(r.recent))]
@@ -226,93 +232,98 @@ func (r *reader) sample(k uint64) int {
 	return epoch.at(int(k % n))
 }
 
-// pick says what is read at a position: sample number item of a component, counted
-// from the start of the round.
+// A pick says that a position reads the item-th sample of a component, counted from the start of the round.
 type pick struct{ component, item int32 }
 
-// deal chooses n samples of a round that has count(p) samples of each component p.
-// If random is nil, it takes the most urgent sample each time.
+// deal schedules the first n positions of a round in which each component c has count(c) samples.
 //
-// At position t, a component with the share w must have had t·w samples, rounded up
-// or down. So its sample j comes at j/w (rounded down) or later, and before
-// (j+1)/w (rounded up). Such a schedule always exists (Baruah et al.,
-// Proportionate Progress, 1996). To find one, it is enough to take the sample
-// with the earliest deadline.
+// This is a scheduling problem with deadlines. To keep a component with share w within rounding of its
+// exact share, its j-th sample must be placed in the window [floor(j/w), ceil((j+1)/w)). Always choosing
+// the earliest deadline satisfies all windows (Baruah et al., Proportionate Progress, 1996), and that is
+// what deal does if random is nil.
 //
-// A random schedule aims at a random position for each sample. But there must
-// be room for all samples that are due by position d. So only room[d] others
-// may come before d.
-func (o *mixture) deal(n int, count func(p *component) int, random *rand.Rand) []pick {
+// Otherwise each sample gets a random target within its window, and the earliest target goes first, as long
+// as no other sample would miss its deadline. To check that, slack[d] counts the free positions before d
+// that are not needed by samples due by d.
+func (o *mixture) deal(n int, count func(c *component) int, random *rand.Rand) []pick {
 	end := 0
-	for _, p := range o.components {
-		end += count(p)
+	for _, c := range o.components {
+		end += count(c)
 	}
-	pending, room := make([]pendingSample, len(o.components)), make([]int32, end+1)
-	for i, p := range o.components {
-		pending[i] = pendingSample{sum: o.sum, weight: p.Weight, count: count(p), end: end}
+	pending := make([]pendingSample, len(o.components))
+	slack := make([]int32, end+1)
+	for i, c := range o.components {
+		pending[i] = pendingSample{sum: o.sum, weight: c.Weight, count: count(c), end: end}
 		for item := range pending[i].count {
 			_, due := pending[i].allowedPositions(item)
-			room[due]--
+			slack[due]--
 		}
 		pending[i].set(0, random)
 	}
 	for d := 1; d <= end; d++ {
-		room[d] += room[d-1] + 1
+		slack[d] += slack[d-1] + 1
 	}
 	picks := make([]pick, n)
 	for pos := range picks {
-		t, i := next(pending, room, pos)
+		t, i := chooseNext(pending, slack, pos)
 		picks[pos] = pick{int32(i), int32(t.item)}
 		for d := pos + 1; d < t.due; d++ {
-			room[d]--
+			slack[d]--
 		}
 		t.set(t.item+1, random)
 	}
 	return picks
 }
 
-// next returns the sample for a position: of those that may come, the one that
-// aims at the earliest.
-func next(pending []pendingSample, room []int32, pos int) (best *pendingSample, component int) {
+// chooseNext returns the sample to place at pos: the eligible one with the earliest target.
+func chooseNext(pending []pendingSample, slack []int32, pos int) (best *pendingSample, component int) {
 	for {
 		best = nil
 		for i := range pending {
-			if t := &pending[i]; t.from <= pos && (best == nil || t.aim < best.aim) {
+			t := &pending[i]
+			if t.from > pos {
+				continue
+			}
+			if best == nil || t.target < best.target {
 				best, component = t, i
 			}
 		}
+		// Placing best here uses up one position of slack for every earlier deadline.
 		d := pos + 1
-		for d < best.due && room[d] > 0 {
+		for d < best.due && slack[d] > 0 {
 			d++
 		}
 		if d >= best.due {
 			return best, component
 		}
-		best.from = d // until then, all positions are needed by others
+		best.from = d // more urgent samples need all positions before d, so postpone this one
 	}
 }
 
-// pendingSample is the next sample of a component.
+// A pendingSample is the next sample of a component that deal has yet to place.
 type pendingSample struct {
-	sum, weight int
-	count       int // number of the component's samples in the round
-	end         int // of the round
-	item        int
-	from, due   int     // it comes at position from or later, and before due
-	aim         float64 // its ideal position
+	sum, weight int     // the component's share is weight/sum
+	count       int     // number of the component's samples in the round
+	end         int     // length of the round
+	item        int     // index of this sample among the component's samples in the round
+	from, due   int     // the sample must be placed in [from, due)
+	target      float64 // preferred position
 }
 
 func (t *pendingSample) allowedPositions(item int) (from, due int) {
 	return item * t.sum / t.weight, min(((item+1)*t.sum+t.weight-1)/t.weight, t.end)
 }
 
+// set advances to the given item, and chooses its window and target.
 func (t *pendingSample) set(item int, random *rand.Rand) {
 	t.item = item
-	if t.from, t.due = t.allowedPositions(item); item == t.count {
-		t.from = t.end // there is none
+	t.from, t.due = t.allowedPositions(item)
+	if item == t.count {
+		t.from = t.end // the component has no samples left, so it is never eligible
 	}
-	t.aim = float64(t.due)
+	t.target = float64(t.due)
 	if random != nil {
-		t.aim = float64(t.from) + float64(random.Float64()*float64(t.due-t.from)) // unfused, so that all processors agree
+		// The explicit conversion prevents a fused multiply-add, so that all processors get the same result.
+		t.target = float64(t.from) + float64(random.Float64()*float64(t.due-t.from))
 	}
 }

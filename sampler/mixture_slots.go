@@ -8,21 +8,26 @@ import (
 	"sync"
 )
 
-// slotMixture is a mixture with streaming orders. Each slot mixes its own lanes of the data
-// sets, so a rank keeps its shards.
+// A slotMixture is a mixture of datasets (its components) that have streaming orders.
+//
+// A streaming order is "slotted": each row of the global batch, called a slot, has its own sequence of
+// samples from a few shards. To keep every rank on its own shards, each slot mixes the datasets independently.
+// A binary tree with one leaf per dataset decides which dataset a slot reads next.
 type slotMixture struct {
 	*mixture
-	global int
+	global int // global batch size, which is the number of slots
 }
 
-// globalBatch returns the global batch of the components that have a slotted order, or 0 if none has.
+// globalBatch returns the global batch size of the components' slotted orders, or 0 if there are none.
 func (o *mixture) globalBatch() (int, error) {
 	global := 0
 	for _, p := range o.components {
 		if slots := slotsOf(p.Order); global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {
-			return 0, fmt.Errorf("sampler: dataset %d of the mixture uses global batch size %d, but an earlier dataset uses %d; create all streaming orders with the same global batch size", p.index, slots, global)
+			return 0, fmt.Errorf("sampler: dataset %d of the mixture uses global batch size %d, "+
+				"but an earlier dataset uses %d; create all streaming orders with the same global batch size",
+				p.index, slots, global)
 		}
 	}
 	return global, nil
@@ -32,11 +37,13 @@ func (o slotMixture) even() bool { return false }
 func (o slotMixture) slots() int { return o.global }
 
 func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
-	at, g := o.endless(seed), grid{o.n, o.global, epoch}
+	at := o.endless(seed)
+	g := grid{n: o.n, slots: o.global, turn: epoch}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
 		slot := g.slot(pos)
-		return at(slot, g.earlier(slot)+pos/g.slots)
+		step := pos / g.slots
+		return at(slot, g.inEarlierTurns(slot)+step)
 	}
 }
 
@@ -52,8 +59,8 @@ func (o slotMixture) endless(seed uint64) func(slot, k int) int {
 	}
 }
 
-// endlessOf returns sample k of a slot that reads an order epoch after epoch. The slots take the
-// positions of an order that isn't slotted in turn.
+// endlessOf returns a function that computes the k-th sample of a slot, with k counted across epochs.
+// If the order is not slotted, its positions are assigned to the slots round-robin.
 func endlessOf(order Order, seed uint64, slots int) func(slot, k int) int {
 	if slotsOf(order) > 0 {
 		return order.(slotted).endless(seed)
@@ -62,36 +69,41 @@ func endlessOf(order Order, seed uint64, slots int) func(slot, k int) int {
 	return func(slot, k int) int { return r.sample(uint64(k*slots + slot)) }
 }
 
-// startOf returns the k at which a slot of endlessOf begins an epoch.
+// startOf returns the index k of a slot's first sample in an epoch, for use with endlessOf.
 func startOf(order Order, slots, slot, epoch int) int {
 	if slotsOf(order) > 0 {
-		return grid{order.Len(), slots, epoch}.earlier(slot)
+		return grid{order.Len(), slots, epoch}.inEarlierTurns(slot)
 	}
 	return (epoch*order.Len() + slots - 1 - slot) / slots
 }
 
-// branch is one part of a mixture, or takes turns between two branches. Of its first k samples, a
-// slot takes k times the share of left from left, plus a phase below 1, rounded down. The phases
-// are evenly spread over the slots, so their errors cancel in a step, and mostly within a rank.
+// A branch is a node of the mixing tree. A leaf stands for one component. An inner node alternates between
+// its children by weight: of a slot's first k samples, (k*left.weight + phase) / weight come from the left.
+//
+// The phase, from 0 to weight-1, decides when that division rounds up. The slots have evenly spread phases,
+// so their rounding errors cancel out over a global batch, and mostly within each rank's batch too.
 type branch struct {
-	weight      int
-	height      int // 0 for a component
-	component   int // if there is no left and right
+	weight      int // total weight of the leaves below
+	height      int // 0 for a leaf
+	component   int // component index, for a leaf
 	left, right *branch
 	parent      *branch
 	phase       func(slot int) int
-	phases      func() []int32 // of all slots, which are computed once
+	phases      func() []int32 // the phases of all slots, computed once
 }
 
-// tree says which component each slot reads next.
+// A tree decides which component each slot reads next.
 type tree struct {
 	root   *branch
-	leaves []*branch // by component
+	leaves []*branch // indexed by component
 }
 
-// tree joins the two lightest branches until one is left. That keeps the tree shallow, whose
-// rounding errors add up. byHeight gives the branches above a component different strides, which keeps
-// the shares of many components closer. A slotMixture doesn't, since its order must not change.
+// tree builds the mixing tree like a Huffman tree, by repeatedly joining the two lightest branches.
+// This keeps it shallow, which matters because every level adds a rounding error.
+//
+// Each inner node spreads its phases with one of the strides below. If byHeight is true, the node's height
+// selects the stride, so the nodes on a path use different ones. That is more accurate with many components.
+// slotMixture itself passes false, to keep the order that existing checkpoints rely on.
 func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	var leaves []*branch
 	for i, p := range o.components {
@@ -105,24 +117,31 @@ func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 		if byHeight {
 			stride = max(branches[0].height, branches[1].height)
 		}
-		branches = append(branches[2:], o.join(branches[0], branches[1], strides[stride%len(strides)], &random))
+		joined := o.join(branches[0], branches[1], strides[stride%len(strides)], &random)
+		branches = append(branches[2:], joined)
 	}
 	return tree{branches[0], leaves}
 }
 
-// strides are fractions whose multiples spread evenly, and independently of each other's: those
-// of the golden ratio and of the square roots of 2, 3, 7, 11, 13 and 19.
+// strides holds the fractional parts of the golden ratio and of the square roots of 2, 3, 7, 11, 13 and 19.
+// The multiples of each, modulo 1, are evenly spread and uncorrelated with those of the others.
 var strides = [...]float64{0.6180340, 0.4142136, 0.7320508, 0.6457513, 0.3166248, 0.6055513, 0.3588989}
 
-// join returns a branch that takes turns between two.
+// join returns a new parent for left and right. The phases of adjacent slots differ by about fraction of their range.
 func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PCG) *branch {
-	sum, global := left.weight+right.weight, o.global
-	stride, start := int(math.Round(fraction*float64(global))), int(random.Uint64()%uint64(global))
+	sum := left.weight + right.weight
+	global := o.global
+	start := int(random.Uint64() % uint64(global))
+	// The stride must be coprime to the number of slots, so that stepping by it visits every index once.
+	stride := int(math.Round(fraction * float64(global)))
 	for gcd(stride, global) != 1 {
 		stride++
 	}
 	b := &branch{weight: sum, height: 1 + max(left.height, right.height), left: left, right: right}
-	b.phase = func(slot int) int { return mulDiv(2*((start+slot*stride)%global)+1, sum, 2*global) }
+	b.phase = func(slot int) int {
+		index := (start + slot*stride) % global
+		return mulDiv(2*index+1, sum, 2*global) // (index + 0.5) / global, scaled to the weight
+	}
 	b.phases = sync.OnceValue(func() []int32 {
 		phases := make([]int32, global)
 		for slot := range phases {
@@ -138,7 +157,7 @@ func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PC
 // fromLeft returns how many of the branch's first k samples come from left, at a slot's phase.
 func (b *branch) fromLeft(phase, k int) int { return mulAddDiv(k, b.left.weight, phase, b.weight) }
 
-// pick returns the component that gives sample k of a slot, and how many it has given that slot before.
+// pick returns the component that supplies a slot's k-th sample, and how many samples it supplied to that slot before.
 func (t tree) pick(slot, k int) (component, earlier int) {
 	b := t.root
 	for b.left != nil {
@@ -152,7 +171,7 @@ func (t tree) pick(slot, k int) (component, earlier int) {
 	return b.component, k
 }
 
-// count replaces a number of samples of each slot by how many of them come from the branch.
+// count replaces each bySlot[slot] = k with the number of the slot's first k samples that come from branch b.
 func (b *branch) count(bySlot []int) {
 	if b.parent == nil {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
-// Order is the order in which an epoch reads the samples, before it is dealt to
+// Order is the order in which an epoch reads the samples, before they are divided among the
 // ranks. It may repeat or omit samples, for example to draw them by weight.
 type Order interface {
 	// Len returns the number of positions in an epoch.
@@ -34,16 +34,18 @@ type Invertible interface {
 	Inverse(seed uint64, epoch int) (pos func(sample int) int)
 }
 
-// ByName is [ForBatch] for the orders that don't depend on the global batch. Prefer ForBatch,
-// which knows all orders.
+// ByName is like [ForBatch], but only for orders that do not depend on the global batch size.
+// Prefer ForBatch, which supports all orders.
 func ByName(name string, rows []int, lanes int) (Order, error) {
 	return ForBatch(name, rows, 0, lanes)
 }
 
-// ForBatch returns the order called "shuffled" or "keyed", "interleaved" or "lanes",
-// "streaming", "torch" or "sequential". rows holds the number of rows of each shard, and global
-// is the size of the global batch. lanes is the parameter of Interleaved and Streaming, and must
-// be 0 for other orders. The name may have it instead, as in "streaming:64".
+// ForBatch returns the order with the given name: "shuffled" (alias "keyed"), "interleaved" (alias "lanes"),
+// "streaming", "torch" or "sequential". rows holds the row count of each shard, and global is the
+// global batch size.
+//
+// lanes is the number of shards that [Interleaved] and [Streaming] read at a time, and must be 0 for
+// other orders. It can also be specified in the name, as in "streaming:64".
 func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	if before, after, _ := strings.Cut(name, ":"); lanes == 0 {
 		if n, err := strconv.Atoi(after); err == nil {
@@ -51,12 +53,14 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 		}
 	}
 	if name == "streaming:auto" {
-		return nil, errors.New("sampler: order streaming:auto is only supported in a pipeline that reads files; specify the number of lanes explicitly, for example streaming:64")
+		return nil, errors.New("sampler: order streaming:auto is only supported in a pipeline that reads files; " +
+			"specify the number of lanes explicitly, for example streaming:64")
 	}
 	n := 0
 	for shard, r := range rows {
 		if n += r; r < 0 || n < 0 {
-			return nil, fmt.Errorf("sampler: shard %d has an invalid row count %d: must not be negative, and the total must not overflow int", shard, r)
+			return nil, fmt.Errorf("sampler: shard %d has an invalid row count %d: must not be negative, "+
+				"and the total must not overflow int", shard, r)
 		}
 	}
 	switch name {
@@ -73,7 +77,8 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	case name == "streaming":
 		return Streaming(rows, global, lanes), nil
 	case lanes > 0 && name != "lanes":
-		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes; use \"interleaved\", or omit the number of lanes", name)
+		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes; "+
+			"use \"interleaved\", or omit the number of lanes", name)
 	}
 	switch name {
 	case "lanes":
@@ -112,9 +117,9 @@ func (n sequential) Inverse(uint64, int) func(sample int) int {
 // same order as epoch 0 of seed 1 and of seed 2^32+1. Shuffled has no such
 // repetitions.
 //
-// An epoch takes 4 bytes a sample (8 if n is above 2^31). The order is computed
+// An epoch uses 4 bytes per sample (8 if n is above 2^31). The order is computed
 // as it is read: a million samples take about 0.1 ms before the first sample
-// and 2 to 3 ms in all. From 214,748,364 samples on, PyTorch uses another
+// and 2 to 3 ms in total. With 214,748,364 samples or more, PyTorch uses a different
 // algorithm, and Epoch computes the whole order first.
 func Torch(n int) Order { return torch(checkLength(n)) }
 

@@ -8,14 +8,14 @@ import (
 
 // Rand returns a random number generator for one sample in one epoch, for
 // example to crop, flip or mask it. The numbers depend only on the arguments,
-// so they stay the same with another number of ranks or workers, and after a
-// resume. They are not suitable for secrets.
+// so they stay the same with a different number of ranks or workers, and after
+// resuming. They are not cryptographically secure.
 func Rand(seed uint64, epoch, sample int) *rand.Rand {
 	pcg := newGenerator("rand/1", seed, uint64(epoch), uint64(sample))
 	return rand.New(&pcg)
 }
 
-// newGenerator returns a generator for a purpose. It is seeded with a SHA-256 hash of
+// newGenerator returns a random number generator for the named purpose. It is seeded with a SHA-256 hash of
 // the arguments, so similar arguments give unrelated numbers. Adding seed and
 // epoch instead would give epoch 1 of seed 0 the numbers of epoch 0 of seed 1.
 func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {

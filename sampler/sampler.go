@@ -9,11 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Distributed deals the positions of an order to the ranks in turn: rank r of W
-// gets positions r, r+W, r+2W, …, as PyTorch's DistributedSampler does. With
-// [Streaming], a rank gets neighbouring positions of each step instead.
+// Distributed divides the samples of an order among the ranks (training processes), as PyTorch's
+// DistributedSampler does: rank r of W reads positions r, r+W, r+2W, … of the order. With
+// [Streaming], each rank reads a contiguous range of each step instead.
 //
-// Methods panic with the error of Validate if a field is wrong. Resume returns
+// If a field is invalid, the methods panic with the error from Validate, except that Resume returns
 // that error.
 type Distributed struct {
 	Order Order
@@ -31,18 +31,18 @@ type Distributed struct {
 	// (s+1)·Global-1, with any number of ranks, and each rank gets an equal
 	// share, or one sample more.
 	//
-	// Batches, Steps, Cursor and Resume need it. If Global is 0, the ranks take
-	// turns until the end of the epoch, as in PyTorch.
+	// Batches, Steps, Cursor and Resume require it. If Global is 0, positions are assigned
+	// round-robin over the whole epoch, as in PyTorch.
 	Global int
-	// Data describes what the samples are, such as a selection of rows. It may be
-	// empty. Cursors have it, so that Resume refuses one of other data.
+	// Data optionally identifies the dataset, for example by describing a row filter. It is
+	// saved in cursors, so that Resume rejects a cursor for different data.
 	Data string
 }
 
-// Validate returns an error that names every wrong field, or nil.
+// Validate returns an error that lists every invalid field, or nil.
 func (d Distributed) Validate() error {
-	var wrong []string
-	add := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
+	var problems []string
+	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	if d.World < 0 {
 		add("invalid World %d: the number of ranks must not be negative", d.World)
 	} else if d.Rank < 0 || d.Rank >= d.world() {
@@ -54,7 +54,8 @@ func (d Distributed) Validate() error {
 	if d.Global < 0 {
 		add("invalid Global %d: the global batch size must not be negative", d.Global)
 	} else if d.Global > 0 && d.Global < d.World {
-		add("global batch size %d is smaller than world size %d, so some ranks would get no samples; increase the batch size or use fewer ranks", d.Global, d.World)
+		add("global batch size %d is smaller than world size %d, so some ranks would get no samples; "+
+			"increase the batch size or use fewer ranks", d.Global, d.World)
 	}
 	switch {
 	case d.Order == nil:
@@ -63,11 +64,11 @@ func (d Distributed) Validate() error {
 		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
 	case slotsOf(d.Order) > 0 && slotsOf(d.Order) != d.Global:
 		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, slotsOf(d.Order))
-	case wrong == nil && d.total() < 0: // the sum has overflowed
+	case problems == nil && d.total() < 0: // the sum has overflowed
 		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
-	if wrong != nil {
-		return errors.New("sampler: " + strings.Join(wrong, "; "))
+	if problems != nil {
+		return errors.New("sampler: " + strings.Join(problems, "; "))
 	}
 	return nil
 }
@@ -79,7 +80,8 @@ func (d Distributed) check() {
 }
 
 func (d Distributed) checkGlobal() {
-	if d.check(); d.Global == 0 {
+	d.check()
+	if d.Global == 0 {
 		panic("sampler: Distributed.Global is 0; set it to the global batch size")
 	}
 }
@@ -88,19 +90,19 @@ func (d Distributed) checkGlobal() {
 // padding. For the orders Bucketed and Packed, it counts batches or rows.
 func (d Distributed) Len() int {
 	d.check()
-	h := d.rankPositions()
-	return h.len()
+	own := d.rankPositions()
+	return own.len()
 }
 
 // Padded returns how many of the rank's last samples in an epoch are padding: 0
-// or 1. It counts as Len does.
+// or 1. Like Len, it counts batches or rows for Bucketed and Packed.
 func (d Distributed) Padded() int {
 	d.check()
 	return d.rankPositions().padded
 }
 
 // Epoch yields the samples that this rank reads in the epoch, including
-// padding, without the first skip. It panics if skip is negative.
+// padding. It omits the first skip samples, and panics if skip is negative.
 func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	d.check()
 	if skip < 0 {
@@ -110,31 +112,32 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 		return d.deal(epoch, skip)
 	}
 	return func(yield func(int) bool) {
-		left := skip
+		remaining := skip
 		for step := range d.steps(epoch, 0) {
-			for _, sample := range step.Samples[min(left, len(step.Samples)):] {
+			for _, sample := range step.Samples[min(remaining, len(step.Samples)):] {
 				if !yield(sample) {
 					return
 				}
 			}
-			left -= min(left, len(step.Samples))
+			remaining -= min(remaining, len(step.Samples))
 		}
 	}
 }
 
-// deal yields the samples or groups that the order gives this rank.
+// deal yields this rank's sample indices or, for Bucketed and Packed, its group indices.
 func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		h := d.rankPositions()
-		left := h.len() - skip
-		if left <= 0 {
+		own := d.rankPositions()
+		remaining := own.len() - skip
+		if remaining <= 0 {
 			return
 		}
-		samples := samplesOf(d.Order, d.Seed, epoch)
-		for next := make([]int, min(left, 32)); left > 0; left -= len(next) { // some at a time, which is faster
-			next = next[:min(left, len(next))]
-			h.positions(next, h.len()-left)
-			samples(next)
+		toSamples := samplesOf(d.Order, d.Seed, epoch)
+		// Converting 32 positions at a time is faster than converting them one by one.
+		for next := make([]int, min(remaining, 32)); remaining > 0; remaining -= len(next) {
+			next = next[:min(remaining, len(next))]
+			own.positions(next, own.len()-remaining)
+			toSamples(next)
 			for _, sample := range next {
 				if !yield(sample) {
 					return
@@ -145,12 +148,12 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 }
 
 // Batches returns the plan of this rank's steps: its share of each global
-// batch. If the plan's DropLast is set, all ranks omit a last step that is short
-// on any. Batches panics if Global is 0.
+// batch. If you set the plan's DropLast, all ranks omit the last step if it is incomplete
+// on any rank. Batches panics if Global is 0.
 func (d Distributed) Batches() batch.Plan {
 	d.checkGlobal()
 	p := batch.Plan{Samples: d.deal, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
-	if d.World > 1 { // a single rank may give its plan another Size
+	if d.World > 1 { // with a single rank, leave Leftover at 0 so that the caller can change Size
 		p.Leftover = p.Len - d.fullSteps()*p.Size
 	}
 	if o, ok := d.Order.(*groups); ok {
@@ -161,30 +164,30 @@ func (d Distributed) Batches() batch.Plan {
 
 // fullSteps returns the number of steps in which every rank has a full batch.
 func (d Distributed) fullSteps() int {
-	d.Rank = (d.Global - 1) % d.world() // it gets the last position of a step
+	d.Rank = (d.Global - 1) % d.world() // the rank with the last position of a step runs out first
 	return d.Len() / PerRank(d.Global, d.World, d.Rank)
 }
 
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
 func (d Distributed) Steps() int {
 	d.checkGlobal()
-	return steps(d.total(), d.Global)
+	return ceilDiv(d.total(), d.Global)
 }
 
 // PerRank returns the number of samples of a global batch that a rank gets. If
 // global doesn't divide evenly, the first ranks get one more than the others. A
 // world of 0 means 1.
 func PerRank(global, world, rank int) int {
-	share, rest := global/max(1, world), global%max(1, world)
+	batchSize, rest := global/max(1, world), global%max(1, world)
 	if rank < rest {
-		share++
+		batchSize++
 	}
-	return share
+	return batchSize
 }
 
 func (d Distributed) world() int { return max(1, d.World) }
 
-// period returns the number of positions after which dealing starts again at
+// period returns the number of positions after which the round-robin assignment restarts at
 // rank 0.
 func (d Distributed) period() int {
 	if d.Global > 0 {
@@ -193,10 +196,11 @@ func (d Distributed) period() int {
 	return d.world()
 }
 
-// total returns the number of positions dealt in an epoch. If the last round,
-// one position for each rank, is incomplete, Drop removes it and Pad fills it,
-// but not beyond the end of the global batch. The result is negative if it
-// overflows.
+// total returns the number of positions that all ranks read in an epoch, including padding.
+// The result is negative if it overflows.
+//
+// Positions are assigned in rounds of one per rank. If the last round is incomplete, Drop removes it,
+// and Pad completes it without exceeding the global batch size.
 func (d Distributed) total() int {
 	n := d.Order.Len()
 	rest := n % d.period()

@@ -6,14 +6,16 @@ import (
 	"fmt"
 )
 
-// shardList describes the shards that have rows. Empty ones don't change an order.
+// A shardList holds the boundaries of a dataset's shards: ranges of consecutive rows that an order keeps
+// together. Empty shards are omitted, so they do not affect the order.
 type shardList struct {
-	first  []int  // first sample of each shard, then the number of samples
-	digest uint64 // hash of the shards' rows
+	first  []int  // first sample of each shard, followed by the total number of samples
+	digest uint64 // hash of the shards' row counts
 }
 
 func newShardList(rows []int) shardList {
-	l, digest := shardList{first: make([]int, 1, len(rows)+1)}, sha256.New()
+	l := shardList{first: make([]int, 1, len(rows)+1)}
+	digest := sha256.New()
 	for shard, n := range rows {
 		if n < 0 {
 			panic(fmt.Sprintf("sampler: shard %d has a negative row count %d", shard, n))

@@ -31,7 +31,7 @@ func (n shuffled) Epoch(seed uint64, epoch int) func(pos int) int {
 	return n.permutation(seed, epoch).at
 }
 
-// samplesOf returns a function that replaces positions of an order by their samples.
+// samplesOf returns a function that converts a slice of positions to their samples, in place.
 func samplesOf(o Order, seed uint64, epoch int) func(positions []int) {
 	if n, ok := o.(shuffled); ok {
 		return n.permutation(seed, epoch).samples
@@ -53,7 +53,7 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 	return newPermutation(int(n), &random)
 }
 
-// permutation is a network with its keys.
+// A permutation is a Feistel network together with its round keys.
 type permutation struct {
 	network
 	keys keys
@@ -75,18 +75,21 @@ func (p *permutation) inverse(sample int) int {
 	return p.backward(&p.keys, 0, sample)
 }
 
-// samples replaces positions by their samples. It does each round for all of them, since the
-// processor can compute several at the same time.
+// samples converts positions to their samples, in place. It applies each round to all positions before
+// starting the next, so that the processor can work on several at once.
 func (p *permutation) samples(positions []int) {
-	low, mask := p.low&63, uint64(1)<<(p.low&63)-1
+	low := p.low & 63 // &63 lets the compiler omit a range check on shifts
+	high := -low & 63 // 64 - low
+	mask := uint64(1)<<low - 1
 	for i := range p.keys[:p.pairs] {
 		a, b := p.keys[i][0], p.keys[i][1]
-		rest := p.roundVectors(positions, a, b)
+		rest := p.roundVectors(positions, a, b) // uses SIMD where possible
 		for k, x := range rest {
-			l, r := p.round(a, b, uint64(x)>>low, uint64(x)&mask, -low&63, mask)
+			l, r := p.round(a, b, uint64(x)>>low, uint64(x)&mask, high, mask)
 			rest[k] = int(l<<low | r)
 		}
 	}
+	// Results that are out of range go through the network again.
 	for i, x := range positions {
 		if uint64(x) >= p.n {
 			positions[i] = p.forward(&p.keys, 0, x)
@@ -94,11 +97,12 @@ func (p *permutation) samples(positions []int) {
 	}
 }
 
-// network is a Feistel network for the numbers below n.
+// A network is a Feistel network that permutes the numbers below n. See Shuffled for the halves l and r.
 type network struct {
-	n, radix uint64
-	low      uint // bits of r
-	pairs    int  // pairs of rounds
+	n     uint64
+	radix uint64 // exclusive upper bound of l
+	low   uint   // number of bits in r
+	pairs int    // number of pairs of rounds
 }
 
 // keys holds two keys for each pair of rounds: one to change r, one to change
@@ -114,12 +118,13 @@ func (k *keys) draw(pairs int, random *rand.PCG) {
 func newNetwork(n int) network {
 	width := bits.Len64(max(uint64(n), 1) - 1)
 	low := uint(width) / 2
-	return network{uint64(n), (uint64(n) + 1<<low - 1) >> low, low, int(pairsByWidth[width])}
+	radix := (uint64(n) + 1<<low - 1) >> low // n / 2^low, rounded up
+	return network{uint64(n), radix, low, int(pairsByWidth[width])}
 }
 
 const maxPairs = 12
 
-// pairsByWidth caches pairs, which needs a division.
+// pairsByWidth caches the results of the function pairs, to avoid its division.
 var pairsByWidth = func() (p [65]uint8) {
 	for width := range p {
 		p[width] = uint8(pairs(width))
@@ -129,20 +134,21 @@ var pairsByWidth = func() (p [65]uint8) {
 
 // pairs returns the number of pairs of rounds for numbers of width bits.
 //
-// Two positions that differ only in r keep that difference if their l come out
-// the same in every round. Over an epoch of n samples this adds about
-// n^(2-pairs) to chi-square for the differences of such positions. It must add
-// less than 1 in a million epochs, or 2^20, which takes 2 + 20/width pairs.
+// Small numbers require more rounds to look random. If two inputs differ only in r, and their l values
+// happen to collide in every round, the outputs have the same difference as the inputs. This bias adds about
+// n^(2-pairs) per epoch to a chi-square test of such differences. Keeping the total below 1 over 2^20
+// epochs requires 2 + 20/width pairs.
 func pairs(width int) int {
 	half := max(1, width/2)
 	return 2 + (10+half-1)/half
 }
 
-// forward maps a number to its position in the permutation. The same keys give an
-// unrelated permutation for each tweak.
+// forward applies the permutation to a number. tweak is XORed into the keys, so that one set of keys
+// can produce many unrelated permutations.
 func (w *network) forward(keys *keys, tweak uint64, from int) int {
-	low, mask := w.low&63, uint64(1)<<(w.low&63)-1 // &63 lets the compiler omit a check of the shift
-	high := -low & 63
+	low := w.low & 63
+	high := -low & 63 // 64 - low
+	mask := uint64(1)<<low - 1
 	for x := uint64(from); ; {
 		l, r := x>>low, x&mask
 		for i := range keys[:w.pairs] {
@@ -154,10 +160,10 @@ func (w *network) forward(keys *keys, tweak uint64, from int) int {
 	}
 }
 
-// round does a pair of rounds, with the keys a and b.
+// round applies a pair of rounds: it updates r with key a, and then l with key b.
 func (w *network) round(a, b, l, r uint64, high uint, mask uint64) (uint64, uint64) {
 	r = (r + hash(l^a)>>(high&63)) & mask
-	add, _ := bits.Mul64(hash(r^b), w.radix)
+	add, _ := bits.Mul64(hash(r^b), w.radix) // scales the hash to [0, radix)
 	if l += add; l >= w.radix {
 		l -= w.radix
 	}
@@ -166,8 +172,9 @@ func (w *network) round(a, b, l, r uint64, high uint, mask uint64) (uint64, uint
 
 // backward is the inverse of forward.
 func (w *network) backward(keys *keys, tweak uint64, to int) int {
-	low, mask := w.low&63, uint64(1)<<(w.low&63)-1
-	high := -low & 63
+	low := w.low & 63
+	high := -low & 63 // 64 - low
+	mask := uint64(1)<<low - 1
 	for x := uint64(to); ; {
 		l, r := x>>low, x&mask
 		for _, key := range slices.Backward(keys[:w.pairs]) {

@@ -1,11 +1,13 @@
 package sampler
 
+// vectors reports whether the Feistel network behind Shuffled can use AVX-512.
 var vectors = hasAVX512DQ()
 
-// hasAVX512DQ replaces golang.org/x/sys/cpu, which programs that only sample would have to require.
+// hasAVX512DQ is implemented in assembly, to avoid a dependency on golang.org/x/sys/cpu.
 func hasAVX512DQ() bool
 
-// roundVectors does a pair of rounds for as many numbers as fill vectors, and returns the rest.
+// roundVectors applies a pair of Feistel rounds with keys a and b to numbers, in place, eight at a time.
+// It returns the remaining numbers, which the caller must process.
 func (w *network) roundVectors(numbers []int, a, b uint64) []int {
 	n := len(numbers) &^ 7
 	if !vectors || n == 0 || w.radix >= 1<<32 {
@@ -15,7 +17,7 @@ func (w *network) roundVectors(numbers []int, a, b uint64) []int {
 	return numbers[n:]
 }
 
-// round8 is network.round for n numbers. n is a multiple of 8, and not 0.
+// round8 applies network.round to n numbers. n must be a positive multiple of 8.
 //
 //go:noescape
 func round8(numbers *int, n int, a, b, radix uint64, low uint)

@@ -2,17 +2,19 @@ package sampler
 
 import "math/bits"
 
-// slotted is an order that ties its shards to the slots of a global batch.
+// A slotted order gives each slot its own sequence of samples, drawn from a few shards. A slot is a fixed
+// row of the global batch: slot i is row i of every full step. Streaming orders are slotted, and so are
+// subsets and mixtures of them.
 type slotted interface {
-	// slots returns the size of that batch, or 0 for a mixture that has no streaming order in it.
+	// slots returns the global batch size, or 0 for a subset or mixture that contains no streaming order.
 	slots() int
-	// endless returns sample k of a slot that reads epoch after epoch.
+	// endless returns a function that computes the k-th sample of a slot, with k counted across epochs.
 	endless(seed uint64) func(slot, k int) int
-	// even reports whether the order is StreamingEvenly, or is made of it.
+	// even reports whether the order is, or contains, a StreamingEvenly order.
 	even() bool
 }
 
-// slotsOf returns the global batch of a slotted order, and 0 for others.
+// slotsOf returns the global batch size of a slotted order, and 0 for other orders.
 func slotsOf(o Order) int {
 	if s, ok := o.(slotted); ok {
 		return s.slots()
@@ -20,39 +22,45 @@ func slotsOf(o Order) int {
 	return 0
 }
 
-// isEven reports whether an order is StreamingEvenly, or is made of it.
+// isEven reports whether an order is, or contains, a StreamingEvenly order.
 func isEven(o Order) bool { return slotsOf(o) > 0 && o.(slotted).even() }
 
-// Contiguous reports whether a rank gets neighbouring positions of a step, as with [Streaming].
+// Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
 func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
 
-// grid divides n samples among slots. If they don't divide evenly, some slots get one more. These
-// are evenly spread, so that all ranks have their share of the last step.
+// A grid divides n samples among slots as evenly as possible. If there is a remainder, the slots that get
+// an extra sample are evenly spaced, so that all ranks have a share of the last step.
 //
-// turn counts how often n samples were divided before, such as once in each epoch. Each turn moves
-// the larger shares by one slot, so that no slot gets ahead. 6 samples go to 4 slots as 2 1 2 1 in
-// turn 0, and as 1 2 1 2 in turn 1.
+// The division is repeated, typically once per epoch, and turn counts the repetitions. Each turn shifts the
+// extra samples by one slot, so that no slot gets ahead. For 6 samples and 4 slots, think of the infinite
+// sequence of shares 2 1 2 1 2 1 ... In turn t, slot s gets share number s+t:
+//
+//	turn 0:  2 1 2 1
+//	turn 1:  1 2 1 2
 type grid struct{ n, slots, turn int }
 
-// before returns the number of samples in the slots before one.
-func (g grid) before(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
-
-// slotOfRow returns the slot that has sample i, if the slots give their samples one after the other.
-func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.n) - g.turn }
-
-// earlier returns the number of samples that a slot had in the turns before this one.
-func (g grid) earlier(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
-
-// edge returns the number of samples before slot i, if the grid is repeated without end.
+// edge returns the sum of the first i shares of the infinite sequence, which is i*n/slots rounded up.
 func (g grid) edge(i int) int { return mulAddDiv(i, g.n, g.slots-1, g.slots) }
 
-// last returns the grid of the last step, which is short or empty.
+// inLowerSlots returns the total number of samples that slots 0 to slot-1 get in this turn.
+func (g grid) inLowerSlots(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
+
+// inEarlierTurns returns the total number of samples that a slot got in turns 0 to g.turn-1.
+func (g grid) inEarlierTurns(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
+
+// slotOfRow returns the slot that gets the i-th sample, if the samples are listed slot by slot.
+// With the shares 2 1 2 1, samples 0 to 5 belong to slots 0 0 1 2 2 3.
+func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.n) - g.turn }
+
+// last returns the grid of the extra samples alone. They form the epoch's short last step.
 func (g grid) last() grid { return grid{g.n % g.slots, g.slots, g.turn} }
 
-// slot returns the slot of a position.
+// slot returns the slot of a position in the epoch. Positions go step by step: each full step has one
+// sample from every slot, and the last step has the extra samples.
 func (g grid) slot(pos int) int {
 	i := pos % g.slots
-	if g.n-(pos-i) >= g.slots {
+	stepStart := pos - i
+	if g.n-stepStart >= g.slots { // a full step
 		return i
 	}
 	return g.last().slotOfRow(i)
@@ -63,10 +71,10 @@ func (g grid) position(slot, step int) int {
 	if step < g.n/g.slots {
 		return step*g.slots + slot
 	}
-	return step*g.slots + g.last().before(slot)
+	return step*g.slots + g.last().inLowerSlots(slot)
 }
 
-// count returns how many of the positions before pos a slot has.
+// count returns how many of the positions before pos belong to a slot.
 func (g grid) count(slot, pos int) int {
 	steps := pos / g.slots
 	if steps < g.size(slot) && g.position(slot, steps) < pos {
@@ -78,12 +86,16 @@ func (g grid) count(slot, pos int) int {
 // size returns the number of samples in a slot.
 func (g grid) size(slot int) int { return g.edge(slot+g.turn+1) - g.edge(slot+g.turn) }
 
-// after returns the turn and the step in which a slot is after k samples.
+// after locates a slot's k-th sample, counted across turns. It returns the grid of that turn and the step within it.
 func (g grid) after(slot, k int) (_ grid, step int) {
 	g.turn = mulDiv(g.edge(slot)+k, g.slots, g.n) - slot
-	return g, k - g.earlier(slot)
+	return g, k - g.inEarlierTurns(slot)
 }
 
+// mulDivCeil returns a·b/d, rounded up.
+func mulDivCeil(a, b, d int) int { return mulAddDiv(a, b, d-1, d) }
+
+// mulDiv returns a·b/d, rounded down.
 func mulDiv(a, b, d int) int { return mulAddDiv(a, b, 0, d) }
 
 // mulAddDiv returns (a·b+c)/d. The product may exceed an int.
@@ -91,7 +103,7 @@ func mulAddDiv(a, b, c, d int) int {
 	high, low := bits.Mul64(uint64(a), uint64(b))
 	low, carry := bits.Add64(low, uint64(c), 0)
 	if high += carry; high >= uint64(d) {
-		high %= uint64(d)
+		high %= uint64(d) // let the quotient wrap around; Div64 would panic
 	}
 	q, _ := bits.Div64(high, low, uint64(d))
 	return int(q)

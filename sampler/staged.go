@@ -8,115 +8,116 @@ import (
 	"sync/atomic"
 )
 
-// Stage is the mixture of a run from one position on: see [Staged].
+// Stage is a period of a run during which the mixture stays the same. See [Staged].
 type Stage struct {
-	// Epoch and Position are the end of the previous stage. If Position isn't below Length,
-	// this stage begins with the next epoch. The first stage has none.
+	// Epoch and Position specify where the previous stage ended. They are unset in the first stage.
+	// If Position is Length or more, this stage starts with the next epoch.
 	Epoch, Position int
-	// Length is the number of samples in an epoch. In the last stage, 0 means all of its sources'.
+	// Length is the number of samples in an epoch. In the last stage, 0 means the total length of the sources.
 	Length int
-	// Sources are mixed as by [Mixture].
+	// Sources lists the datasets, which are mixed as in [Mixture].
 	Sources []Source
-	// Alone says that the first stage was no mixture, but the order of its only source.
+	// Alone, in the first stage, means that its only source was read directly instead of through a mixture.
 	Alone bool
 }
 
-// Source is a data set in a [Stage]. Before the last stage, one that isn't in the last needs only
-// its ID and weight.
+// Source is a dataset in a [Stage]. If the source is no longer part of the last stage, only
+// its ID and Weight are required.
 type Source struct {
 	Dataset
-	// ID is the same in all stages. It selects the source's seed, as the index does in [Mixture].
+	// ID identifies the source across stages. It determines the source's seed, as the index does in [Mixture].
 	ID int
-	// Added is the order of the rows that were appended since the source's previous stage. They count
+	// Added is the order of the rows that were appended since the source's previous stage, numbered
 	// from 0. If it is nil, they are shuffled.
 	Added Order
 }
 
 // Staged returns a [Mixture] whose weights, length or sources have changed during a run. In each
-// stage, a source continues from its position: it finishes the epoch of its own order that it has begun,
-// and then reads the rows that were appended meanwhile, before any row comes again.
+// stage, every source continues where it stopped: it finishes its current epoch, and then reads any
+// newly appended rows, before it repeats a row.
 //
-// The result has the length and the sample numbers of the last stage. Before that stage begins, it
-// reads what it would if the run had no other. Starting takes time for each stage.
+// The result uses the epoch length and sample indices of the last stage. For positions before that stage,
+// it returns the samples of a run that used the last stage's mixture from the beginning. Startup time
+// grows with the number of stages.
 //
-// Staged fails as Mixture does, if a source has lost rows, or if the stages aren't in order.
+// Staged fails for the same reasons as Mixture, if a source has shrunk, or if the stages are out of order.
 func Staged(stages ...Stage) (Order, error) {
 	if len(stages) == 0 {
 		return nil, errors.New("sampler: Staged requires at least one stage")
 	}
 	last := stages[len(stages)-1]
-	now, err := newMixture(last.Length, last.Sources)
+	current, err := newMixture(last.Length, last.Sources)
 	if err != nil {
 		return nil, err
 	}
-	global, err := now.globalBatch()
+	global, err := current.globalBatch()
 	if err != nil {
 		return nil, err
 	}
-	even := slices.ContainsFunc(now.components, func(p *component) bool { return isEven(p.Order) })
-	var fresh Order = now
+	even := slices.ContainsFunc(current.components, func(p *component) bool { return isEven(p.Order) })
+	// fresh is the order of a run that consists of the last stage only.
+	var fresh Order = current
 	if even {
-		fresh = &staged{stages: []stage{{mixture: now, sources: last.Sources}}, global: global, evenly: true, name: now.name}
+		fresh = &staged{stages: []stage{{mixture: current, sources: last.Sources}}, global: global, evenly: true, name: current.name}
 	} else if global > 0 {
-		fresh = slotMixture{now, global}
+		fresh = slotMixture{current, global}
 	}
 	if len(stages) == 1 {
 		return fresh, nil
 	}
 	o := &staged{global: global, evenly: even, fresh: fresh}
-	if err := o.setStages(stages, now); err != nil {
+	if err := o.setStages(stages, current); err != nil {
 		return nil, err
 	}
 	return o, nil
 }
 
-// staged is the order that Staged returns. It answers two questions for each position of the last
-// stage: which source is read there, and which of its samples.
+// staged implements Staged. It finds the sample at a position in two steps:
 //
-// The stage's schedule answers the first, from the weights and the seed alone. It also counts how
-// often each source was drawn before any position.
+//  1. The stage's schedule decides which source the position draws from. This depends only on the
+//     weights and the seed (staged_schedule.go).
+//  2. That source's queue of unread samples supplies the sample. A dealer matches the queue's samples
+//     to the schedule's draws (staged_queue.go).
 //
-// The source's queue answers the second. It has the samples that the source has yet to give: the
-// rest of the epochs that it has begun, and then whole epochs. A dealer hands them to the schedule's
-// draws. Queues are not stored: replay computes them, by taking from each queue what the schedules
-// of the earlier stages have drawn. So no sample is lost or repeated when a stage ends.
+// Queues are not saved in checkpoints. They are rebuilt by removing what the earlier stages drew
+// (staged_replay.go), so no sample is lost or repeated when a stage ends.
 //
-// For example, let A and B have 100 rows each, and equal weights. At position 60, the weights change
-// to 3 and 1. The first stage has drawn 30 samples of each, so each queue begins with the last 70
-// samples of its source's epoch 0. Of the next 40 positions, A gets 30, which are numbers 30 to 59
-// of that epoch, and B gets 10, which are numbers 30 to 39 of its own.
+// For example, let A and B have 100 rows each and equal weights, which change to 3 and 1 at position 60.
+// The first stage drew samples 0 to 29 of each source's order. The next 40 positions then read
+// samples 30 to 59 of A's order, and 30 to 39 of B's.
 //
-// With streaming orders, all this is counted by slot, so that a slot keeps reading its own shards.
-// Slots then use up an epoch at slightly different speeds, and unreadEpoch.deal evens that out.
+// With streaming orders, draws are counted separately for each slot (row of the global batch), so that
+// a slot keeps reading its own shards.
 type staged struct {
 	stages []stage
-	global int   // of slotted orders, or 0
-	evenly bool  // whether those are StreamingEvenly
-	fresh  Order // gives the positions before the last stage
+	global int   // global batch size of the streaming orders, or 0 if there are none
+	evenly bool  // whether any of them is StreamingEvenly
+	fresh  Order // the order for positions before the last stage
 	name   string
-	latest atomic.Pointer[dealers] // for the seed that was used last
+	latest atomic.Pointer[dealers] // cached result of replay for the most recent seed
 }
 
-// stage is a mixture from the time start to the time end. Its components may have no order.
+// A stage is a mixture that applies during the times [start, end). A time is a position counted across
+// epochs: epoch*length + position. The components of a past stage may have a nil Order.
 type stage struct {
 	*mixture
-	sources    []Source // that are also in the last stage
+	sources    []Source // only the sources that are still part of the last stage
 	start, end int
 	alone      bool
 }
 
-// maxTime keeps times, and the draws that are computed from them, within an int.
+// maxTime limits times, so that arithmetic on them cannot overflow an int.
 const maxTime = 1 << 61
 
-// setStages checks the stages and names the order. now is the mixture of the last one.
-func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
-	rows := map[int]int{} // of the sources of the last stage, so far
+// setStages validates the stages, and sets o.stages and o.name. current is the mixture of the last stage.
+func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
+	rows := map[int]int{} // latest row count seen for each source of the last stage, by ID
 	for _, s := range stages[len(stages)-1].Sources {
 		rows[s.ID] = 0
 	}
 	digest := sha256.New()
 	for i, given := range stages {
-		next := stage{mixture: now, alone: given.Alone && i == 0}
+		next := stage{mixture: current, alone: given.Alone && i == 0}
 		if i < len(stages)-1 {
 			if next.mixture, err = pastMixture(given); err != nil {
 				return err
@@ -130,9 +131,10 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 				continue
 			}
 			if s.Rows < before {
-				return fmt.Errorf("sampler: source %d has %d rows in mixture stage %d, but previously had %d; rows cannot be removed from a source during a run", s.ID, s.Rows, i, before)
+				return fmt.Errorf("sampler: source %d has %d rows in mixture stage %d, but previously had %d; "+
+					"rows cannot be removed from a source during a run", s.ID, s.Rows, i, before)
 			}
-			if s.Weight > 0 && (s.Rows == 0 || s.Order != nil && s.Order.Len() == 0) {
+			if s.Weight > 0 && s.isEmpty() {
 				return fmt.Errorf("sampler: source %d has a positive weight in mixture stage %d, but contains no samples", s.ID, i)
 			}
 			rows[s.ID] = s.Rows
@@ -153,10 +155,13 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 	return nil
 }
 
-// pastMixture returns the mixture of an earlier stage, of which only the schedule is needed.
+func (s Source) isEmpty() bool { return s.Rows == 0 || (s.Order != nil && s.Order.Len() == 0) }
+
+// pastMixture returns the mixture of an earlier stage. It can only be used to count draws, not to read samples.
 func pastMixture(s Stage) (*mixture, error) {
 	if s.Length < 1 {
-		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: every stage except the last must specify its number of samples per epoch", s.Length)
+		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: "+
+			"every stage except the last must specify its number of samples per epoch", s.Length)
 	}
 	o := &mixture{n: s.Length}
 	for _, source := range s.Sources {
@@ -170,8 +175,11 @@ func pastMixture(s Stage) (*mixture, error) {
 // endAt ends the stage at the epoch and position at which next begins.
 func (s *stage) endAt(next Stage) error {
 	s.end = next.Epoch*s.n + next.Position
-	if next.Epoch < 0 || next.Epoch >= maxTime/s.n || next.Position < 0 || next.Position > s.n || s.end < s.start {
-		return fmt.Errorf("sampler: a mixture stage starts at position %d of epoch %d, which is outside the range of the previous stage", next.Position, next.Epoch)
+	validEpoch := next.Epoch >= 0 && next.Epoch < maxTime/s.n
+	validPosition := next.Position >= 0 && next.Position <= s.n
+	if !validEpoch || !validPosition || s.end < s.start {
+		return fmt.Errorf("sampler: a mixture stage starts at position %d of epoch %d, "+
+			"which is outside the range of the previous stage", next.Position, next.Epoch)
 	}
 	return nil
 }
@@ -184,8 +192,8 @@ func (o *staged) even() bool     { return o.evenly }
 
 func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	last := o.last()
-	epoch = int(uint(epoch) % uint(max(1, maxTime/last.n)))
-	first := last.start - epoch*last.n // the first position that lies in the last stage
+	epoch = int(uint(epoch) % uint(max(1, maxTime/last.n))) // wrap around to stay below maxTime
+	first := last.start - epoch*last.n                      // the first position that lies in the last stage
 	var before func(pos int) int
 	if first > 0 {
 		before = o.fresh.Epoch(seed, epoch)
@@ -201,6 +209,7 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
+// endless implements slotted. It converts a slot's k-th sample to a time, and then proceeds like Epoch.
 func (o *staged) endless(seed uint64) func(slot, k int) int {
 	last := o.last()
 	var before func(slot, k int) int
@@ -210,7 +219,7 @@ func (o *staged) endless(seed uint64) func(slot, k int) int {
 	schedule, sample := o.read(seed)
 	return func(slot, k int) int {
 		g, step := grid{n: last.n, slots: o.global}.after(slot, k)
-		time := g.turn*g.n + g.position(slot, step)
+		time := g.turn*g.n + g.position(slot, step) // g.turn is the epoch
 		if time < last.start {
 			return before(slot, k)
 		}
@@ -218,17 +227,18 @@ func (o *staged) endless(seed uint64) func(slot, k int) int {
 	}
 }
 
-// read returns the schedule of the last stage, and a function that gives the samples of its draws.
+// read returns the schedule of the last stage, and a function that maps each of its draws to a sample.
 func (o *staged) read(seed uint64) (schedule, func(draw) int) {
-	t := o.latest.Load()
-	if t == nil || t.seed != seed {
-		t = o.replay(seed)
-		o.latest.Store(t)
+	replayed := o.latest.Load()
+	if replayed == nil || replayed.seed != seed {
+		replayed = o.replay(seed)
+		o.latest.Store(replayed)
 	}
 	components := o.last().components
 	readers := make([]*dealerReader, len(components))
-	for i, dealer := range t.byComponent {
+	for i, dealer := range replayed.byComponent {
 		readers[i] = newDealerReader(dealer)
 	}
-	return t.byComponent[0].schedule, func(d draw) int { return components[d.component].inMixture(readers[d.component].sample(d)) }
+	sample := func(d draw) int { return components[d.component].inMixture(readers[d.component].sample(d)) }
+	return replayed.byComponent[0].schedule, sample // all dealers share one schedule
 }

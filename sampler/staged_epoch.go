@@ -2,32 +2,35 @@ package sampler
 
 import "slices"
 
-// unreadEpoch is the unread samples of one epoch of a source's order, dealt to the slots of a mixture.
-// It is never changed.
+// An unreadEpoch is an immutable list of the unread samples in one epoch of one source of a [Staged] mixture.
+//
+// The samples are divided among slots. With streaming orders, a slot is one row of the global batch;
+// otherwise there is a single slot. A sample is identified by (slot, k): the k-th sample that the source's order
+// assigns to that slot. Each slot starts with its own samples, but rebalance may move some to other slots.
 type unreadEpoch struct {
-	open  func() func(slot, k int) int // returns the samples that runs refer to
-	slots [][]run                      // what each slot reads
-	n     int                          // samples in all runs
+	open  func() func(slot, k int) int // creates the function that maps (slot, k) to a sample index
+	slots [][]run                      // the samples that each slot has yet to read
+	n     int                          // total number of samples in all runs
 }
 
-// run is n samples that follow each other in a slot of the source's order.
+// A run stands for the n consecutive samples (slot, first) to (slot, first+n-1).
 type run struct{ slot, first, n int }
 
-// newUnreadEpoch returns an epoch in which each slot reads its own samples from first to end-1.
+// newUnreadEpoch returns an epoch in which each slot reads its own samples, in the range [first, end) from span.
 func newUnreadEpoch(slots int, open func() func(slot, k int) int, span func(slot int) (first, end int)) unreadEpoch {
-	p := unreadEpoch{open: open, slots: make([][]run, slots)}
+	e := unreadEpoch{open: open, slots: make([][]run, slots)}
 	runs := make([]run, slots)
 	for slot := range slots {
 		if first, end := span(slot); first < end {
 			runs[slot] = run{slot, first, end - first}
-			p.slots[slot] = runs[slot : slot+1 : slot+1]
-			p.n += end - first
+			e.slots[slot] = runs[slot : slot+1 : slot+1]
+			e.n += end - first
 		}
 	}
-	return p
+	return e
 }
 
-// wholeEpoch returns an epoch of an order, whose samples are moved by an offset.
+// wholeEpoch returns a completely unread epoch of an order. offset is added to every sample index.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	open := func() func(slot, k int) int {
 		at := endlessOf(order, seed, slots)
@@ -38,7 +41,7 @@ func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch 
 	})
 }
 
-// restOfEpoch returns the rest of an epoch of an order that was read alone, from a position on.
+// restOfEpoch returns the part of an epoch from pos on, for an order that was read directly, outside a mixture.
 func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	g := grid{n: order.Len(), slots: slots}
 	open := func() func(slot, k int) int {
@@ -48,22 +51,23 @@ func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	return newUnreadEpoch(slots, open, func(slot int) (first, end int) { return g.count(slot, pos), g.size(slot) })
 }
 
-// without returns the epoch without the first samples of each slot.
-func (p unreadEpoch) without(read func(slot int) int) unreadEpoch {
-	rest := unreadEpoch{open: p.open, slots: make([][]run, len(p.slots))}
-	for slot, runs := range p.slots {
+// without returns a copy of the epoch with the first read(slot) samples of each slot removed.
+func (e unreadEpoch) without(read func(slot int) int) unreadEpoch {
+	rest := unreadEpoch{open: e.open, slots: make([][]run, len(e.slots))}
+	for slot, runs := range e.slots {
 		_, rest.slots[slot] = splitRuns(runs, read(slot))
 		rest.n += length(rest.slots[slot])
 	}
 	return rest
 }
 
-// deal returns the epoch with size(slot) samples in each slot. The sizes add up to p.n. Slots with too
-// many give their last ones to those with too few, from left to right, so samples move only a little.
-func (p unreadEpoch) deal(size func(slot int) int) unreadEpoch {
-	dealt := unreadEpoch{open: p.open, slots: make([][]run, len(p.slots)), n: p.n}
+// rebalance returns a copy of the epoch with size(slot) samples in each slot. The sizes must add up to e.n.
+// Slots with a surplus pass their last samples to slots with a deficit, in slot order, so that
+// samples move to nearby slots.
+func (e unreadEpoch) rebalance(size func(slot int) int) unreadEpoch {
+	dealt := unreadEpoch{open: e.open, slots: make([][]run, len(e.slots)), n: e.n}
 	var spare []run
-	for slot, runs := range p.slots {
+	for slot, runs := range e.slots {
 		kept, more := splitRuns(runs, size(slot))
 		dealt.slots[slot] = kept
 		spare = append(spare, more...)
@@ -78,9 +82,9 @@ func (p unreadEpoch) deal(size func(slot int) int) unreadEpoch {
 	return dealt
 }
 
-// find returns the arguments with which the result of open gives sample i of a slot.
-func (p unreadEpoch) find(slot, i int) (from, k int) {
-	runs := p.slots[slot]
+// find identifies a slot's i-th unread sample, by the slot that it originally belonged to and its index k there.
+func (e unreadEpoch) find(slot, i int) (from, k int) {
+	runs := e.slots[slot]
 	for i >= runs[0].n {
 		i -= runs[0].n
 		runs = runs[1:]
@@ -88,7 +92,7 @@ func (p unreadEpoch) find(slot, i int) (from, k int) {
 	return runs[0].slot, runs[0].first + i
 }
 
-// splitRuns returns the first n samples of some runs, or all if they have fewer, and the rest.
+// splitRuns splits runs after the first n samples. If there are fewer, tail is empty.
 func splitRuns(runs []run, n int) (head, tail []run) {
 	whole := 0
 	for whole < len(runs) && runs[whole].n <= n {

@@ -5,153 +5,165 @@ import (
 	"sync/atomic"
 )
 
-// sourceQueue is the samples that a source has yet to give: the rest of the epochs that it has begun,
-// and then whole epochs of its order, without end. Both are numbered together, from 0.
+// This file decides which sample a [Staged] mixture reads each time it draws from a source.
+//
+// Draws are counted per slot. With streaming orders, a slot is one row of the global batch, which reads
+// its own shards; otherwise there is a single slot. The mixture's schedule decides when each slot draws
+// from the source, a sourceQueue lists the source's unread samples, and a dealer matches the two.
+
+// A sourceQueue is the infinite sequence of a source's unread samples: first the remainders of partly read
+// epochs, and then whole epochs. Its methods identify an epoch by its index in the queue, starting at 0.
 type sourceQueue struct {
-	begun []unreadEpoch
-	order Order
-	seed  uint64
-	epoch int // of the first whole epoch
-	slots int
-	rows  int // of the source
+	partlyRead []unreadEpoch // the partly read epochs
+	order      Order
+	seed       uint64
+	epoch      int // the order's epoch number for the first whole epoch
+	slots      int // number of slots
+	rows       int // number of rows in the source
 }
 
-func (s sourceQueue) unreadEpoch(number int) unreadEpoch {
-	if number < len(s.begun) {
-		return s.begun[number]
+// unreadEpoch returns the epoch at the given index.
+func (q sourceQueue) unreadEpoch(index int) unreadEpoch {
+	if index < len(q.partlyRead) {
+		return q.partlyRead[index]
 	}
-	return wholeEpoch(s.order, s.seed, s.epoch+number-len(s.begun), s.slots, 0)
+	return wholeEpoch(q.order, q.seed, q.epoch+index-len(q.partlyRead), q.slots, 0)
 }
 
-// find returns the number of the epoch that has sample i of the queue.
-func (s sourceQueue) find(i int) (number int) {
-	for number, p := range s.begun {
-		if i -= p.n; i < 0 {
-			return number
+// find returns the index of the epoch that contains the queue's i-th sample.
+func (q sourceQueue) find(i int) (index int) {
+	for index, e := range q.partlyRead {
+		if i -= e.n; i < 0 {
+			return index
 		}
 	}
-	return len(s.begun) + i/s.order.Len()
+	return len(q.partlyRead) + i/q.order.Len()
 }
 
-// start returns how many samples come before an epoch.
-func (s sourceQueue) start(number int) (samples int) {
-	for _, p := range s.begun[:min(number, len(s.begun))] {
-		samples += p.n
+// start returns the number of samples in the queue before the epoch at the given index.
+func (q sourceQueue) start(index int) (samples int) {
+	for _, e := range q.partlyRead[:min(index, len(q.partlyRead))] {
+		samples += e.n
 	}
-	return samples + max(0, number-len(s.begun))*s.order.Len()
+	return samples + max(0, index-len(q.partlyRead))*q.order.Len()
 }
 
-// from returns the queue from an epoch on.
-func (s sourceQueue) from(number int) sourceQueue {
-	s.epoch += max(0, number-len(s.begun))
-	s.begun = s.begun[min(number, len(s.begun)):]
-	return s
+// from returns the queue without the epochs before the given index.
+func (q sourceQueue) from(index int) sourceQueue {
+	q.epoch += max(0, index-len(q.partlyRead))
+	q.partlyRead = q.partlyRead[min(index, len(q.partlyRead)):]
+	return q
 }
 
-// afterSlots returns what is left of a new queue after each slot of a slotMixture has read its own
-// samples. Such slots end an epoch at different times, so several epochs may have begun.
-func (s sourceQueue) afterSlots(read []int) sourceQueue {
-	ahead := func(slot, epoch int) int { return read[slot] - startOf(s.order, s.slots, slot, epoch) }
-	anySlot := func(holds func(slot int) bool) bool {
-		for slot := range s.slots {
-			if holds(slot) {
+// afterSlots returns what remains of an untouched queue after each slot has read its first read[slot] samples
+// independently, as in a slotMixture. The slots may be in different epochs, so several can be partly read.
+func (q sourceQueue) afterSlots(read []int) sourceQueue {
+	// ahead returns how far a slot has read past the start of an epoch. It is negative if the slot is not there yet.
+	ahead := func(slot, epoch int) int { return read[slot] - startOf(q.order, q.slots, slot, epoch) }
+	anySlot := func(test func(slot int) bool) bool {
+		for slot := range q.slots {
+			if test(slot) {
 				return true
 			}
 		}
 		return false
 	}
-	s.epoch = total(read) / s.order.Len()
-	for anySlot(func(slot int) bool { return ahead(slot, s.epoch) < 0 }) {
-		s.epoch--
+	// Go back from the average epoch to the epoch of the slowest slot.
+	q.epoch = total(read) / q.order.Len()
+	for anySlot(func(slot int) bool { return ahead(slot, q.epoch) < 0 }) {
+		q.epoch--
 	}
-	for ; anySlot(func(slot int) bool { return ahead(slot, s.epoch) > 0 }); s.epoch++ {
-		rest := wholeEpoch(s.order, s.seed, s.epoch, s.slots, 0).without(func(slot int) int { return ahead(slot, s.epoch) })
+	// From there, keep the unread part of every epoch that some slot has started.
+	for ; anySlot(func(slot int) bool { return ahead(slot, q.epoch) > 0 }); q.epoch++ {
+		rest := wholeEpoch(q.order, q.seed, q.epoch, q.slots, 0).without(func(slot int) int { return ahead(slot, q.epoch) })
 		if rest.n > 0 {
-			s.begun = append(s.begun, rest)
+			q.partlyRead = append(q.partlyRead, rest)
 		}
 	}
-	return s
+	return q
 }
 
-// dealer gives the samples of a queue to the draws of one component of a mixture, epoch after epoch.
+// A dealer assigns the samples in a source's queue to the schedule's draws from that source.
 type dealer struct {
 	sourceQueue
 	schedule  schedule
-	component int
-	bySlot    []int // the draws that the schedule has before the first one of this dealer
-	before    int   // their sum
+	component int   // index of the source in the schedule's mixture
+	bySlot    []int // for each slot, the number of draws that precede the start of the queue
+	before    int   // sum of bySlot
 }
 
-func newDealer(s sourceQueue, schedule schedule, component int, before []int) dealer {
-	return dealer{s, schedule, component, before, total(before)}
+func newDealer(q sourceQueue, schedule schedule, component int, before []int) dealer {
+	return dealer{q, schedule, component, before, total(before)}
 }
 
-// dealtEpoch is an epoch in which each slot has a sample for each of its draws from first to end-1.
+// A dealtEpoch is an epoch whose samples are assigned to draws.
 type dealtEpoch struct {
 	unreadEpoch
-	number     int
-	first, end []int
+	index      int                   // index in the queue
+	first, end []int                 // the epoch serves each slot's draws in [first[slot], end[slot])
 	samples    func(slot, k int) int // set by dealerReader
 }
 
-// deal returns an epoch, dealt so that all slots finish it before any begins the next.
-func (t dealer) deal(number int) *dealtEpoch {
-	p := &dealtEpoch{number: number, first: t.bySlot}
-	if number > 0 {
-		p.first = t.schedule.first(t.component, t.before+t.start(number))
+// deal assigns the epoch at the given index to draws. If the epoch holds samples a to b of the queue, it serves
+// draws a to b, whichever slots make them. So all slots finish an epoch before any slot starts the next.
+func (dl dealer) deal(index int) *dealtEpoch {
+	e := &dealtEpoch{index: index, first: dl.bySlot}
+	if index > 0 {
+		e.first = dl.schedule.first(dl.component, dl.before+dl.start(index))
 	}
-	p.end = t.schedule.first(t.component, t.before+t.start(number+1))
-	p.unreadEpoch = t.unreadEpoch(number).deal(func(slot int) int { return p.end[slot] - p.first[slot] })
-	return p
+	e.end = dl.schedule.first(dl.component, dl.before+dl.start(index+1))
+	e.unreadEpoch = dl.unreadEpoch(index).rebalance(func(slot int) int { return e.end[slot] - e.first[slot] })
+	return e
 }
 
-// rest returns the queue that is left when each slot of the schedule has had some draws.
-func (t dealer) rest(draws []int) sourceQueue {
-	given := total(draws) - t.before
-	number := t.find(given)
-	if given == t.start(number) {
-		return t.from(number)
+// rest returns what remains of the queue once each slot has made draws[slot] draws in total.
+func (dl dealer) rest(draws []int) sourceQueue {
+	consumed := total(draws) - dl.before
+	index := dl.find(consumed)
+	if consumed == dl.start(index) {
+		return dl.from(index)
 	}
-	p := t.deal(number)
-	unread := p.without(func(slot int) int { return draws[slot] - p.first[slot] })
-	rest := t.from(number + 1)
-	rest.begun = slices.Concat([]unreadEpoch{unread}, rest.begun)
+	e := dl.deal(index)
+	unread := e.without(func(slot int) int { return draws[slot] - e.first[slot] })
+	rest := dl.from(index + 1)
+	rest.partlyRead = slices.Concat([]unreadEpoch{unread}, rest.partlyRead)
 	return rest
 }
 
-// dealerReader reads a dealer. It is safe for concurrent use.
+// A dealerReader looks up the samples of a dealer. It is safe for concurrent use.
 type dealerReader struct {
 	dealer
-	recent []atomic.Pointer[dealtEpoch] // positions may be read in any order
+	recent []atomic.Pointer[dealtEpoch] // cache of dealt epochs, because positions may be read in any order
 }
 
-func newDealerReader(t dealer) *dealerReader {
-	inStep := t.slots / t.order.Len() // a tiny source ends several epochs in one step
-	return &dealerReader{t, make([]atomic.Pointer[dealtEpoch], min(64, 4+4*inStep))}
+func newDealerReader(dl dealer) *dealerReader {
+	epochsPerStep := dl.slots / dl.order.Len() // a tiny source goes through several epochs in one step
+	return &dealerReader{dl, make([]atomic.Pointer[dealtEpoch], min(64, 4+4*epochsPerStep))}
 }
 
-// sample returns the sample of a draw.
+// sample returns the sample for a draw. It estimates the epoch, and then moves to the one that serves the draw.
 func (r *dealerReader) sample(d draw) int {
-	number := r.find(max(0, d.about-r.before))
+	index := r.find(max(0, d.estimatedTotal-r.before))
 	for {
-		switch p := r.dealt(number); {
-		case d.earlier < p.first[d.slot]:
-			number--
-		case d.earlier >= p.end[d.slot]:
-			number++
+		switch e := r.dealt(index); {
+		case d.earlier < e.first[d.slot]:
+			index--
+		case d.earlier >= e.end[d.slot]:
+			index++
 		default:
-			return p.samples(p.find(d.slot, d.earlier-p.first[d.slot]))
+			return e.samples(e.find(d.slot, d.earlier-e.first[d.slot]))
 		}
 	}
 }
 
-func (r *dealerReader) dealt(number int) *dealtEpoch {
-	recent := &r.recent[number%len(r.recent)]
-	p := recent.Load()
-	if p == nil || p.number != number {
-		p = r.deal(number)
-		p.samples = p.open()
-		recent.Store(p)
+// dealt is like deal, but caches the result.
+func (r *dealerReader) dealt(index int) *dealtEpoch {
+	recent := &r.recent[index%len(r.recent)]
+	e := recent.Load()
+	if e == nil || e.index != index {
+		e = r.deal(index)
+		e.samples = e.open()
+		recent.Store(e)
 	}
-	return p
+	return e
 }

@@ -5,13 +5,18 @@ import (
 	"slices"
 )
 
-// dealers is the dealers of the last stage, for a seed.
+// This file restores the read position of each source in a [Staged] mixture. Every source has a queue of
+// unread samples. A stage's schedule says how often each source was drawn, and a dealer assigns a queue's
+// samples to those draws (see staged_queue.go). A time is a position counted across epochs.
+
+// dealers holds one dealer for each source of the last stage, for one seed.
 type dealers struct {
 	seed        uint64
 	byComponent []dealer
 }
 
-// replay goes through the stages, and takes from each source what it has given in them.
+// replay goes through the past stages, and removes the samples that they read from each source's queue.
+// It returns dealers that continue from there.
 func (o *staged) replay(seed uint64) *dealers {
 	queues := map[uint64]sourceQueue{} // by Source.ID
 	for i, s := range o.stages[:len(o.stages)-1] {
@@ -19,55 +24,57 @@ func (o *staged) replay(seed uint64) *dealers {
 		schedule := o.schedule(s, seed)
 		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
 		for component, p := range s.components {
-			left, present := queues[p.index]
+			queue, present := queues[p.index]
 			switch {
 			case !present:
-				continue
+				continue // the source is no longer in the mixture
 			case s.alone:
-				left = left.afterAlone(seed, s.end)
-			case i == 0 && !o.evenly: // it was read as a slotMixture, or has only one slot
-				left = left.afterSlots(atEnd(component))
+				queue = queue.afterAlone(seed, s.end)
+			case i == 0 && !o.evenly:
+				// The first stage ran as a plain Mixture, which does not use a dealer.
+				queue = queue.afterSlots(atEnd(component))
 			default:
-				left = newDealer(left, schedule, component, atStart(component)).rest(atEnd(component))
+				queue = newDealer(queue, schedule, component, atStart(component)).rest(atEnd(component))
 			}
-			queues[p.index] = left
+			queues[p.index] = queue
 		}
 	}
 	last := o.last()
 	o.updateQueues(queues, last, seed)
 	schedule := o.schedule(last, seed)
 	atStart := schedule.before(last.start)
-	t := &dealers{seed: seed}
+	result := &dealers{seed: seed}
 	for component, p := range last.components {
-		t.byComponent = append(t.byComponent, newDealer(queues[p.index], schedule, component, atStart(component)))
+		result.byComponent = append(result.byComponent, newDealer(queues[p.index], schedule, component, atStart(component)))
 	}
-	return t
+	return result
 }
 
-// updateQueues gives the queues the orders that their sources have in a stage.
+// updateQueues creates or updates the queues with the orders and row counts that the sources have in stage s.
 func (o *staged) updateQueues(queues map[uint64]sourceQueue, s stage, seed uint64) {
 	for _, source := range s.sources {
 		id := uint64(source.ID)
-		next := queues[id]
-		next.seed = sourceSeed(id, seed)
-		next.slots = max(1, o.global)
-		if added := source.Rows - next.rows; added > 0 && len(next.begun) > 0 {
-			appended := wholeEpoch(cmp.Or(source.Added, Shuffled(added)), next.seed, next.epoch, next.slots, next.rows)
-			next.begun = append(slices.Clip(next.begun), appended)
+		queue := queues[id]
+		queue.seed = sourceSeed(id, seed)
+		queue.slots = max(1, o.global)
+		// If the source grew in the middle of an epoch, read the new rows before starting the next epoch.
+		if added := source.Rows - queue.rows; added > 0 && len(queue.partlyRead) > 0 {
+			appended := wholeEpoch(cmp.Or(source.Added, Shuffled(added)), queue.seed, queue.epoch, queue.slots, queue.rows)
+			queue.partlyRead = append(slices.Clip(queue.partlyRead), appended)
 		}
-		next.rows = source.Rows
-		next.order = cmp.Or(source.Order, Shuffled(source.Rows))
-		queues[id] = next
+		queue.rows = source.Rows
+		queue.order = cmp.Or(source.Order, Shuffled(source.Rows))
+		queues[id] = queue
 	}
 }
 
-// afterAlone returns what is left of a new queue after its order was read by itself, with the
-// run's seed, until a time.
-func (s sourceQueue) afterAlone(seed uint64, time int) sourceQueue {
-	n := s.order.Len()
-	s.epoch = steps(time, n)
+// afterAlone returns what remains of an untouched queue after the source was read directly, outside a mixture,
+// up to the given time. Such a source used the run's seed instead of its own.
+func (q sourceQueue) afterAlone(seed uint64, time int) sourceQueue {
+	n := q.order.Len()
+	q.epoch = ceilDiv(time, n)
 	if time%n > 0 {
-		s.begun = []unreadEpoch{restOfEpoch(s.order, seed, time/n, s.slots, time%n)}
+		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, seed, time/n, q.slots, time%n)}
 	}
-	return s
+	return q
 }

@@ -2,24 +2,26 @@ package sampler
 
 import "slices"
 
-// schedule says which component of a mixture each position draws from, for one seed. It counts the draws
-// of a component for each slot. A mixture without slotted orders has one slot.
+// A schedule decides which component (dataset) of a mixture each position draws from, for one seed.
 //
-// A time is a position that is counted across epochs.
+// Draws are counted per slot. With streaming orders, a slot is one row of the global batch, and each slot
+// mixes the components independently. Otherwise there is a single slot.
+//
+// A time is a position counted across epochs: epoch*length + position.
 type schedule interface {
-	// epoch returns the draw at each position of an epoch.
+	// epoch returns a function that computes the draw at each position of an epoch.
 	epoch(epoch int) func(pos int) draw
-	// before returns a function that counts the draws of a component before a time, by slot.
+	// before returns a function that counts how often each slot drew from a component before the given time.
 	before(time int) func(component int) []int
-	// first counts the first n draws of a component, by slot.
+	// first returns how many of the first n draws from a component were made by each slot.
 	first(component, n int) []int
 }
 
-// draw is a position at which a component gives a sample.
+// A draw is the event of one slot taking one sample from a component.
 type draw struct {
 	component, slot int
-	earlier         int // draws of the component in this slot
-	about           int // about how many it had in all slots
+	earlier         int // number of earlier draws from the component by this slot
+	estimatedTotal  int // estimated number of earlier draws from the component by all slots
 }
 
 // schedule returns the schedule of a stage.
@@ -31,7 +33,8 @@ func (o *staged) schedule(s stage, seed uint64) schedule {
 	return slotSchedule{inSlots, inSlots.tree(seed, o.evenly)}
 }
 
-// roundSchedule is the schedule of a mixture without slotted orders.
+// roundSchedule is the schedule of a mixture without streaming orders. Each epoch repeats a fixed
+// pattern of picks, called a round.
 type roundSchedule struct {
 	*mixture
 	seed uint64
@@ -42,17 +45,19 @@ func (s roundSchedule) epoch(epoch int) func(pos int) draw {
 	return func(pos int) draw {
 		component, k := picks.at(pos)
 		k += epoch * s.inEpoch(s.components[component])
-		return draw{component: component, earlier: k, about: k}
+		return draw{component: component, earlier: k, estimatedTotal: k}
 	}
 }
 
 func (s roundSchedule) before(time int) func(component int) []int {
 	epoch, pos := time/s.n, time%s.n
+	round, posInRound := pos/s.round, pos%s.round
+	// Count the completed epochs and rounds, and then the picks so far in the current round.
 	counts := make([]int, len(s.components))
 	for i, p := range s.components {
-		counts[i] = epoch*s.inEpoch(p) + pos/s.round*p.round
+		counts[i] = epoch*s.inEpoch(p) + round*p.round
 	}
-	for _, pick := range s.picks(s.seed, epoch).ofRound(pos / s.round)[:pos%s.round] {
+	for _, pick := range s.picks(s.seed, epoch).ofRound(round)[:posInRound] {
 		counts[pick.component]++
 	}
 	return func(component int) []int { return []int{counts[component]} }
@@ -60,7 +65,7 @@ func (s roundSchedule) before(time int) func(component int) []int {
 
 func (s roundSchedule) first(_, n int) []int { return []int{n} }
 
-// slotSchedule is the schedule of a slotMixture.
+// slotSchedule is the schedule of a mixture with streaming orders. The tree picks each slot's next component.
 type slotSchedule struct {
 	slotMixture
 	tree tree
@@ -70,30 +75,34 @@ func (s slotSchedule) epoch(epoch int) func(pos int) draw {
 	return func(pos int) draw { return s.at(epoch*s.n + pos) }
 }
 
+// at returns the draw at the given time.
 func (s slotSchedule) at(time int) draw {
-	g, pos := grid{s.n, s.global, time / s.n}, time%s.n
-	slot := g.slot(pos)
-	component, k := s.tree.pick(slot, g.earlier(slot)+pos/g.slots)
-	return draw{component: component, slot: slot, earlier: k, about: mulDiv(time, s.components[component].Weight, s.sum)}
+	epoch, pos := time/s.n, time%s.n
+	g := grid{n: s.n, slots: s.global, turn: epoch}
+	slot, step := g.slot(pos), pos/g.slots
+	component, k := s.tree.pick(slot, g.inEarlierTurns(slot)+step)
+	estimate := mulDiv(time, s.components[component].Weight, s.sum)
+	return draw{component: component, slot: slot, earlier: k, estimatedTotal: estimate}
 }
 
 func (s slotSchedule) before(time int) func(component int) []int {
-	if time == 0 { // most runs have no other stage
+	if time == 0 { // fast path for the common case of a single stage
 		return func(int) []int { return make([]int, s.global) }
 	}
-	g := grid{s.n, s.global, time / s.n}
-	steps := make([]int, s.global)
-	for slot := range steps {
-		steps[slot] = g.earlier(slot) + g.count(slot, time%s.n)
+	epoch, pos := time/s.n, time%s.n
+	g := grid{n: s.n, slots: s.global, turn: epoch}
+	allDraws := make([]int, s.global) // each slot's draws from all components
+	for slot := range allDraws {
+		allDraws[slot] = g.inEarlierTurns(slot) + g.count(slot, pos)
 	}
 	return func(component int) []int {
-		counts := slices.Clone(steps)
-		s.tree.leaves[component].count(counts)
+		counts := slices.Clone(allDraws)
+		s.tree.leaves[component].count(counts) // keeps only this component's draws
 		return counts
 	}
 }
 
-// first starts at the time that the component's share predicts, and goes forward or back from there.
+// first estimates the time of the n-th draw from the component's weight, and then walks until the count is exact.
 func (s slotSchedule) first(component, n int) []int {
 	time := mulDiv(n, s.sum, s.components[component].Weight)
 	counts := s.before(time)(component)

@@ -11,20 +11,23 @@ import (
 // concurrent use, and panics if this rank has no such step. StepAt returns nil for the orders
 // Bucketed and Packed. It panics if Global is 0.
 func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
-	if d.checkGlobal(); d.grouped() {
+	d.checkGlobal()
+	if d.grouped() {
 		return nil
 	}
-	h, samples := d.rankPositions(), samplesOf(d.Order, d.Seed, epoch)
+	own := d.rankPositions()
+	toSamples := samplesOf(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
-		if n := steps(h.len(), h.share); index < 0 || index >= n {
+		if n := ceilDiv(own.len(), own.batchSize); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))
 		}
-		first := index * h.share
-		all := make([]int, min(h.share, h.len()-first))
-		h.positions(all, first)
-		for some := range slices.Chunk(all, 1024) { // which stay in the fastest cache
-			samples(some)
+		first := index * own.batchSize
+		all := make([]int, min(own.batchSize, own.len()-first))
+		own.positions(all, first)
+		// Convert the positions to samples in place, in chunks that fit in the L1 cache.
+		for chunk := range slices.Chunk(all, 1024) {
+			toSamples(chunk)
 		}
-		return batch.Step{Epoch: epoch, Index: index, Samples: all, Padded: max(0, first+len(all)-h.real)}
+		return batch.Step{Epoch: epoch, Index: index, Samples: all, Padded: max(0, first+len(all)-own.unpadded)}
 	}
 }

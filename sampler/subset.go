@@ -5,19 +5,20 @@ import (
 	"slices"
 )
 
-// Subset returns an order of some samples only. order shuffles them: for each
-// number i that it gives, the sample is samples[i].
+// Subset returns an order that reads only the given samples. order determines their sequence:
+// where it yields index i, the subset yields samples[i].
 //
 //	validation, err := sampler.Subset(sampler.Shuffled(len(ids)), ids)
 //
 // With Torch, this is PyTorch's SubsetRandomSampler. Subset fails if order and
 // samples differ in length, or if a sample is negative.
 func Subset(order Order, samples []int) (Order, error) {
-	if err := checkSamples(order); err != nil {
+	if err := checkUngrouped(order); err != nil {
 		return nil, err
 	}
 	if order.Len() != len(samples) {
-		return nil, fmt.Errorf("sampler: the subset has %d samples, but sampling order %v has a different length; use an order of length %d", len(samples), order, len(samples))
+		return nil, fmt.Errorf("sampler: the subset has %d samples, but sampling order %v has a different length; "+
+			"use an order of length %d", len(samples), order, len(samples))
 	}
 	for i, sample := range samples {
 		if sample < 0 {
@@ -41,6 +42,8 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return o.samples[at(pos)] }
 }
 
+// The next three methods implement slotted, so that a subset of a streaming order is a streaming order too.
+
 func (o *subset) slots() int { return slotsOf(o.order) }
 func (o *subset) even() bool { return isEven(o.order) }
 
@@ -49,60 +52,64 @@ func (o *subset) endless(seed uint64) func(slot, k int) int {
 	return func(slot, k int) int { return o.samples[at(slot, k)] }
 }
 
-// Exclude returns the order without some samples, such as damaged rows. The
-// others keep their order.
+// Exclude returns order with the given samples removed, for example because they are corrupt.
+// The remaining samples keep their relative order.
 //
-// The order must be Invertible, as Shuffled, Interleaved, Torch and Sequential
-// are, and not Streaming. For others, leave the samples out of the subset, or give them the weight
-// 0. Exclude also fails if a sample is out of range.
+// Exclude fails if a sample is out of range, if order is Streaming, or if order is not Invertible.
+// Shuffled, Interleaved, Torch and Sequential are all supported. With Subset or Weighted, omit the samples
+// from the subset or set their weights to 0 instead.
 func Exclude(order Order, samples []int) (Order, error) {
-	if err := checkSamples(order); err != nil {
+	if err := checkUngrouped(order); err != nil {
 		return nil, err
 	}
 	all, ok := order.(Invertible)
-	if !ok || slotsOf(order) > 0 { // closing the gaps would move samples to other slots
-		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; apply Exclude to the underlying orders, omit the samples from the subset, or set their weights to 0", order)
+	if !ok || slotsOf(order) > 0 { // in a streaming order, closing the gaps would move samples to other ranks
+		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
+			"apply Exclude to the underlying orders, omit the samples from the subset, or set their weights to 0", order)
 	}
 	sorted := slices.Compact(slices.Sorted(slices.Values(samples)))
 	if n := len(sorted); n > 0 && (sorted[0] < 0 || sorted[n-1] >= order.Len()) {
-		return nil, fmt.Errorf("sampler: excluded sample indices range from %d to %d, but valid indices for order %v are 0 to %d", sorted[0], sorted[n-1], order, order.Len()-1)
+		return nil, fmt.Errorf("sampler: excluded sample indices range from %d to %d, "+
+			"but valid indices for order %v are 0 to %d", sorted[0], sorted[n-1], order, order.Len()-1)
 	}
-	return &without{all, sorted, digest(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
+	return &exclusion{all, sorted, digest(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
 }
 
-type without struct {
+// exclusion implements Exclude.
+type exclusion struct {
 	all      Invertible
 	excluded []int // sorted
 	digest   uint64
 }
 
-func (o *without) Len() int { return o.all.Len() - len(o.excluded) }
+func (o *exclusion) Len() int { return o.all.Len() - len(o.excluded) }
 
-func (o *without) String() string {
+func (o *exclusion) String() string {
 	return fmt.Sprintf("exclude/1(%v, %d samples %016x)", o.all, len(o.excluded), o.digest)
 }
 
-func (o *without) Epoch(seed uint64, epoch int) func(pos int) int {
+func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
 	at, inverse := o.all.Epoch(seed, epoch), o.all.Inverse(seed, epoch)
-	gaps := make([]int, len(o.excluded)) // their positions
+	gaps := make([]int, len(o.excluded)) // positions of the excluded samples in the full order
 	for i, sample := range o.excluded {
 		gaps[i] = inverse(sample)
 	}
 	slices.Sort(gaps)
 	for i := range gaps {
-		gaps[i] -= i // the first position after the gap, once the gaps are closed
+		gaps[i] -= i // now the number of kept samples before gap i
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		before, _ := slices.BinarySearch(gaps, pos+1)
-		return at(pos + before)
+		gapsBefore, _ := slices.BinarySearch(gaps, pos+1)
+		return at(pos + gapsBefore)
 	}
 }
 
-// checkSamples returns an error if the order is one of groups.
-func checkSamples(order Order) error {
+// checkUngrouped returns an error if the order yields groups instead of samples, as Bucketed and Packed do.
+func checkUngrouped(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: bucketed or packed order %v cannot be nested in another order; to skip samples, set their length to -1; to mix packed data, use pipeline.Mix", order)
+		return fmt.Errorf("sampler: bucketed or packed order %v cannot be nested in another order; "+
+			"to skip samples, set their length to -1; to mix packed data, use pipeline.Mix", order)
 	}
 	return nil
 }

@@ -28,14 +28,15 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 		}
 	}
 	if row < 0 || row >= len(samples) {
-		return 0, fmt.Errorf("sampler: row index %d is out of range: rank %d has %d rows in step %d (the epoch has %d steps, numbered from 0)",
-			row, d.Rank, len(samples), step, steps(d.total(), d.period()))
+		return 0, fmt.Errorf("sampler: row index %d is out of range: "+
+			"rank %d has %d rows in step %d (the epoch has %d steps, numbered from 0)",
+			row, d.Rank, len(samples), step, ceilDiv(d.total(), d.period()))
 	}
 	return samples[row], nil
 }
 
-// Visits returns the visits of a sample in the epoch, on all ranks. Most orders
-// have one, but Drop may leave the sample out and Pad may repeat it.
+// Visits returns every place where a sample is read in the epoch, on all ranks. With most orders there is
+// exactly one, but Drop may omit the sample and Pad may repeat it.
 //
 // If the order is not Invertible, Visits searches all of it.
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
@@ -44,13 +45,15 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 		return d.search(epoch, sample)
 	}
 	n, total, period := d.Order.Len(), d.total(), d.period()
+	// visit records where position pos of the order is read.
 	visit := func(pos int) {
 		if d.Contiguous() {
 			visits = append(visits, d.slotVisits(pos)...)
 			return
 		}
 		for pos < total {
-			visits = append(visits, Visit{pos / period, pos % period % d.world(), pos % period / d.world()})
+			inStep := pos % period
+			visits = append(visits, Visit{Step: pos / period, Rank: inStep % d.world(), Row: inStep / d.world()})
 			if total-pos <= n {
 				break
 			}
@@ -72,24 +75,26 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	return visits
 }
 
-// slotVisits returns the visit of a position in a slotted order, and its repeats as padding.
+// slotVisits returns where a position of a streaming order is read, followed by its repetitions as padding.
 func (d Distributed) slotVisits(pos int) (visits []Visit) {
-	var again []Visit
-	for d.Rank = range d.world() {
-		h := d.rankPositions()
-		if i, found := sort.Find(h.real, func(i int) int { return pos - h.position(i) }); found {
-			visits = append(visits, Visit{i / h.share, d.Rank, i % h.share})
+	var asPadding []Visit
+	for rank := range d.world() {
+		d.Rank = rank
+		own := d.rankPositions()
+		if i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) }); found {
+			visits = append(visits, Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize})
 		}
-		if h.padded > 0 && h.padding == pos {
-			again = append(again, Visit{h.real / h.share, d.Rank, h.real % h.share})
+		if own.padded > 0 && own.padding == pos {
+			asPadding = append(asPadding, Visit{Step: own.unpadded / own.batchSize, Rank: rank, Row: own.unpadded % own.batchSize})
 		}
 	}
-	return append(visits, again...)
+	return append(visits, asPadding...)
 }
 
-// search returns the visits of a sample if the order has groups.
+// search finds the visits of a sample in a Bucketed or Packed order, by scanning every step of every rank.
 func (d Distributed) search(epoch, sample int) (visits []Visit) {
-	for d.Rank = range d.world() {
+	for rank := range d.world() {
+		d.Rank = rank
 		for step := range d.steps(epoch, 0) {
 			for row, s := range step.Samples {
 				if s == sample {

@@ -9,15 +9,15 @@ import (
 )
 
 // Weighted returns an order that draws n samples by weight in each epoch, with
-// replacement: a sample may come several times. Use it to balance classes. A
-// sample with the weight 0 never comes.
+// replacement, so a sample may be drawn several times. Use it to balance classes. A
+// sample with weight 0 is never drawn.
 //
 // The samples are those of PyTorch's WeightedRandomSampler(weights, n), bit for
 // bit, with a generator that is seeded with seed+epoch. Only the low 32 bits of
-// that sum matter, as for Torch. PyTorch 2 draws a single sample in another way.
+// that sum matter, as for Torch. The exception is n = 1, for which PyTorch 2 uses a different algorithm.
 //
-// It keeps 8 bytes for each weight, and in an epoch 8 bytes for each of the n
-// samples. It fails if a weight is negative or not finite, or if all are 0.
+// Weighted uses 8 bytes per weight, plus 8 bytes per drawn sample during an epoch.
+// It fails if a weight is negative or not finite, or if all weights are 0.
 func Weighted(weights []float64, n int) (Order, error) {
 	o := &weighted{cumulative: make([]float64, len(weights)), n: checkLength(n)}
 	sum := 0.0
@@ -51,7 +51,8 @@ func (o *weighted) String() string {
 }
 
 func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
-	random, draws := torchrand.New(seed+uint64(epoch)), make([]float64, o.n)
+	random := torchrand.New(seed + uint64(epoch))
+	draws := make([]float64, o.n)
 	for i := range draws {
 		draws[i] = random.Float64()
 	}
@@ -61,9 +62,8 @@ func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// sample returns the first sample whose cumulative weight is at least draw. The
-// draw 0 counts as the smallest number above it: PyTorch would return sample 0
-// even if its weight is 0.
+// sample returns the first sample whose cumulative weight is at least draw. A draw of exactly 0 is
+// treated as slightly positive. Otherwise it would select sample 0 even with weight 0, as it does in PyTorch.
 func (o *weighted) sample(draw float64) int {
 	return sort.SearchFloat64s(o.cumulative, max(draw, math.SmallestNonzeroFloat64))
 }

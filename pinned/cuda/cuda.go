@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// Error is a failed call of the driver. If queued work fails, the next call
-// returns its error, whichever call that is.
+// Error describes a failed driver call. If asynchronous GPU work fails, the error is returned
+// by whichever driver call comes next.
 type Error = driver.Error
 
 // Code is an error code of the driver, a CUresult. An Error wraps it, for
@@ -26,9 +26,9 @@ const (
 	NoLibrary   = driver.NoLibrary // libcuda.so.1 is missing
 )
 
-// oldest is the oldest driver that can load PTX 7.8, by the version of CUDA
+// minDriverVersion is the oldest driver that can load PTX 7.8, identified by the version of CUDA
 // that it supports: 1000·major + 10·minor.
-const oldest = 11080
+const minDriverVersion = 11080
 
 // Count returns the number of GPUs that this process can use, as
 // CUDA_VISIBLE_DEVICES allows. If there is none, the error says why.
@@ -45,8 +45,8 @@ func Count() (int, error) {
 
 // Info describes a GPU.
 type Info struct {
-	Ordinal      int    // its number in this process, from 0
-	Name         string // NVIDIA H200
+	Ordinal      int    // device index in this process, starting at 0
+	Name         string // for example, "NVIDIA H200"
 	UUID         string // GPU-6f1c…, the same in every process; each MIG instance has its own
 	Memory       int    // bytes
 	Major, Minor int    // compute capability
@@ -54,7 +54,7 @@ type Info struct {
 	PCI          string // 0000:3b:00.0; the MIG instances of a GPU share it
 }
 
-// Describe returns the Info of a GPU without opening it, so it takes none of the
+// Describe returns the Info of a GPU without opening it, so it uses none of the
 // GPU's memory. It fails for the same reasons as [Open].
 func Describe(ordinal int) (Info, error) {
 	n, err := Count()
@@ -64,8 +64,9 @@ func Describe(ordinal int) (Info, error) {
 	if ordinal < 0 || ordinal >= n {
 		return Info{}, fmt.Errorf("cuda: invalid GPU index %d: the number of visible GPUs is %d%s", ordinal, n, driver.Visible())
 	}
-	if v := cu.Version(); v < oldest {
-		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but CUDA %s is required; install driver 520 or newer", version(v), version(oldest))
+	if v := cu.Version(); v < minDriverVersion {
+		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but CUDA %s is required; "+
+			"install driver 520 or newer", version(v), version(minDriverVersion))
 	}
 	info, err := inspect(ordinal)
 	if err != nil {
@@ -77,28 +78,28 @@ func Describe(ordinal int) (Info, error) {
 // Device is an open GPU, with a stream for copies and one for compute. Its
 // methods may be called from several goroutines.
 //
-// All work is queued from one thread. To make calls of your own, pass a
+// All work is queued from one dedicated OS thread. To make your own CUDA calls, pass a
 // function to Do. The Device uses the GPU's primary context, as NCCL and cuBLAS
 // do.
 type Device struct {
-	info  Info
-	gpu   cu.Device
-	turns chan func()   // what the thread is to run
-	ended chan struct{} // closed when the thread has ended
+	info     Info
+	gpu      cu.Device
+	requests chan func()   // functions for the device thread to run
+	ended    chan struct{} // closed when the device thread has exited
 
-	gate   sync.RWMutex // held for reading while the thread may be asked
+	gate   sync.RWMutex // read-locked during each request, and write-locked to shut down
 	closed bool
 
-	// Only the thread uses these.
+	// The following fields are only used on the device thread.
 	context         cu.CUContext
 	copies, compute Stream
-	own             []Stream     // copies and compute, until they are destroyed
-	fences          []*fence     // of copies that may still run, oldest first
+	ownStreams      []Stream     // the copies and compute streams, until they are destroyed
+	fences          []*fence     // one for each copy that may still be running, oldest first
 	spare           [][]byte     // staging buffers that no copy uses
 	allocations     allocations  // what the caller must free
 	params          launchParams // scratch memory of Launch
 
-	waits sync.WaitGroup // goroutines of aside
+	waits sync.WaitGroup // counts the goroutines started by runOffThread
 
 	idleMu sync.Mutex
 	idle   []*Event // released events, to be recorded again
@@ -112,7 +113,7 @@ func Open(ordinal int) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{info: info, turns: make(chan func()), ended: make(chan struct{}), allocations: newAllocations()}
+	d := &Device{info: info, requests: make(chan func()), ended: make(chan struct{}), allocations: newAllocations()}
 	ready := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
@@ -128,7 +129,7 @@ func Open(ordinal int) (*Device, error) {
 	return d, nil
 }
 
-// open prepares the calling thread to be the Device's.
+// open makes the GPU's primary context current on the calling thread, and creates the two streams.
 func (d *Device) open(ordinal int) (err error) {
 	if d.gpu, err = cu.GetDevice(ordinal); err != nil {
 		return driver.Failed("cuDeviceGet", err)
@@ -136,16 +137,14 @@ func (d *Device) open(ordinal int) (err error) {
 	if d.context, err = d.gpu.RetainPrimaryCtx(); err != nil {
 		return driver.Failed("cuDevicePrimaryCtxRetain", err)
 	}
-	err = driver.Failed("cuCtxSetCurrent", cu.SetCurrentContext(d.context))
-	for _, s := range []*Stream{&d.copies, &d.compute} {
-		if err == nil {
-			if *s, err = newStream(); err == nil {
-				d.own = append(d.own, *s)
-			}
-		}
+	if err := cu.SetCurrentContext(d.context); err != nil {
+		return errors.Join(driver.Failed("cuCtxSetCurrent", err), d.release())
 	}
-	if err != nil {
-		return errors.Join(err, d.release())
+	for _, s := range []*Stream{&d.copies, &d.compute} {
+		if *s, err = newStream(); err != nil {
+			return errors.Join(err, d.release())
+		}
+		d.ownStreams = append(d.ownStreams, *s)
 	}
 	return nil
 }
@@ -171,7 +170,9 @@ func inspect(ordinal int) (Info, error) {
 	if err != nil {
 		return i, driver.Failed("cuDeviceTotalMem", err)
 	}
-	i.Name, i.UUID, i.Memory = name, "GPU-"+id, int(memory)
+	i.Name = name
+	i.UUID = "GPU-" + id
+	i.Memory = int(memory)
 	i.Major, i.Minor, err = gpu.ComputeCapability()
 	return i, driver.Failed("cuDeviceGetAttribute", err)
 }
@@ -179,10 +180,10 @@ func inspect(ordinal int) (Info, error) {
 // Info returns a description of the GPU.
 func (d *Device) Info() Info { return d.info }
 
-// serve runs turns until the Device has ended.
+// serve is the main loop of the device thread.
 func (d *Device) serve() {
-	for turn := range d.turns {
-		turn()
+	for request := range d.requests {
+		request()
 	}
 	close(d.ended)
 }
@@ -190,13 +191,13 @@ func (d *Device) serve() {
 var errClosed = errors.New("cuda: the device is closed")
 
 // Do runs f on the Device's thread and returns its error. f may queue work and
-// ask for results that are there. It must not wait for anything, and must not
+// query results that are already available. It must not block, and must not
 // call methods of the Device. If f panics, Do panics with the same value. After
 // Close, Do fails.
 func (d *Device) Do(f func(t *Thread) error) error { return d.do(false, f) }
 
-// do is Do. If closed is true, it also works after Close.
-func (d *Device) do(closed bool, f func(t *Thread) error) error {
+// do implements Do. If allowClosed is true, it also works after Close, until the device thread exits.
+func (d *Device) do(allowClosed bool, f func(t *Thread) error) error {
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	select {
@@ -204,7 +205,7 @@ func (d *Device) do(closed bool, f func(t *Thread) error) error {
 		return errClosed
 	default:
 	}
-	if d.closed && !closed {
+	if d.closed && !allowClosed {
 		return errClosed
 	}
 	type result struct {
@@ -212,14 +213,14 @@ func (d *Device) do(closed bool, f func(t *Thread) error) error {
 		panicked any
 	}
 	end := make(chan result, 1)
-	d.turns <- func() {
-		r := result{panicked: errGoexit}
+	d.requests <- func() {
+		r := result{panicked: errGoexit} // overwritten unless f calls runtime.Goexit
 		defer func() {
 			if p := recover(); p != nil {
 				r.panicked = p
 			}
 			if r.panicked == errGoexit {
-				d.replace()
+				d.replaceThread()
 			}
 			end <- r
 		}()
@@ -230,7 +231,7 @@ func (d *Device) do(closed bool, f func(t *Thread) error) error {
 	case nil:
 		return r.err
 	case errGoexit:
-		runtime.Goexit() // f has called it, as t.FailNow does
+		runtime.Goexit() // propagate f's Goexit, for example from t.FailNow
 		return nil
 	default:
 		panic(r.panicked)
@@ -239,8 +240,8 @@ func (d *Device) do(closed bool, f func(t *Thread) error) error {
 
 var errGoexit = errors.New("the function passed to Device.Do called runtime.Goexit")
 
-// replace starts a new thread for the Device. The old one ends.
-func (d *Device) replace() {
+// replaceThread starts a new device thread, because runtime.Goexit is terminating the current one.
+func (d *Device) replaceThread() {
 	go func() {
 		runtime.LockOSThread()
 		cu.SetCurrentContext(d.context) // if this fails, the next call of the driver fails, too
@@ -248,8 +249,8 @@ func (d *Device) replace() {
 	}()
 }
 
-// Sync waits until all copies and compute queued so far have ended, or until
-// ctx has. If the GPU's work has failed, it returns that error. After Close it
+// Sync waits until all copies and compute queued so far have finished, or until
+// ctx is done. If the GPU's work has failed, it returns that error. After Close it
 // does nothing.
 func (d *Device) Sync(ctx context.Context) error {
 	for _, s := range []Stream{d.copies, d.compute} {
@@ -264,7 +265,7 @@ func (d *Device) Sync(ctx context.Context) error {
 	return nil
 }
 
-// Close waits for the copies and the compute queued so far, and ends the
+// Close waits for the copies and the compute queued so far, and destroys the
 // streams and modules. It fails if the caller has not freed everything. Such
 // memory stays valid, and the GPU is released when the last of it is freed.
 // Close may be called again.
@@ -276,15 +277,15 @@ func (d *Device) Close() error {
 	d.waits.Wait()
 	var err error
 	if first {
-		err = d.do(true, (*Thread).shut)
+		err = d.do(true, (*Thread).drain)
 	}
-	return errors.Join(err, d.leave())
+	return errors.Join(err, d.finishClose())
 }
 
-// leave ends the thread of a closed Device if no memory is in use. It returns
-// an error that lists what the caller has not freed.
-func (d *Device) leave() error {
-	lost := d.do(true, func(t *Thread) error {
+// finishClose frees the remaining streams and modules of a closed Device. If no memory is in use, it also
+// releases the GPU and stops the device thread. Its error lists the resources that the caller has not freed.
+func (d *Device) finishClose() error {
+	leakErr := d.do(true, func(t *Thread) error {
 		err := t.freeSpare()
 		err = errors.Join(err, d.allocations.err())
 		for s := range d.allocations.streams {
@@ -295,33 +296,37 @@ func (d *Device) leave() error {
 		}
 		return err
 	})
-	if lost == errClosed {
+	if leakErr == errClosed {
 		return nil
 	}
-	if lost != nil {
-		lost = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, lost)
+	if leakErr != nil {
+		leakErr = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, leakErr)
 	}
 	d.gate.Lock()
 	defer d.gate.Unlock()
-	released, gone := make(chan error, 1), false
-	select {
-	case <-d.ended: // another call of leave was faster
-		return lost
-	case d.turns <- func() {
+	released := make(chan error, 1)
+	gpuReleased := false
+	releaseIfUnused := func() {
 		var err error
-		if len(d.allocations.host)+len(d.allocations.memory)+len(d.fences) == 0 { // a fence that someone waits for has an event
+		// A remaining fence has a waiter, which still uses its event.
+		inUse := len(d.allocations.host) + len(d.allocations.memory) + len(d.fences)
+		if inUse == 0 {
 			err = d.release()
-			gone = err == nil
+			gpuReleased = err == nil
 		}
 		released <- err
-	}:
+	}
+	select {
+	case <-d.ended: // a concurrent call has already stopped the thread
+		return leakErr
+	case d.requests <- releaseIfUnused:
 	}
 	err := <-released
-	if gone {
-		close(d.turns)
+	if gpuReleased {
+		close(d.requests)
 		<-d.ended
 	}
-	return errors.Join(lost, err)
+	return errors.Join(leakErr, err)
 }
 
 // release destroys the Device's events and streams, and then releases the
@@ -330,17 +335,17 @@ func (d *Device) release() error {
 	d.idleMu.Lock()
 	defer d.idleMu.Unlock()
 	for n := len(d.idle); n > 0; n-- {
-		e := d.idle[n-1].e // a copy: cu clears what it is given, even if it fails
+		e := d.idle[n-1].e // copy the handle, because DestroyEvent clears its argument even on failure
 		if err := cu.DestroyEvent(&e); err != nil {
 			return driver.Failed("cuEventDestroy", err)
 		}
 		d.idle = d.idle[:n-1]
 	}
-	for len(d.own) > 0 {
-		if err := d.own[0].destroy(); err != nil {
+	for len(d.ownStreams) > 0 {
+		if err := d.ownStreams[0].destroy(); err != nil {
 			return err
 		}
-		d.own = d.own[1:]
+		d.ownStreams = d.ownStreams[1:]
 	}
 	return driver.Failed("cuDevicePrimaryCtxRelease", d.gpu.ReleasePrimaryCtx())
 }

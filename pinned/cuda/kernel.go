@@ -28,7 +28,8 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 	m, err := cu.LoadData(string(ptx))
 	if err != nil {
 		if err = driver.Failed("cuModuleLoadData", err); errors.Is(err, driver.NewerPTX) {
-			err = fmt.Errorf("cuda: the driver (CUDA %s) is too old for these kernels: %w; update the NVIDIA driver", version(t.d.info.Driver), err)
+			err = fmt.Errorf("cuda: the driver (CUDA %s) is too old for these kernels: %w; update the NVIDIA driver",
+				version(t.d.info.Driver), err)
 		}
 		return nil, err
 	}
@@ -58,7 +59,7 @@ func (t *Thread) Kernel(m *Module, name string) (*Kernel, error) {
 	return &Kernel{name, f}, nil
 }
 
-// Launch queues a kernel on s, with grid blocks of block threads each. Each
+// Launch queues a kernel on s with the given grid and block dimensions. Each
 // argument takes 8 bytes: pass an address as it is, an int32 v as
 // uint64(uint32(v)), and a float32 v as uint64(math.Float32bits(v)).
 func (t *Thread) Launch(s Stream, k *Kernel, grid, block Dim, args ...uint64) error {
@@ -75,7 +76,7 @@ func (t *Thread) Launch(s Stream, k *Kernel, grid, block Dim, args ...uint64) er
 	return nil
 }
 
-// launchParams is memory for arguments: cu takes a pointer to each.
+// launchParams is reusable storage for kernel arguments, which the driver expects as an array of pointers.
 type launchParams struct {
 	values   []uint64
 	pointers []unsafe.Pointer

@@ -15,7 +15,10 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// allocations is what the caller has allocated and not freed.
+// This file implements memory allocation and host-to-device copies. Driver calls run on the Device's
+// dedicated thread, through Device.Do.
+
+// allocations tracks the resources that have been allocated and not yet freed.
 type allocations struct {
 	host    map[*byte]int   // sizes of host memory, by its first byte
 	memory  map[uintptr]int // sizes of device memory, by its address
@@ -27,7 +30,7 @@ func newAllocations() allocations {
 	return allocations{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}}
 }
 
-// err returns an error that lists everything, or nil if there is nothing.
+// err returns an error that summarizes the remaining resources, or nil if there are none.
 func (l allocations) err() error {
 	if len(l.host)+len(l.memory)+len(l.streams)+len(l.modules) == 0 {
 		return nil
@@ -66,10 +69,10 @@ func (t *Thread) allocHost(n int) ([]byte, error) {
 	return unsafe.Slice((*byte)(p), n), nil
 }
 
-// FreeHost frees a slice from AllocHost, whole. No copy may use it any more. It
+// FreeHost frees an entire slice returned by AllocHost. All copies that use it must have finished. It
 // also works after Close.
 func (d *Device) FreeHost(b []byte) error {
-	return d.giveBack(func(t *Thread) error {
+	return d.runFree(func(t *Thread) error {
 		n, ok := t.d.allocations.host[unsafe.SliceData(b)]
 		if !ok || len(b) == 0 {
 			return fmt.Errorf("cuda: FreeHost called on %d bytes that are already freed or were not allocated by AllocHost", len(b))
@@ -90,7 +93,7 @@ func (t *Thread) freeHost(b []byte) error {
 	return err
 }
 
-// Alloc returns n bytes of the GPU's memory, with any content. The caller owns
+// Alloc returns n bytes of uninitialized GPU memory. The caller owns
 // it until Free. If there is too little memory, the error wraps OutOfMemory and
 // says how much is free.
 func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
@@ -100,8 +103,9 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 	err = d.Do(func(t *Thread) error {
 		at, err := cu.MemAlloc(int64(n))
 		if err = driver.Failed("cuMemAlloc", err); errors.Is(err, OutOfMemory) {
-			if free, all, asked := cu.MemInfo(); asked == nil {
-				return fmt.Errorf("cuda: failed to allocate %d bytes on GPU %d (%d of %d bytes are free): %w; use smaller batches or a smaller model", n, d.info.Ordinal, free, all, err)
+			if free, all, infoErr := cu.MemInfo(); infoErr == nil {
+				return fmt.Errorf("cuda: failed to allocate %d bytes on GPU %d (%d of %d bytes are free): %w; "+
+					"use smaller batches or a smaller model", n, d.info.Ordinal, free, all, err)
 			}
 		}
 		if err != nil {
@@ -114,13 +118,14 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 	return m, err
 }
 
-// Free frees a Mem from Alloc, whole. No copy or kernel may use it any more. It
+// Free frees an entire Mem returned by Alloc. All copies and kernels that use it must have finished. It
 // also works after Close.
 func (d *Device) Free(m pinned.Mem) error {
-	return d.giveBack(func(t *Thread) error {
+	return d.runFree(func(t *Thread) error {
 		n, ok := d.allocations.memory[m.Addr]
 		if !ok {
-			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not allocated on GPU %d", m.Len, d.info.Ordinal)
+			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not allocated on GPU %d",
+				m.Len, d.info.Ordinal)
 		}
 		if n != m.Len {
 			return fmt.Errorf("cuda: Free called on %d bytes of a %d-byte allocation; pass the entire allocation", m.Len, n)
@@ -133,9 +138,9 @@ func (d *Device) Free(m pinned.Mem) error {
 	})
 }
 
-// giveBack runs f, which frees something. If the Device is closed and that was
-// the last, it releases the GPU.
-func (d *Device) giveBack(f func(t *Thread) error) error {
+// runFree runs f, which frees a resource, on the device thread. If the Device is closed and that was
+// its last resource, it also releases the GPU.
+func (d *Device) runFree(f func(t *Thread) error) error {
 	if err := d.do(true, f); err != nil {
 		return err
 	}
@@ -143,13 +148,13 @@ func (d *Device) giveBack(f func(t *Thread) error) error {
 	closed := d.closed
 	d.gate.RUnlock()
 	if closed {
-		d.leave() // its error only lists what is left to free
+		d.finishClose() // its error only lists what is left to free
 	}
 	return nil
 }
 
 // Copy starts a copy of src to the beginning of dst; see pinned.Device. If src
-// isn't memory from AllocHost, it is copied to such memory first, which the Device
+// was not allocated by AllocHost, it is first copied to a page-locked staging buffer, which the Device
 // keeps for later copies until Close.
 func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	if len(src) > dst.Len {
@@ -157,19 +162,21 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	}
 	f := &fence{d: d}
 	err := d.Do(func(t *Thread) error {
-		if !d.allocations.holds(dst) {
-			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d", len(src), d.info.Ordinal)
+		if !d.allocations.isDeviceMemory(dst) {
+			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
+				len(src), d.info.Ordinal)
 		}
-		if err := t.land(false); err != nil {
+		if err := t.reapCopies(false); err != nil {
 			return err
 		}
-		if len(src) > 0 && !d.allocations.locked(src) {
-			own, err := t.staging(len(src))
+		if len(src) > 0 && !d.allocations.isPageLocked(src) {
+			buffer, err := t.staging(len(src))
 			if err != nil {
 				return err
 			}
-			src = own[:copy(own, src)]
-			f.own = own
+			n := copy(buffer, src)
+			src = buffer[:n]
+			f.staging = buffer
 		}
 		err := t.CopyIn(d.copies, dst.Addr, src)
 		if err == nil {
@@ -181,8 +188,8 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	return f, err
 }
 
-// holds reports whether m lies in memory from Alloc.
-func (l allocations) holds(m pinned.Mem) bool {
+// isDeviceMemory reports whether m lies within memory from Alloc.
+func (l allocations) isDeviceMemory(m pinned.Mem) bool {
 	for at, n := range l.memory {
 		if m.Addr >= at && m.Addr+uintptr(m.Len) <= at+uintptr(n) {
 			return true
@@ -191,8 +198,8 @@ func (l allocations) holds(m pinned.Mem) bool {
 	return false
 }
 
-// locked reports whether b lies in memory from AllocHost.
-func (l allocations) locked(b []byte) bool {
+// isPageLocked reports whether b lies within memory from AllocHost.
+func (l allocations) isPageLocked(b []byte) bool {
 	at := uintptr(unsafe.Pointer(unsafe.SliceData(b)))
 	for first, n := range l.host {
 		if start := uintptr(unsafe.Pointer(first)); at >= start && at+uintptr(len(b)) <= start+uintptr(n) {
@@ -214,20 +221,21 @@ func (d *Device) DelayCopies() error {
 	})
 }
 
-// fence is the end of a copy. Only the thread uses its fields, except d.
+// A fence tracks the completion of one copy. All fields except d are only used on the device thread.
 type fence struct {
 	d       *Device
-	end     *Event // nil when the copy has landed, with err
-	err     error
-	own     []byte // a staging buffer with a copy of the source
-	waiting int    // calls of Wait that use end
+	end     *Event // recorded after the copy; nil once the copy is known to have finished
+	err     error  // result of the copy, once end is nil
+	staging []byte // the staging buffer that the copy reads, if any
+	waiting int    // number of Wait calls that are using end
 }
 
-// Wait waits until the copy has ended, and returns its error, or until ctx has.
+// Wait blocks until the copy has finished, and returns its error. It returns early if ctx is done.
 func (f *fence) Wait(ctx context.Context) error {
+	// If the copy is still running, register as a waiter, so that its event is not reused.
 	var end *Event
 	err := f.d.do(true, func(t *Thread) error {
-		if err := t.land(false); err != nil || f.end == nil {
+		if err := t.reapCopies(false); err != nil || f.end == nil {
 			return cmp.Or(f.err, err)
 		}
 		end = f.end
@@ -237,16 +245,18 @@ func (f *fence) Wait(ctx context.Context) error {
 	if end == nil {
 		return err
 	}
-	waited := f.d.Wait(ctx, end)
-	landed := f.d.giveBack(func(t *Thread) error {
+
+	// Block outside the device thread, and then unregister.
+	waitErr := f.d.Wait(ctx, end)
+	copyErr := f.d.runFree(func(t *Thread) error {
 		f.waiting--
-		if waited == errClosed { // Close has begun, so all copies end
-			waited = driver.Failed("cuEventSynchronize", end.e.Synchronize())
+		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
+			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())
 		}
-		err := t.land(false)
+		err := t.reapCopies(false)
 		return cmp.Or(f.err, err)
 	})
-	return cmp.Or(waited, landed)
+	return cmp.Or(waitErr, copyErr)
 }
 
 // DelayCompute makes compute queued later wait for the copy.
@@ -259,36 +269,39 @@ func (f *fence) DelayCompute() error {
 	})
 }
 
-// land settles the fences of copies that have ended. If ended is true, all
-// have, and land returns the first error, since nobody may ask the fences any
-// more.
-func (t *Thread) land(ended bool) (unheard error) {
+// reapCopies removes finished copies from the list of fences, oldest first. It stores their results
+// and recycles their events and staging buffers.
+//
+// closing means that Close has already waited for all copies. reapCopies then returns the first copy error,
+// because the caller might never call Wait to see it.
+func (t *Thread) reapCopies(closing bool) (firstErr error) {
 	for len(t.d.fences) > 0 {
 		f := t.d.fences[0]
 		if f.waiting > 0 {
-			return unheard // Wait calls land again
+			return firstErr // Wait calls reapCopies again when it is done
 		}
 		if f.end != nil {
 			done, err := t.Done(f.end)
-			if !done && err == nil && !ended {
+			running := !done && err == nil
+			if running && !closing {
 				return nil
 			}
 			f.err = err
 			f.end.Release()
 			f.end = nil
-			if ended && unheard == nil {
-				unheard = err
+			if closing && firstErr == nil {
+				firstErr = err
 			}
 		}
 		t.d.fences = t.d.fences[1:]
-		if f.own != nil {
-			t.d.spare = append(t.d.spare, f.own)
+		if f.staging != nil {
+			t.d.spare = append(t.d.spare, f.staging)
 		}
 	}
-	return unheard
+	return firstErr
 }
 
-// staging returns at least n bytes of page-locked memory. It reuses the buffers of ended copies,
+// staging returns at least n bytes of page-locked memory. It reuses the buffers of finished copies,
 // because locking memory is slow and waits for the GPU.
 func (t *Thread) staging(n int) ([]byte, error) {
 	d := t.d
@@ -298,10 +311,10 @@ func (t *Thread) staging(n int) ([]byte, error) {
 		d.spare = slices.Delete(d.spare, fits, fits+1)
 		return b, nil
 	}
-	if err := t.freeSpare(); err != nil { // batches have grown
+	if err := t.freeSpare(); err != nil { // all spare buffers are too small
 		return nil, err
 	}
-	return t.allocHost(n + n/4) // ragged batches differ in size
+	return t.allocHost(n + n/4) // leave headroom, because batches vary in size
 }
 
 // freeSpare frees the staging buffers that no copy uses.

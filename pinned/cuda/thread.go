@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// Thread is what a function uses that runs in Do, until it returns. Its methods
-// queue work on the GPU and don't wait.
+// Thread gives a function passed to [Device.Do] access to the GPU. It is only valid until that function
+// returns. Its methods queue work on the GPU and do not block.
 type Thread struct{ d *Device }
 
 // Stream is a queue of work on the GPU, which runs in order. Different streams
@@ -25,14 +25,13 @@ type Stream struct{ s cu.Stream }
 func (s Stream) Handle() uintptr { return uintptr(unsafe.Pointer(s.s.C())) }
 
 // Compute returns the stream for kernels that use batches.
-// pinned.Fence.DelayCompute and Device.DelayCopies order it with the stream of
-// copies.
+// pinned.Fence.DelayCompute and Device.DelayCopies synchronize it with the copy stream.
 func (t *Thread) Compute() Stream { return t.d.compute }
 
 // Copies returns the stream on which Device.Copy copies.
 func (t *Thread) Copies() Stream { return t.d.copies }
 
-// NewStream returns another stream. The caller closes it.
+// NewStream creates an additional stream. The caller must close it with CloseStream.
 func (t *Thread) NewStream() (Stream, error) {
 	s, err := newStream()
 	if err == nil {
@@ -46,8 +45,8 @@ func newStream() (Stream, error) {
 	return Stream{s}, driver.Failed("cuStreamCreate", err)
 }
 
-// destroy works on a copy of the stream, which cu clears. So it may be called
-// again if it fails.
+// destroy destroys the stream. Package cu clears the handle even on failure, but s is a copy,
+// so the call can be retried.
 func (s Stream) destroy() error { return driver.Failed("cuStreamDestroy", s.s.Destroy()) }
 
 // CloseStream closes a stream from NewStream. What is queued on it still runs.
@@ -74,7 +73,7 @@ type Event struct {
 // releases it.
 func (t *Thread) Record(s Stream) (*Event, error) { return t.record(s, false) }
 
-// RecordTime is Record for an event that also notes the GPU's time, for Elapsed.
+// RecordTime is like Record, but the event also stores a GPU timestamp for Elapsed.
 // That makes it a little slower.
 func (t *Thread) RecordTime(s Stream) (*Event, error) { return t.record(s, true) }
 
@@ -82,7 +81,7 @@ func (t *Thread) RecordTime(s Stream) (*Event, error) { return t.record(s, true)
 // must come from RecordTime, and be done.
 func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 	var milliseconds float64
-	err := <-d.aside(func() (err error) {
+	err := <-d.runOffThread(func() (err error) {
 		milliseconds, err = from.e.Elapsed(to.e)
 		return driver.Failed("cuEventElapsedTime", err)
 	})
@@ -119,9 +118,8 @@ func (d *Device) event(timed bool) (*Event, error) {
 	return &Event{e, d, false}, driver.Failed("cuEventCreate", err)
 }
 
-// Release lets the Device record the event again. Work that waits for the event
-// still does. Release may be called anywhere, in Do as well, and does nothing
-// for nil.
+// Release returns the event to the Device for reuse. Queued work that waits for the event is not affected.
+// Release may be called from any goroutine, including inside Do. It does nothing if e is nil.
 func (e *Event) Release() {
 	if e != nil {
 		e.d.idleMu.Lock()
@@ -146,11 +144,11 @@ func (t *Thread) Done(e *Event) (bool, error) {
 	return err == nil, err
 }
 
-// Wait waits until the work before an event has ended, or until ctx has. If the
+// Wait blocks until the work before an event has finished, or until ctx is done. If the
 // work has failed, it returns the GPU's error. The event may be released after
 // any return of Wait.
 func (d *Device) Wait(ctx context.Context, e *Event) error {
-	if ctx.Err() != nil { // work that has ended still succeeds
+	if ctx.Err() != nil { // succeed anyway if the work has already finished
 		return d.Do(func(t *Thread) error {
 			if done, err := t.Done(e); done || err != nil {
 				return err
@@ -158,23 +156,23 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 			return context.Cause(ctx)
 		})
 	}
-	end := d.aside(func() error { return driver.Failed("cuEventSynchronize", e.e.Synchronize()) })
+	end := d.runOffThread(func() error { return driver.Failed("cuEventSynchronize", e.e.Synchronize()) })
 	select {
 	case err := <-end:
 		return err
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-end: // both have ended
+	case err := <-end: // prefer the result if both are ready
 		return err
 	default:
 		return context.Cause(ctx)
 	}
 }
 
-// aside starts f on another thread than the Device's, with the GPU's context, and returns a channel
-// for its error. f may block. Any thread will do, so this is also faster than a turn of Do.
-func (d *Device) aside(f func() error) <-chan error {
+// runOffThread runs f on a separate OS thread with the GPU's context, and returns a channel for its error.
+// Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
+func (d *Device) runOffThread(f func() error) <-chan error {
 	end := make(chan error, 1)
 	d.gate.RLock()
 	defer d.gate.RUnlock()
@@ -241,9 +239,9 @@ func (t *Thread) Fill(s Stream, dst uintptr, value byte, n int) error {
 	return driver.Failed("cuMemsetD8Async", cu.MemsetD8Async(cu.DevicePtr(dst), value, int64(n), s.s))
 }
 
-// shut waits for the Device's own streams.
-func (t *Thread) shut() error {
+// drain waits for the Device's copy and compute streams, as part of Close.
+func (t *Thread) drain() error {
 	copies := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
 	compute := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
-	return cmp.Or(copies, compute, t.land(true)) // errors that follow the first repeat it
+	return cmp.Or(copies, compute, t.reapCopies(true)) // later errors only repeat the first
 }

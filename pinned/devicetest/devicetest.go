@@ -36,17 +36,16 @@ type Device interface {
 type Suite struct {
 	// New opens a device without allocated memory. The suite closes it.
 	New func(t *testing.T) Device
-	// Wrap runs each test, if it isn't nil. Set it to synctest.Test if the device
-	// is busy by time.Sleep: then tests take no time, and a wrong order always
-	// shows.
+	// Wrap, if not nil, runs each test. Set it to synctest.Test if the device simulates work with
+	// time.Sleep. The tests then take no real time, and detect missing synchronization reliably.
 	Wrap func(t *testing.T, test func(*testing.T))
-	// Reported returns whether the device has reported a wrong order since the
+	// Reported returns whether the device has detected missing synchronization since the
 	// last call, as simulated devices can. It may be nil. Only SelfTest uses it.
 	Reported func() bool
 }
 
-// busy is how long a stream is kept busy, so that a wrong order shows. It is
-// long compared with what the host does meanwhile.
+// busy is how long tests stall a stream to expose missing synchronization. It is much longer than
+// the work that the host does in the meantime.
 const busy = 100 * time.Millisecond
 
 // Run runs all tests.
@@ -55,18 +54,18 @@ func (s Suite) Run(t *testing.T) {
 		name string
 		run  func(*fixture)
 	}{
-		{"memory", memory},
-		{"copy", copies},
-		{"wait with context", waitContext},
-		{"delay compute", delayCompute},
-		{"delay copies", delayCopies},
-		{"streams that wait for each other", chain},
-		{"many copies at once", flights},
-		{"concurrent use", concurrent},
-		{"misuse", misuse},
-		{"after close", closed},
-		{"leaks", leaks},
-		{"feeder", feeders},
+		{"memory", testMemory},
+		{"copy", testCopies},
+		{"wait with context", testWaitContext},
+		{"delay compute", testDelayCompute},
+		{"delay copies", testDelayCopies},
+		{"streams that wait for each other", testChain},
+		{"many copies at once", testManyCopies},
+		{"concurrent use", testConcurrent},
+		{"misuse", testMisuse},
+		{"after close", testAfterClose},
+		{"leaks", testLeaks},
+		{"feeder", testFeeder},
 	} {
 		s.run(t, test.name, test.run)
 	}
@@ -74,13 +73,13 @@ func (s Suite) Run(t *testing.T) {
 
 // SelfTest checks that Run can find faults in this kind of device. It runs a
 // Feeder on a device that ignores DelayCompute, DelayCopies or Wait, and fails
-// if the batches are still right and nothing was Reported. With -race, each of
+// if the batches are still correct and Reported returns false. With -race, each of
 // these faults is a data race if the race detector watches the device's memory.
 func (s Suite) SelfTest(t *testing.T) {
 	for _, ignore := range []string{"DelayCompute", "DelayCopies", "Wait"} {
 		s.run(t, ignore, func(d *fixture) {
 			slowCompute := ignore == "DelayCopies"
-			wrong := d.feed(faulty{d.Device, ignore}, feeding{steps: 8, slowCopies: !slowCompute, slowCompute: slowCompute})
+			wrong := d.feed(faulty{d.Device, ignore}, feederCase{steps: 8, slowCopies: !slowCompute, slowCompute: slowCompute})
 			if reported := s.Reported != nil && s.Reported(); len(wrong) == 0 && !reported {
 				d.Errorf("the test suite failed to detect a device that ignores %s", ignore)
 			}
@@ -186,20 +185,20 @@ func (d *fixture) expect(what string, m pinned.Mem, want []byte) {
 	got, err := d.Read(m)
 	d.check("Read", err)
 	if !bytes.Equal(got, want) {
-		d.Errorf("%s: data mismatch at byte %d of %d", what, differs(got, want), len(got))
+		d.Errorf("%s: data mismatch at byte %d of %d", what, firstDifference(got, want), len(got))
 	}
 }
 
-// refuse fails the test if a misuse gave no error.
-func (d *fixture) refuse(what string, err error) {
+// expectError fails the test if err is nil.
+func (d *fixture) expectError(what string, err error) {
 	d.Helper()
 	if err == nil {
 		d.Errorf("%s: expected an error, but got nil", what)
 	}
 }
 
-// busyStill fails the test if a copy has already ended.
-func (d *fixture) busyStill(what string, f pinned.Fence) {
+// expectRunning fails the test if a copy has already finished.
+func (d *fixture) expectRunning(what string, f pinned.Fence) {
 	d.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -208,6 +207,7 @@ func (d *fixture) busyStill(what string, f pinned.Fence) {
 	}
 }
 
+// pattern returns n bytes of test data that depend on seed.
 func pattern(n, seed int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -216,7 +216,7 @@ func pattern(n, seed int) []byte {
 	return b
 }
 
-func differs(a, b []byte) int {
+func firstDifference(a, b []byte) int {
 	for i := range min(len(a), len(b)) {
 		if a[i] != b[i] {
 			return i
@@ -225,7 +225,7 @@ func differs(a, b []byte) int {
 	return min(len(a), len(b))
 }
 
-func memory(d *fixture) {
+func testMemory(d *fixture) {
 	for _, n := range []int{1, 63, 64, 4095, 4096, 1<<20 + 1, 5 << 20} {
 		b := d.fill(n, n)
 		if at := reflect.ValueOf(b).Pointer(); len(b) != n || at%batch.Align != 0 {
@@ -236,13 +236,16 @@ func memory(d *fixture) {
 		if m.Bytes != nil {
 			at = reflect.ValueOf(m.Bytes).Pointer()
 		}
-		if m.Len != n || m.Bytes != nil && len(m.Bytes) != n || at == 0 || at%batch.Align != 0 {
-			d.Errorf("Alloc(%d) returned the wrong size or alignment: %d bytes at address %#x (%d bytes accessible from the host)", n, m.Len, at, len(m.Bytes))
+		rightSize := m.Len == n && (m.Bytes == nil || len(m.Bytes) == n)
+		aligned := at != 0 && at%batch.Align == 0
+		if !rightSize || !aligned {
+			d.Errorf("Alloc(%d) returned the wrong size or alignment: "+
+				"%d bytes at address %#x (%d bytes accessible from the host)", n, m.Len, at, len(m.Bytes))
 		}
 	}
 }
 
-func copies(d *fixture) {
+func testCopies(d *fixture) {
 	for _, n := range []int{1, 63, 4096, 3<<20 + 5} {
 		dst, want := d.alloc(n+64), pattern(n+64, 1)
 		d.write(dst, d.fill(n+64, 1))
@@ -261,7 +264,7 @@ func copies(d *fixture) {
 	d.expect("a copy from the Go heap, then two empty ones", dst, ordinary)
 }
 
-func waitContext(d *fixture) {
+func testWaitContext(d *fixture) {
 	dst, gone := d.alloc(64), errors.New("gone")
 	src := d.fill(64, 1)
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -284,7 +287,7 @@ func waitContext(d *fixture) {
 	d.expect("after Wait", dst, src)
 }
 
-func delayCompute(d *fixture) {
+func testDelayCompute(d *fixture) {
 	slot, result := d.alloc(4096), d.alloc(4096)
 	d.write(slot, d.fill(4096, 1))
 	src := d.fill(4096, 2)
@@ -292,18 +295,18 @@ func delayCompute(d *fixture) {
 	f := d.copy(slot, src)
 	d.check("DelayCompute", f.DelayCompute())
 	d.compute(result, slot, 0)
-	d.busyStill("DelayCompute", f)
+	d.expectRunning("DelayCompute", f)
 	d.expect("compute queued after DelayCompute", result, src)
 }
 
-func delayCopies(d *fixture) {
+func testDelayCopies(d *fixture) {
 	slot, result, later := d.alloc(4096), d.alloc(4096), d.alloc(4096)
 	old, new := d.fill(4096, 1), d.fill(4096, 2)
 	d.write(slot, old)
 	d.compute(result, slot, busy)
 	d.check("DelayCopies", d.DelayCopies())
 	f := d.copy(slot, new)
-	d.busyStill("DelayCopies", f)
+	d.expectRunning("DelayCopies", f)
 	d.check("DelayCompute", f.DelayCompute())
 	d.compute(later, slot, 0)
 	d.expect("compute queued before DelayCopies", result, old)
@@ -317,8 +320,8 @@ func delayCopies(d *fixture) {
 	d.expect("a copy started before DelayCopies", later, old)
 }
 
-// chain queues a long chain of waits without waiting itself.
-func chain(d *fixture) {
+// testChain makes the two streams wait for each other many times, without blocking the host.
+func testChain(d *fixture) {
 	const rounds = 500
 	slot, sum := d.alloc(64), d.alloc(64*rounds)
 	src := d.fill(64*rounds, 1)
@@ -331,7 +334,7 @@ func chain(d *fixture) {
 	d.expect("the chain", sum, src)
 }
 
-func flights(d *fixture) {
+func testManyCopies(d *fixture) {
 	const slots, n = 64, 10_000
 	in, out := d.alloc(slots*n), d.alloc(slots*n)
 	src := d.fill(slots*n, 1)
@@ -347,11 +350,11 @@ func flights(d *fixture) {
 	d.expect("all slots", out, src)
 }
 
-func concurrent(d *fixture) {
+func testConcurrent(d *fixture) {
 	var all sync.WaitGroup
 	for g := range 8 {
 		all.Go(func() {
-			if err := trips(d.Device, g); err != nil {
+			if err := roundTrips(d.Device, g); err != nil {
 				d.Errorf("goroutine %d: %v", g, err)
 			}
 		})
@@ -359,8 +362,8 @@ func concurrent(d *fixture) {
 	all.Wait()
 }
 
-// trips copies data to the device and back, many times.
-func trips(h Device, seed int) error {
+// roundTrips copies data to the device and back, many times.
+func roundTrips(h Device, seed int) error {
 	for k := range 20 {
 		n := 1000 + 100*seed + k
 		src, err := h.AllocHost(n)
@@ -393,68 +396,68 @@ func trips(h Device, seed int) error {
 	return nil
 }
 
-func misuse(d *fixture) {
+func testMisuse(d *fixture) {
 	m, b := d.alloc(128), d.fill(128, 1)
 	for _, n := range []int{0, -1, math.MinInt, math.MaxInt, math.MaxInt / 8} {
 		_, err := d.Alloc(n)
-		d.refuse(fmt.Sprintf("Alloc(%d)", n), err)
+		d.expectError(fmt.Sprintf("Alloc(%d)", n), err)
 		_, err = d.AllocHost(n)
-		d.refuse(fmt.Sprintf("AllocHost(%d)", n), err)
+		d.expectError(fmt.Sprintf("AllocHost(%d)", n), err)
 	}
 	_, err := d.Copy(m.Slice(0, 100), b)
-	d.refuse("a copy longer than its destination", err)
+	d.expectError("a copy longer than its destination", err)
 	if err != nil && !(strings.Contains(err.Error(), "128") && strings.Contains(err.Error(), "100")) {
 		d.Errorf("error %q does not mention both the source and destination sizes", err)
 	}
 	foreign := pinned.Mem{Addr: 64, Bytes: make([]byte, 128), Len: 128}
 	_, err = d.Copy(foreign, b)
-	d.refuse("a copy to foreign memory", err)
-	d.refuse("Free of foreign memory", d.Free(foreign))
-	d.refuse("Free of no memory", d.Free(pinned.Mem{}))
-	d.refuse("Free of the first half", d.Free(m.Slice(0, 64)))
-	d.refuse("Free of the second half", d.Free(m.Slice(64, 128)))
-	d.refuse("FreeHost of foreign memory", d.FreeHost(make([]byte, 128)))
-	d.refuse("FreeHost of no memory", d.FreeHost(nil))
-	d.refuse("FreeHost of the first half", d.FreeHost(b[:64]))
-	d.refuse("FreeHost of the second half", d.FreeHost(b[64:]))
+	d.expectError("a copy to foreign memory", err)
+	d.expectError("Free of foreign memory", d.Free(foreign))
+	d.expectError("Free of no memory", d.Free(pinned.Mem{}))
+	d.expectError("Free of the first half", d.Free(m.Slice(0, 64)))
+	d.expectError("Free of the second half", d.Free(m.Slice(64, 128)))
+	d.expectError("FreeHost of foreign memory", d.FreeHost(make([]byte, 128)))
+	d.expectError("FreeHost of no memory", d.FreeHost(nil))
+	d.expectError("FreeHost of the first half", d.FreeHost(b[:64]))
+	d.expectError("FreeHost of the second half", d.FreeHost(b[64:]))
 
 	again, err := d.Alloc(64)
 	d.check("Alloc", err)
 	d.check("Free", d.Free(again))
-	d.refuse("Free twice", d.Free(again))
+	d.expectError("Free twice", d.Free(again))
 	_, err = d.Copy(again, b[:64])
-	d.refuse("a copy to memory that was freed", err)
+	d.expectError("a copy to memory that was freed", err)
 	host, err := d.AllocHost(64)
 	d.check("AllocHost", err)
 	d.check("FreeHost", d.FreeHost(host))
-	d.refuse("FreeHost twice", d.FreeHost(host))
+	d.expectError("FreeHost twice", d.FreeHost(host))
 
 	d.write(m, b)
 	d.expect("a copy after misuse", m, b)
 }
 
-func closed(d *fixture) {
+func testAfterClose(d *fixture) {
 	m, b := d.alloc(64), d.fill(64, 1)
 	d.check("Stall", d.Stall(busy))
 	f := d.copy(m, b)
-	d.refuse("Close with memory allocated", d.Close())
+	d.expectError("Close with memory allocated", d.Close())
 	d.check("Wait after Close", f.Wait(context.Background()))
 	_, err := d.Alloc(64)
-	d.refuse("Alloc after Close", err)
+	d.expectError("Alloc after Close", err)
 	_, err = d.AllocHost(64)
-	d.refuse("AllocHost after Close", err)
+	d.expectError("AllocHost after Close", err)
 	_, err = d.Copy(m, b)
-	d.refuse("Copy after Close", err)
-	d.refuse("DelayCopies after Close", d.DelayCopies())
-	d.refuse("DelayCompute after Close", f.DelayCompute())
+	d.expectError("Copy after Close", err)
+	d.expectError("DelayCopies after Close", d.DelayCopies())
+	d.expectError("DelayCompute after Close", f.DelayCompute())
 }
 
-func leaks(d *fixture) {
+func testLeaks(d *fixture) {
 	d.alloc(1000)
 	d.alloc(2000)
 	b := d.fill(70_000, 1)
 	err := d.Close()
-	d.refuse("a leak", err)
+	d.expectError("a leak", err)
 	for _, want := range []string{"2", "3000", "1", "70000"} {
 		if err != nil && !strings.Contains(err.Error(), want) {
 			d.Errorf("error %q does not report the number and size of the leaked allocations: missing %s", err, want)

@@ -9,16 +9,16 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// feeding describes a loop whose batches are all checked on the device.
-type feeding struct {
+// A feederCase is a test case that runs a pinned.Feeder and verifies every batch on the device.
+type feederCase struct {
 	steps, depth int
-	slowCopies   bool // copies take long
-	slowCompute  bool // compute takes long
-	direct       bool // the body reads the batch too, if the host can
+	slowCopies   bool // stall the copy stream before each batch
+	slowCompute  bool // stall the compute stream for each batch
+	direct       bool // also read each batch from the host, if the memory is accessible
 }
 
-func feeders(d *fixture) {
-	for _, f := range []feeding{
+func testFeeder(d *fixture) {
+	for _, f := range []feederCase{
 		{steps: 0}, {steps: 1}, {steps: 9},
 		{steps: 9, depth: 1}, {steps: 9, depth: 5}, {steps: 3, depth: 5},
 		{steps: 9, slowCopies: true}, {steps: 9, slowCompute: true},
@@ -31,10 +31,10 @@ func feeders(d *fixture) {
 	}
 }
 
-// feed runs a loop over two epochs, breaking off the first, and returns the
-// steps that arrived wrong.
-func (d *fixture) feed(dev pinned.Device, f feeding) (wrong []batch.Step) {
-	// Allocate first, because it may wait for the device.
+// feed runs a Feeder for two epochs, leaving the first one halfway through. It returns the steps whose data
+// was incorrect.
+func (d *fixture) feed(dev pinned.Device, f feederCase) (wrong []batch.Step) {
+	// Each batch is copied to its own result buffer. Allocate these first, because allocating may synchronize the device.
 	epochs := [2][]pinned.Mem{make([]pinned.Mem, (f.steps+1)/2), make([]pinned.Mem, f.steps)}
 	for _, results := range epochs {
 		for k := range results {
@@ -56,7 +56,8 @@ func (d *fixture) feed(dev pinned.Device, f feeding) (wrong []batch.Step) {
 			} else {
 				d.compute(results[n], mem, 0)
 			}
-			if n++; n == len(results) {
+			n++
+			if n == len(results) {
 				break
 			}
 		}
@@ -80,7 +81,7 @@ func (d *fixture) feed(dev pinned.Device, f feeding) (wrong []batch.Step) {
 
 // source yields batches as a loader does, and releases each when the body
 // returns.
-func (d *fixture) source(pool *pinned.Pool, f feeding) pinned.Source {
+func (d *fixture) source(pool *pinned.Pool, f feederCase) pinned.Source {
 	return func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			for k := skip; k < f.steps; k++ {
@@ -111,6 +112,7 @@ func size(index, steps int) int {
 	return 64 * 100
 }
 
+// content returns the seed of a batch's test pattern.
 func content(epoch, index int) int { return 10*epoch + index + 1 }
 
 // faulty is a device that ignores calls of one method.
@@ -119,7 +121,7 @@ type faulty struct {
 	ignore string
 }
 
-// Free waits for copies and compute that run too late.
+// Free synchronizes first, because the ignored call may have left work running that uses m.
 func (f faulty) Free(m pinned.Mem) error {
 	if err := f.Sync(); err != nil {
 		return err

@@ -1,7 +1,7 @@
-// Package inventory lists the GPUs of a machine. [Probe] gives their names and memory, how they are
-// connected, and which processes use them. [Now] gives the current usage of one.
+// Package inventory lists the GPUs of a machine. [Probe] reports their names and memory, how they are
+// connected, and which processes use them. [Now] reports the current utilization of one GPU.
 //
-// It asks NVML, a library of NVIDIA's driver. Without the build tag cuda, both functions return an
+// It queries NVML, a library that ships with the NVIDIA driver. Without the build tag cuda, both functions return an
 // error.
 package inventory
 
@@ -14,18 +14,18 @@ type Inventory struct {
 	GPUs   []GPU
 }
 
-// GPU describes a GPU. Fields that NVML can't answer are zero, and Missing has
+// GPU describes a GPU. Fields that NVML cannot report are zero, and Missing lists
 // the reasons.
 type GPU struct {
 	Index        int
 	Name, UUID   string
 	Memory, Free int    // bytes
 	PCI          string // 0000:3b:00.0
-	Link, Widest Link   // the connection as it runs now, which is slower when idle, and at its fastest
-	NUMA         int    // the nearest node of host memory; -1 if it isn't known or there is only one
+	Link, Widest Link   // the current PCIe link, which slows down when idle, and the fastest supported link
+	NUMA         int    // the nearest NUMA node; -1 if it is unknown or there is only one
 	Exclusive    bool   // only one process at a time may use the GPU
 	Processes    []Process
-	Missing      []string // "memory: Insufficient Permissions"
+	Missing      []string // failed queries, such as "memory: Insufficient Permissions"
 }
 
 // Link is a PCI Express connection.

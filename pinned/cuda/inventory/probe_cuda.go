@@ -12,12 +12,12 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// library is NVML. A call of a function that the installed version lacks would
-// end the process, so has reports whether it has a function.
+// library wraps NVML, the NVIDIA Management Library.
 type library struct {
 	nvml.Interface
+	// has reports whether the installed NVML exports a function. Calling a missing one would crash the process.
 	has func(function string) bool
-	sys string // /sys
+	sys string // mount point of sysfs
 }
 
 var system = sync.OnceValues(func() (library, error) {
@@ -25,14 +25,14 @@ var system = sync.OnceValues(func() (library, error) {
 	l.has = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
 	// If Init fails, no other function may be called.
 	if code := l.Init(); code != nvml.SUCCESS {
-		return l, fmt.Errorf("inventory: failed to initialize NVML: %w; install the NVIDIA driver, which provides libnvidia-ml.so.1", code)
+		return l, fmt.Errorf("inventory: failed to initialize NVML: %w; "+
+			"install the NVIDIA driver, which provides libnvidia-ml.so.1", code)
 	}
 	return l, nil
 })
 
-// Probe returns the GPUs of this machine. It asks NVML only once, so what
-// changes, such as free memory, is as it was then. It fails if NVML is missing
-// or doesn't start.
+// Probe returns the GPUs of this machine. The result is cached, so values such as free memory
+// reflect the time of the first call. It fails if NVML is missing or cannot be initialized.
 var Probe = sync.OnceValues(func() (Inventory, error) {
 	l, err := system()
 	if err != nil {
@@ -64,11 +64,12 @@ func (l library) probe() (inv Inventory, err error) {
 
 func (l library) inspect(i int, d nvml.Device) GPU {
 	g := GPU{Index: i, NUMA: -1}
-	// ask runs a question, and notes the reason if there is no answer.
-	ask := func(what, function string, question func() nvml.Return) {
+	// ask runs a query, and records any failure in g.Missing. If function is not empty, the query only
+	// runs if NVML exports that function.
+	ask := func(what, function string, query func() nvml.Return) {
 		code := nvml.ERROR_FUNCTION_NOT_FOUND
 		if function == "" || l.has(function) {
-			code = question()
+			code = query()
 		}
 		if code != nvml.SUCCESS {
 			g.Missing = append(g.Missing, what+": "+code.Error())
@@ -113,7 +114,7 @@ func (l library) inspect(i int, d nvml.Device) GPU {
 		}
 		return code
 	})
-	// NVML rarely knows the node, but Linux does.
+	// NVML rarely reports the NUMA node, so read it from sysfs.
 	if text, err := os.ReadFile(l.sys + "/bus/pci/devices/" + g.PCI + "/numa_node"); err == nil {
 		if node, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 			g.NUMA = node
@@ -141,7 +142,8 @@ func (l library) now(uuid string) (u Usage, err error) {
 		return u, fmt.Errorf("inventory: failed to query the utilization of GPU %s: %w", uuid, code)
 	}
 	u.GPU, u.Memory = int(rates.Gpu), int(rates.Memory)
-	for counter, bytes := range map[nvml.PcieUtilCounter]*int{nvml.PCIE_UTIL_RX_BYTES: &u.Received, nvml.PCIE_UTIL_TX_BYTES: &u.Sent} {
+	counters := map[nvml.PcieUtilCounter]*int{nvml.PCIE_UTIL_RX_BYTES: &u.Received, nvml.PCIE_UTIL_TX_BYTES: &u.Sent}
+	for counter, bytes := range counters {
 		kilobytes, code := d.GetPcieThroughput(counter)
 		if code != nvml.SUCCESS {
 			return u, fmt.Errorf("inventory: failed to query the PCIe throughput of GPU %s: %w", uuid, code)

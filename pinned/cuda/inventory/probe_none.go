@@ -6,8 +6,8 @@ import "errors"
 
 var errNoTag = errors.New("inventory: this program was built without -tags cuda")
 
-// Probe fails: it needs the tag cuda.
+// Probe returns the GPUs of this machine. Without the cuda build tag, it always returns an error.
 func Probe() (Inventory, error) { return Inventory{}, errNoTag }
 
-// Now fails: it needs the tag cuda.
+// Now returns the current utilization of a GPU. Without the cuda build tag, it always returns an error.
 func Now(uuid string) (Usage, error) { return Usage{}, errNoTag }

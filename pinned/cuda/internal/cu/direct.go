@@ -9,6 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
+// This file implements the subset of the gorgonia.org/cu API that package cuda uses, by calling the
+// CUDA driver directly, without cgo.
+
 // Handles of the driver's objects.
 type (
 	CUContext struct{ handle uintptr }

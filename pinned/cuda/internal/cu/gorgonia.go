@@ -4,6 +4,8 @@ package cu
 
 import "gorgonia.org/cu"
 
+// With the cuda build tag, this package forwards to gorgonia.org/cu. See direct.go for the default build.
+
 // Handles of the driver's objects.
 type (
 	CUContext = cu.CUContext

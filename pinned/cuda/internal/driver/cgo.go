@@ -2,7 +2,7 @@
 
 package driver
 
-// This file makes Go compile driver.c, which gorgonia.org/cu is linked with.
+// This file makes cgo compile driver.c, which provides the CUDA driver symbols that gorgonia.org/cu links against.
 
 // #cgo CFLAGS: -I${SRCDIR}/../../include
 // #cgo LDFLAGS: -ldl -lpthread

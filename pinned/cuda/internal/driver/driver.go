@@ -1,4 +1,4 @@
-// Package driver starts NVIDIA's driver at its first use, and turns its
+// Package driver initializes the NVIDIA driver on first use, and turns its
 // error codes into errors.
 package driver
 
@@ -39,17 +39,18 @@ func (c Code) Error() string {
 	return fmt.Sprintf("%s (%d): %s", name, int(c), text)
 }
 
-// text returns the string that a function of the driver has for the code, or "".
+// text looks up the code with cuGetErrorName or cuGetErrorString. It returns "" on failure.
 func (c Code) text(function string) string {
 	var first *byte
 	if Call(function, uintptr(c), uintptr(unsafe.Pointer(&first))) != nil || first == nil {
 		return ""
 	}
-	return string(unsafe.Slice(first, nvidia.Process.Call("strlen", uintptr(unsafe.Pointer(first)))))
+	length := nvidia.Process.Call("strlen", uintptr(unsafe.Pointer(first)))
+	return string(unsafe.Slice(first, length))
 }
 
-// Error is a failed call of the driver. If queued work fails, the next call
-// returns its error, whichever call that is.
+// Error describes a failed driver call. If asynchronous GPU work fails, the error is returned
+// by whichever driver call comes next.
 type Error struct {
 	Call string // the name of the function
 	Code Code
@@ -62,14 +63,14 @@ func (e *Error) Error() string { return fmt.Sprintf("cuda: %s: %v", e.Call, e.Co
 // Unwrap returns the code.
 func (e *Error) Unwrap() error { return e.Code }
 
-// Failed returns the error of a call by Call or package cu as an *[Error]; nil if err
+// Failed converts an error from Call or from package cu to an *[Error] that names the call. It returns nil if err
 // is nil.
 func Failed(call string, err error) error {
 	if err == nil {
 		return nil
 	}
 	for e := err; e != nil; e = errors.Unwrap(e) {
-		if v := reflect.ValueOf(e); v.Kind() == reflect.Int { // cu's type has no exported name
+		if v := reflect.ValueOf(e); v.Kind() == reflect.Int { // gorgonia's error code type is an unexported int
 			return &Error{call, Code(v.Int())}
 		}
 	}
@@ -95,12 +96,15 @@ func Call(name string, args ...uintptr) error {
 
 var start = sync.OnceValue(func() error { return Call("cuInit", 0) })
 
-// Ready starts the driver, once. If that fails, the error says what to do.
+// Ready initializes the driver, once. If that fails, the error says what to do.
 func Ready() error {
-	if _, err := nvidia.Driver(); !nvidia.Supported {
+	_, err := nvidia.Driver()
+	if !nvidia.Supported {
 		return fmt.Errorf("cuda: %w: %w", err, NoLibrary)
-	} else if err != nil {
-		return fmt.Errorf("cuda: no driver found: %w; install the NVIDIA driver (libcuda.so.1), or use the NVIDIA Container Toolkit if running in a container: %w", err, NoLibrary)
+	}
+	if err != nil {
+		return fmt.Errorf("cuda: no driver found: %w; install the NVIDIA driver (libcuda.so.1), "+
+			"or use the NVIDIA Container Toolkit if running in a container: %w", err, NoLibrary)
 	}
 	switch code := start(); code {
 	case nil:
@@ -109,7 +113,8 @@ func Ready() error {
 		return NoDeviceError()
 	case DriverMismatch, CompatNotSupported:
 		return fmt.Errorf("cuda: libcuda.so.1 does not match the NVIDIA kernel driver: %w; "+
-			"remove CUDA's compat directory, such as /usr/local/cuda/compat, from LD_LIBRARY_PATH and from ldconfig's paths, or update the driver; "+
+			"remove CUDA's compat directory, such as /usr/local/cuda/compat, "+
+			"from LD_LIBRARY_PATH and from ldconfig's paths, or update the driver; "+
 			"if the driver was just updated, reboot", Failed("cuInit", code))
 	default:
 		return fmt.Errorf("cuda: failed to initialize the driver: %w", Failed("cuInit", code))
@@ -121,7 +126,7 @@ func NoDeviceError() error {
 	return fmt.Errorf("cuda: no GPU found%s: %w", Visible(), NoDevice)
 }
 
-// Visible returns the value of CUDA_VISIBLE_DEVICES for an error; "" if it
+// Visible formats CUDA_VISIBLE_DEVICES as a suffix for error messages. It returns "" if the variable
 // isn't set.
 func Visible() string {
 	if v, ok := os.LookupEnv("CUDA_VISIBLE_DEVICES"); ok {
