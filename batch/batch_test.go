@@ -72,8 +72,8 @@ func TestBatch(t *testing.T) {
 	if slabs.out.Load() != 0 || &slabs.put[0] != &slab[0] || len(slabs.put) != len(slab) || b.Slab != nil {
 		t.Error("the last Release didn't free the slab")
 	}
-	panics(t, "after the batch was released", func() { b.Column("label") })
-	panics(t, "batch: Retain after the last Release", b.Retain)
+	panics(t, "the batch was released", func() { b.Column("label") })
+	panics(t, "batch: Retain called on a batch that was already released", b.Retain)
 }
 
 func TestReleaseTooOften(t *testing.T) {
@@ -83,7 +83,7 @@ func TestReleaseTooOften(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Release()
-	panics(t, "batch: Release after the last Release", b.Release)
+	panics(t, "batch: Release called on a batch that was already released", b.Release)
 	if n := slabs.out.Load(); n != 0 {
 		t.Errorf("%d slabs are out, want 0", n)
 	}
@@ -118,8 +118,8 @@ func TestNewErrors(t *testing.T) {
 		alloc   batch.Allocator
 		want    string
 	}{
-		{[]int{1}, nil, "batch: the layout has 2 rows, the step 1 samples"},
-		{[]int{1, 2}, &counter{err: full}, "batch: allocate 128 bytes for 2 rows: no slab is left"},
+		{[]int{1}, nil, "batch: the layout has 2 rows, but the step has 1 samples"},
+		{[]int{1, 2}, &counter{err: full}, "batch: failed to allocate 128 bytes for 2 rows: no slab is left"},
 	} {
 		if b, err := batch.New(batch.Step{Samples: tt.samples}, layout(t, 2), tt.alloc); b != nil || err == nil || err.Error() != tt.want {
 			t.Errorf("batch %v, error %v, want %q", b, err, tt.want)
@@ -175,7 +175,7 @@ func TestCollateErrors(t *testing.T) {
 	}{
 		{"error", func() error { return cause }, "sample 103: no such file", cause},
 		{"panic", func() error { panic("boom") }, "sample 103: panic: boom\n", nil},
-		{"goexit", func() error { runtime.Goexit(); return nil }, "sample 103: the read called runtime.Goexit", nil},
+		{"goexit", func() error { runtime.Goexit(); return nil }, "sample 103: the read function called runtime.Goexit", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -282,10 +282,10 @@ func TestFrom(t *testing.T) {
 		!slices.Equal(z.Offsets, []int32{0, 1, 1, 3}) || !slices.Equal(z.Data, []byte{1, 2, 3}) {
 		t.Errorf("%v, %v, %+v", x, y, z)
 	}
-	if _, err := batch.From(step, batch.Values("x", []int8{1, 2})); err == nil || !strings.Contains(err.Error(), "column x int8 has 2 rows, the step 3 samples") {
+	if _, err := batch.From(step, batch.Values("x", []int8{1, 2})); err == nil || !strings.Contains(err.Error(), "column x int8 has 2 rows, but the step has 3 samples") {
 		t.Error(err)
 	}
-	panics(t, "5 values don't fill whole rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
+	panics(t, "cannot split 5 values evenly into rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
 }
 
 func TestFromChecksHandMadeColumns(t *testing.T) {
@@ -301,21 +301,21 @@ func TestFromChecksHandMadeColumns(t *testing.T) {
 		{column(0, []int{0}), ""},
 		{column(6, ragged, 0, 0, 3), ""},
 		{column(12, []int{-1, 2}, 0, 1, 3), ""},
-		{column(6, []int{3}), "6 bytes of Data, but its 2 rows need 12"},
-		{column(24, []int{3}), "24 bytes of Data, but its 2 rows need 12"},
+		{column(6, []int{3}), "6 bytes of Data, but 2 rows require 12"},
+		{column(24, []int{3}), "24 bytes of Data, but 2 rows require 12"},
 		{column(0, nil), "0 bytes of Data"},
-		{column(4, ragged, 0, 1, 3), "4 bytes of Data, but the 3 items of its Offsets need 6"},
+		{column(4, ragged, 0, 1, 3), "4 bytes of Data, but 3 items require 6"},
 		{column(12, ragged, 0, 1, 3), "12 bytes of Data"},
-		{column(6, []int{-1, 2}, 0, 1, 3), "need 12"},
+		{column(6, []int{-1, 2}, 0, 1, 3), "require 12"},
 		{column(6, ragged), "0 Offsets for 2 rows"},
 		{column(6, ragged, 1, 3), "2 Offsets for 2 rows"},
 		{column(6, ragged, 0, 1, 3, 3), "4 Offsets for 2 rows"},
 		{column(6, ragged, 1, 2, 3), "start at 1"},
 		{column(6, ragged, -1, 2, 3), "start at -1"},
-		{column(6, ragged, 0, 4, 3), "fall from 4 to 3 in row 1"},
+		{column(6, ragged, 0, 4, 3), "decrease from 4 to 3 in row 1"},
 		{column(6, []int{-2}, 0, 1, 3), "shape [-2]"},
 		{column(4, []int{1, -1, -1}), "shape [1 -1 -1]"},
-		{column(0, []int{1 << 62, 4}), "no memory"},
+		{column(0, []int{1 << 62, 4}), "too large"},
 	} {
 		b, err := batch.From(batch.Step{Samples: []int{7, 8}}, tt.column)
 		if err == nil {
@@ -351,11 +351,11 @@ func TestAppend(t *testing.T) {
 			t.Errorf("%v: %v", c.Type, got)
 		}
 	}
-	panics(t, "view it as uint16", func() { batch.Append([]int(nil), batch.Column{Field: batch.Field{Type: batch.Float16}}) })
+	panics(t, "use View[uint16]", func() { batch.Append([]int(nil), batch.Column{Field: batch.Field{Type: batch.Float16}}) })
 }
 
 func TestColumnOnADevice(t *testing.T) {
 	b := &batch.Batch{Addr: 4096}
-	panics(t, "the host can't access", func() { b.Column("x") })
-	panics(t, "of a batch in device memory", func() { b.Retain() })
+	panics(t, "the host cannot access", func() { b.Column("x") })
+	panics(t, "already released or is in device memory", func() { b.Retain() })
 }

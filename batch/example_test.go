@@ -102,7 +102,7 @@ func ExampleScan() {
 	fmt.Println(err)
 	// Output:
 	// fine 4 {late <nil>} <nil>
-	// sample 1: batch: field Rating.Stars: a value is null: use a pointer for it
+	// sample 1: batch: field Rating.Stars: cannot store null in a non-nullable type; use a pointer type
 }
 
 func ExampleFromStructs() {

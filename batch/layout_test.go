@@ -131,10 +131,10 @@ func TestLayoutErrors(t *testing.T) {
 		rows  int
 		want  string
 	}{
-		{[]int{-1}, 1, "batch: column x: -1 items are out of range"},
-		{[]int{math.MaxInt32 + 1}, 1, "batch: column x: 2147483648 items are out of range: a batch can have up to 2³¹-1: use fewer rows"},
-		{[]int{1, 2}, 1, "batch: NewLayout got items for 1 columns too many"},
-		{[]int{1}, math.MaxInt, "batch: column x: no memory holds 1 items of 2 bytes"},
+		{[]int{-1}, 1, "batch: column x: item count -1 is out of range"},
+		{[]int{math.MaxInt32 + 1}, 1, "batch: column x: item count 2147483648 is out of range [0, 2147483647]; use a smaller batch size"},
+		{[]int{1, 2}, 1, "batch: too many item counts passed to NewLayout (1 extra)"},
+		{[]int{1}, math.MaxInt, "batch: column x is too large to allocate (1 items of 2 bytes each)"},
 	} {
 		if l, err := batch.NewLayout([]batch.Field{ragged}, tt.rows, tt.items...); err == nil || !strings.HasPrefix(err.Error(), tt.want) || l.Size() != 0 {
 			t.Errorf("%d rows, items %v: error %v, want %q", tt.rows, tt.items, err, tt.want)
@@ -145,19 +145,19 @@ func TestLayoutErrors(t *testing.T) {
 		rows   int
 		want   string
 	}{
-		{[]batch.Field{{"x", batch.Uint8, []int{-2}}}, 1, "batch: column x: no memory holds a row of shape [-2]"},
-		{[]batch.Field{{"x", batch.Uint8, []int{-1, -1}}}, 1, "batch: column x: no memory holds a row of shape [-1 -1]"},
-		{[]batch.Field{{"x", batch.Uint8, nil}}, -1, "batch: a layout of -1 rows"},
-		{[]batch.Field{{"", batch.Uint8, nil}}, 1, "batch: a column has no name"},
-		{[]batch.Field{{"x", 0, nil}}, 1, "batch: column x has no type"},
-		{[]batch.Field{{"x", 99, nil}}, 1, "batch: column x has no type"},
-		{[]batch.Field{{"x", batch.Uint8, []int{2, -1}}}, 1, "batch: column x: no memory holds a row of shape [2 -1]"},
-		{[]batch.Field{{"x", batch.Int64, []int{math.MaxInt / 4}}}, 1, "batch: column x: no memory holds a row of shape"},
-		{[]batch.Field{{"x", batch.Int8, []int{1 << 32, 1 << 32}}}, 1, "batch: column x: no memory holds a row of shape"},
-		{[]batch.Field{{"x", batch.Int8, []int{1 << 32}}}, 1 << 32, "batch: column x: no memory holds 4294967296 rows of 4294967296 bytes"},
-		{[]batch.Field{{"x", batch.Int8, nil}}, math.MaxInt, "batch: column x: no memory holds"},
-		{[]batch.Field{{"x", batch.Int8, nil}, {"y", batch.Int8, nil}}, math.MaxInt/2 + 1, "batch: column y: no memory holds"},
-		{[]batch.Field{{"x", batch.Int8, nil}, {"y", batch.Int8, nil}, {"x", batch.Int32, nil}}, 1, "batch: two columns are named x"},
+		{[]batch.Field{{"x", batch.Uint8, []int{-2}}}, 1, "batch: column x: invalid shape [-2]: a dimension is negative or too large"},
+		{[]batch.Field{{"x", batch.Uint8, []int{-1, -1}}}, 1, "batch: column x: invalid shape [-1 -1]: a dimension is negative or too large"},
+		{[]batch.Field{{"x", batch.Uint8, nil}}, -1, "batch: invalid row count -1: must not be negative"},
+		{[]batch.Field{{"", batch.Uint8, nil}}, 1, "batch: column name must not be empty"},
+		{[]batch.Field{{"x", 0, nil}}, 1, "batch: column x has a missing or invalid type"},
+		{[]batch.Field{{"x", 99, nil}}, 1, "batch: column x has a missing or invalid type"},
+		{[]batch.Field{{"x", batch.Uint8, []int{2, -1}}}, 1, "batch: column x: invalid shape [2 -1]: a dimension is negative or too large"},
+		{[]batch.Field{{"x", batch.Int64, []int{math.MaxInt / 4}}}, 1, "batch: column x: invalid shape"},
+		{[]batch.Field{{"x", batch.Int8, []int{1 << 32, 1 << 32}}}, 1, "batch: column x: invalid shape"},
+		{[]batch.Field{{"x", batch.Int8, []int{1 << 32}}}, 1 << 32, "batch: column x is too large to allocate (4294967296 rows of 4294967296 bytes each)"},
+		{[]batch.Field{{"x", batch.Int8, nil}}, math.MaxInt, "batch: column x is too large to allocate"},
+		{[]batch.Field{{"x", batch.Int8, nil}, {"y", batch.Int8, nil}}, math.MaxInt/2 + 1, "batch: column y is too large to allocate"},
+		{[]batch.Field{{"x", batch.Int8, nil}, {"y", batch.Int8, nil}, {"x", batch.Int32, nil}}, 1, "batch: duplicate column name x"},
 	} {
 		l, err := batch.NewLayout(tt.fields, tt.rows)
 		if err == nil || !strings.HasPrefix(err.Error(), tt.want) {
@@ -211,7 +211,7 @@ func TestColumnPanics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	panics(t, `batch: no column "label": there are [image uint8[2 2]]`, func() { l.Column(make([]byte, l.Size()), "label") })
+	panics(t, `batch: column "label" not found; available columns: [image uint8[2 2]]`, func() { l.Column(make([]byte, l.Size()), "label") })
 }
 
 func TestField(t *testing.T) {
@@ -309,7 +309,7 @@ func view[T batch.Element](t *testing.T, typ batch.Type, values ...T) {
 		t.Errorf("%v: no rows are viewed as %v", typ, got)
 	}
 	c.Data, c.Type = data[:n], 0
-	panics(t, "batch: can't view column x Type(0) as "+batch.TypeOf[T]().String(), func() { batch.View[T](c) })
+	panics(t, "batch: cannot view column x Type(0) as type "+batch.TypeOf[T]().String(), func() { batch.View[T](c) })
 }
 
 func TestViewPanics(t *testing.T) {
@@ -317,9 +317,9 @@ func TestViewPanics(t *testing.T) {
 	column := func(typ batch.Type, data []byte) batch.Column {
 		return batch.Column{Field: batch.Field{Name: "x", Type: typ}, Data: data}
 	}
-	panics(t, "batch: can't view column x uint8 as float32", func() { batch.View[float32](column(batch.Uint8, data)) })
-	panics(t, "batch: can't view column x float16 as int16", func() { batch.View[int16](column(batch.Float16, data)) })
-	panics(t, "batch: can't view column x uint16 as uint8", func() { batch.View[uint8](column(batch.Uint16, data)) })
+	panics(t, "batch: cannot view column x uint8 as type float32", func() { batch.View[float32](column(batch.Uint8, data)) })
+	panics(t, "batch: cannot view column x float16 as type int16", func() { batch.View[int16](column(batch.Float16, data)) })
+	panics(t, "batch: cannot view column x uint16 as type uint8", func() { batch.View[uint8](column(batch.Uint16, data)) })
 	odd := data[1:9] // data is aligned
 	panics(t, "batch: column x uint64 is not aligned to 8 bytes", func() { batch.View[uint64](column(batch.Uint64, odd)) })
 	if got := batch.View[uint8](column(batch.Uint8, odd)); len(got) != 8 {

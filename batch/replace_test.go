@@ -60,7 +60,7 @@ func TestReplaceBad(t *testing.T) {
 		return 0, &batch.SampleError{Sample: step.Samples[0], Err: errors.New("damaged")}
 	}
 	none := func(*batch.SampleError) error { return nil }
-	if _, err := batch.ReplaceBad(all, 2, none)(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), "no sample can be read") {
+	if _, err := batch.ReplaceBad(all, 2, none)(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), "no readable samples remain") {
 		t.Errorf("all samples are bad: %v", err)
 	}
 }

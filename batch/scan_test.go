@@ -72,31 +72,31 @@ func TestScanConvertsOnlyWhatFits(t *testing.T) {
 		}
 	}
 	for i, c := range [][2]string{
-		{scanned[int8](oneValue(128)), "sample 7: batch: field struct.X: 128 doesn't fit int8"},
-		{scanned[uint8](oneValue(256)), "doesn't fit"},
-		{scanned[uint64](oneValue(-1)), "doesn't fit"},
-		{scanned[int64](oneValue[uint64](1 << 63)), "doesn't fit"},
-		{scanned[int](oneValue(1.5)), "doesn't fit"},
-		{scanned[int](oneValue(math.NaN())), "doesn't fit"},
-		{scanned[uint64](oneValue[float64](1 << 64)), "doesn't fit"},
-		{scanned[float32](oneValue(1e39)), "doesn't fit"},
-		{scanned[float32](oneValue(1<<25 + 2)), "doesn't fit"},
-		{scanned[float64](oneValue[int64](math.MaxInt64)), "doesn't fit"},
-		{scanned[bool](oneValue[uint8](2)), "doesn't fit"},
+		{scanned[int8](oneValue(128)), "sample 7: batch: field struct.X: value 128 cannot be represented as int8"},
+		{scanned[uint8](oneValue(256)), "cannot be represented"},
+		{scanned[uint64](oneValue(-1)), "cannot be represented"},
+		{scanned[int64](oneValue[uint64](1 << 63)), "cannot be represented"},
+		{scanned[int](oneValue(1.5)), "cannot be represented"},
+		{scanned[int](oneValue(math.NaN())), "cannot be represented"},
+		{scanned[uint64](oneValue[float64](1 << 64)), "cannot be represented"},
+		{scanned[float32](oneValue(1e39)), "cannot be represented"},
+		{scanned[float32](oneValue(1<<25 + 2)), "cannot be represented"},
+		{scanned[float64](oneValue[int64](math.MaxInt64)), "cannot be represented"},
+		{scanned[bool](oneValue[uint8](2)), "cannot be represented"},
 		{scanned[int](oneValue(0), batch.Null{Row: true}), "null"},
 		{scanned[[][]int16](matrix, fifth), "null"},
 		{scanned[[3][2]int16](matrix), "2 items"},
-		{scanned[int](matrix), "can't hold"},
-		{scanned[[]int](oneValue(1)), "can't hold"},
-		{scanned[string](oneValue(1)), "can't hold"},
-		{scanned[time.Duration](oneValue(1)), "can't hold"},
-		{scanned[time.Time](oneValue(1)), "can't hold"},
-		{scanned[int](text("12")), "can't hold"},
-		{scanned[[]int](text("ab")), "needs JSON"},
+		{scanned[int](matrix), "is incompatible with"},
+		{scanned[[]int](oneValue(1)), "is incompatible with"},
+		{scanned[string](oneValue(1)), "is incompatible with"},
+		{scanned[time.Duration](oneValue(1)), "is incompatible with"},
+		{scanned[time.Time](oneValue(1)), "is incompatible with"},
+		{scanned[int](text("12")), "is incompatible with"},
+		{scanned[[]int](text("ab")), "cannot decode the value as JSON"},
 		{scanned[[]string](text(`["a",null]`)), "null"},
 		{scanned[[1]string](text(`["a","b"]`)), "2 items"},
 		{scanned[[]message](text(`[{"from":"user"}]`)), "message.Role"},
-		{scanned[int](batch.Values("y", []int{1})), `no column "X"`},
+		{scanned[int](batch.Values("y", []int{1})), `column "X" not found`},
 	} {
 		if !strings.Contains(c[0], c[1]) || !strings.Contains(c[0], "field struct.X") {
 			t.Errorf("error %d: got %s, want %s", i, c[0], c[1])
@@ -180,7 +180,7 @@ func TestScanDoesNotTakeTheColumnOfAnotherField(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Release()
-	if rows, err := batch.Scan[reading](b); err == nil || !strings.Contains(err.Error(), "reading.Temperature has no column") {
+	if rows, err := batch.Scan[reading](b); err == nil || !strings.Contains(err.Error(), `reading.Temperature: column "T" not found`) {
 		t.Errorf("got %v, %v", rows, err)
 	}
 }

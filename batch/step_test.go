@@ -133,8 +133,8 @@ func TestStepsThatCannotBeCounted(t *testing.T) {
 	if got := (batch.Plan{Size: 4}).Steps(); got != 0 {
 		t.Errorf("Steps is %d without samples", got)
 	}
-	panics(t, "Plan.Size is 0", func() { batch.Plan{Len: 10}.Steps() })
-	panics(t, "Plan.Len is -1", func() { batch.Plan{Len: -1, Size: 4}.Steps() })
+	panics(t, "invalid Plan.Size 0", func() { batch.Plan{Len: 10}.Steps() })
+	panics(t, "invalid Plan.Len -1", func() { batch.Plan{Len: -1, Size: 4}.Steps() })
 	if !testing.Short() {
 		panics(t, "set Len", func() { batch.Plan{Samples: endless, Size: 4}.Steps() })
 	}
@@ -226,10 +226,10 @@ func TestPlanPanics(t *testing.T) {
 		skip int
 		want string
 	}{
-		{batch.Plan{}, 0, "batch: Plan.Size is 0: a step has at least one sample"},
-		{batch.Plan{Size: -1}, 0, "batch: Plan.Size is -1: a step has at least one sample"},
-		{batch.Plan{Size: 1, Padded: -1}, 0, "batch: Plan.Padded is -1"},
-		{batch.Plan{Size: 1}, -1, "batch: skip is -1"},
+		{batch.Plan{}, 0, "batch: invalid Plan.Size 0: must be at least 1"},
+		{batch.Plan{Size: -1}, 0, "batch: invalid Plan.Size -1: must be at least 1"},
+		{batch.Plan{Size: 1, Padded: -1}, 0, "batch: invalid Plan.Padded -1: must not be negative"},
+		{batch.Plan{Size: 1}, -1, "batch: invalid skip -1: must not be negative"},
 	} {
 		panics(t, tt.want, func() { tt.Plan.Epoch(0, tt.skip) })
 	}

@@ -242,6 +242,7 @@ func (it *iteration) start(host *batch.Batch) error {
 	mem := it.buffers[it.next].Slice(0, host.Bytes())
 	fence, err := it.dev.Copy(mem, host.Slab)
 	if err != nil {
+		// Keep the error for Close, in case the loop exits before it reaches this batch.
 		it.unreported = stepError(host.Step, "failed to copy the batch", err)
 		return it.unreported
 	}

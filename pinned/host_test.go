@@ -156,7 +156,7 @@ func TestHostPanics(t *testing.T) {
 		h.Queue(count)
 		err := h.Sync()
 		for range 2 { // first the error of Sync, then of Close
-			for _, want := range []string{"queued compute panicked: planted", "planted()"} {
+			for _, want := range []string{"compute stream panicked: planted", "planted()"} {
 				if err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("the error is %v, want %q in it", err, want)
 				}

@@ -108,10 +108,10 @@ func TestPoolMisuse(t *testing.T) {
 		name, want string
 		put        func()
 	}{
-		{"foreign", "don't belong to this pool", func() { p.Put(make([]byte, 1000)) }},
-		{"nil", "don't belong to this pool", func() { p.Put(nil) }},
-		{"its second half", "don't belong to this pool", func() { p.Put(b[500:]) }},
-		{"its first half", "pass the whole slab", func() { p.Put(b[:500]) }},
+		{"foreign", "does not belong to this pool", func() { p.Put(make([]byte, 1000)) }},
+		{"nil", "does not belong to this pool", func() { p.Put(nil) }},
+		{"its second half", "does not belong to this pool", func() { p.Put(b[500:]) }},
+		{"its first half", "pass the entire buffer", func() { p.Put(b[:500]) }},
 		{"twice", "already free", func() { p.Put(b); p.Put(b) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestPoolClose(t *testing.T) {
 	a, b := get(t, p, 1000), get(t, p, 5000)
 	p.Put(a)
 	err := p.Close()
-	for _, want := range []string{"1 slabs (5120 bytes)", "still in use"} {
+	for _, want := range []string{"1 buffers (5120 bytes)", "still in use"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Close with a slab in use: %v, want %q in it", err, want)
 		}
@@ -169,7 +169,7 @@ func TestPoolPoison(t *testing.T) {
 	kept[2].Data[7]++
 	func() {
 		defer func() {
-			if p := recover(); !strings.Contains(fmt.Sprint(p), "changed after Put") {
+			if p := recover(); !strings.Contains(fmt.Sprint(p), "modified after Put") {
 				t.Errorf("Get of a changed slab panics with %v", p)
 			}
 		}()

@@ -26,7 +26,7 @@ func TestCursorJSON(t *testing.T) {
 			t.Errorf("%s is read as %+v", bad, back)
 		}
 	}
-	if _, err := json.Marshal(sampler.Cursor{Tail: 7}); err == nil || !strings.Contains(err.Error(), "Tail(7) is not a valid tail") {
+	if _, err := json.Marshal(sampler.Cursor{Tail: 7}); err == nil || !strings.Contains(err.Error(), "invalid tail Tail(7)") {
 		t.Errorf("an invalid tail is written: %v", err)
 	}
 }
@@ -38,7 +38,7 @@ func TestTailNames(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"", "Pad", "Tail(1)", "cut"} {
-		if _, err := sampler.ParseTail(name); err == nil || !strings.Contains(err.Error(), "use pad, drop or uneven") {
+		if _, err := sampler.ParseTail(name); err == nil || !strings.Contains(err.Error(), "must be pad, drop or uneven") {
 			t.Errorf("ParseTail(%q): %v", name, err)
 		}
 	}
@@ -53,15 +53,15 @@ func TestResume(t *testing.T) {
 		t.Errorf("another number of ranks: %v, %v", at, err)
 	}
 	for want, change := range map[string]func(c *sampler.Cursor){
-		"the data had 99 rows, and has 100 now": func(c *sampler.Cursor) { c.Order = "keyed/1(99)" },
-		"seed 8, now 7":                         func(c *sampler.Cursor) { c.Seed = 8 },
-		"tail uneven, now pad":                  func(c *sampler.Cursor) { c.Tail = sampler.Uneven },
-		"order torch/2(100), now keyed/1(100); seed 1, now 7; tail drop, now pad": func(c *sampler.Cursor) {
+		"the dataset size changed from 99 to 100 rows": func(c *sampler.Cursor) { c.Order = "keyed/1(99)" },
+		"seed changed from 8 to 7":                     func(c *sampler.Cursor) { c.Seed = 8 },
+		"tail changed from uneven to pad":              func(c *sampler.Cursor) { c.Tail = sampler.Uneven },
+		"order changed from torch/2(100) to keyed/1(100); seed changed from 1 to 7; tail changed from drop to pad": func(c *sampler.Cursor) {
 			*c = sampler.Cursor{Order: "torch/2(100)", Seed: 1, Tail: sampler.Drop, Global: 1}
 		},
-		"at epoch -1, step 5 of a global batch of 16": func(c *sampler.Cursor) { c.Epoch = -1 },
-		"at epoch 2, step -3":                         func(c *sampler.Cursor) { c.Step = -3 },
-		"step 5 of a global batch of 0":               func(c *sampler.Cursor) { c.Global = 0 },
+		"epoch -1, step 5, global batch size 16": func(c *sampler.Cursor) { c.Epoch = -1 },
+		"epoch 2, step -3":                       func(c *sampler.Cursor) { c.Step = -3 },
+		"step 5, global batch size 0":            func(c *sampler.Cursor) { c.Global = 0 },
 	} {
 		changed := c
 		change(&changed)
@@ -81,12 +81,12 @@ func TestResumeError(t *testing.T) {
 		n, world, old, step, global int
 		want                        string
 	}{
-		{60000, 2, 128, 100, 96, "sampler: the cursor is at position 12800 of epoch 3 (step 100 with a global batch of 128), which is not a multiple of the new global batch of 96: resume from a checkpoint at step 99 (position 12672) or step 102 (position 13056), or resume here with a global batch of 80 or 100"},
+		{60000, 2, 128, 100, 96, "sampler: the cursor is at position 12800 of epoch 3 (step 100 with global batch size 128), which is not a multiple of the new global batch size 96; resume from a checkpoint at step 99 (position 12672) or step 102 (position 13056), or resume from this checkpoint with global batch size 80 or 100"},
 		{60000, 2, 128, 468, 96, "a checkpoint at step 468 (position 59904) or"}, // fits, so there is no error
-		{60000, 2, 128, 467, 96, "a checkpoint at step 465 (position 59520) or step 468 (position 59904), or resume here with a global batch of 64 or 128"},
+		{60000, 2, 128, 467, 96, "a checkpoint at step 465 (position 59520) or step 468 (position 59904), or resume from this checkpoint with global batch size 64 or 128"},
 		{60000, 2, 128, 467, 100, "a checkpoint at step 450 (position 57600) or the end of the epoch, or"},
-		{60000, 2, 128, 3, 512, "a checkpoint at step 0 (position 0) or step 4 (position 512), or resume here with a global batch of 384"},
-		{60000, 90, 128, 1, 96, "step 0 (position 0) or step 3 (position 384), or resume here with a global batch of 128"},
+		{60000, 2, 128, 3, 512, "a checkpoint at step 0 (position 0) or step 4 (position 512), or resume from this checkpoint with global batch size 384"},
+		{60000, 90, 128, 1, 96, "step 0 (position 0) or step 3 (position 384), or resume from this checkpoint with global batch size 128"},
 		{60000, 200, 128, 1, 300, "step 0 (position 0) or step 75 (position 9600)"}, // no other batch fits 200 ranks
 	} {
 		d := sampler.Distributed{Order: sampler.Shuffled(tt.n), World: tt.world, Global: tt.global}
@@ -118,10 +118,10 @@ func TestResumeOfLongOrders(t *testing.T) {
 		{most, 1, 1, 1, 0, ""},
 		{most, most, most, 1, 0, ""},
 		{2, most/2 + 1, 3, 1, 0, ""},
-		{1, most - 1, most, 0, 0, "step 0 (position 0) or the end of the epoch, or resume here with"},
-		{most / 2, 1, most, 0, 0, "step 0 (position 0) or the end of the epoch, or resume here with"},
-		{most - 1, 1, most - 2, 0, 0, "step 0 (position 0) or the end of the epoch, or resume here with"},
-		{3, most/3 - 1, 2, 0, 0, "or resume here with a global batch of 1 or 3"},
+		{1, most - 1, most, 0, 0, "step 0 (position 0) or the end of the epoch, or resume from this checkpoint with"},
+		{most / 2, 1, most, 0, 0, "step 0 (position 0) or the end of the epoch, or resume from this checkpoint with"},
+		{most - 1, 1, most - 2, 0, 0, "step 0 (position 0) or the end of the epoch, or resume from this checkpoint with"},
+		{3, most/3 - 1, 2, 0, 0, "or resume from this checkpoint with global batch size 1 or 3"},
 	} {
 		old := d
 		old.Global, d.Global = tt.old, tt.global
@@ -225,7 +225,7 @@ func TestCursorAfter(t *testing.T) {
 func TestResumePastTheEnd(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Torch(20480), World: 2, Global: 64}
 	for _, step := range []int{322, 500, 639, 641, math.MaxInt} {
-		if at, err := d.Resume(d.Cursor(3, step)); err == nil || !strings.Contains(err.Error(), "epoch 3, which has only 320 steps") {
+		if at, err := d.Resume(d.Cursor(3, step)); err == nil || !strings.Contains(err.Error(), "epoch 3, but an epoch has only 320 steps") {
 			t.Errorf("step %d: %v, %v", step, at, err)
 		}
 	}

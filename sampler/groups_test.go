@@ -264,11 +264,11 @@ func TestBucketedShuffles(t *testing.T) {
 
 func TestGroupsErrors(t *testing.T) {
 	for want, f := range map[string]func() (sampler.Order, error){
-		"sampler: sample 1 has the length 6, and there is room for 5 tokens: allow more tokens, or give it the length -1 to leave it out": func() (sampler.Order, error) {
+		"sampler: sample 1 has length 6, which exceeds the limit of 5 tokens; raise the limit, or set the sample's length to -1 to skip it": func() (sampler.Order, error) {
 			return sampler.Packed([]int{5, 6}, 5)
 		},
-		"sampler: there is room for 0 tokens: allow at least 1": func() (sampler.Order, error) { return sampler.Bucketed([]int{0}, 0) },
-		"can't be a part of another one: to leave samples out of it, give them the length -1": func() (sampler.Order, error) {
+		"sampler: invalid token limit 0: must be at least 1": func() (sampler.Order, error) { return sampler.Bucketed([]int{0}, 0) },
+		"cannot be nested in another order; to skip samples, set their length to -1": func() (sampler.Order, error) {
 			return sampler.Exclude(must(sampler.Packed([]int{5}, 5)), []int{0})
 		},
 	} {

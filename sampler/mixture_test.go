@@ -125,13 +125,13 @@ func TestMixtureIsRandom(t *testing.T) {
 func TestMixtureErrors(t *testing.T) {
 	type sets = []sampler.Dataset
 	for want, datasets := range map[string]sets{
-		"sampler: no data set of the mixture has a weight":                                                       {{Rows: 5}},
-		"sampler: data set 1 of the mixture has 5 rows and the weight -1: neither may be negative":               {{Rows: 1, Weight: 1}, {Rows: 5, Weight: -1}},
-		"sampler: data set 0 of the mixture has -5 rows and the weight 1: neither may be negative":               {{Rows: -5, Weight: 1}},
-		"sampler: data set 0 of the mixture has no samples: give it the weight 0":                                {{Weight: 1}},
-		"sampler: the sum of the mixture's weights is above 65536: use rounder weights, such as 70 and 30":       {{Rows: 1, Weight: math.MaxInt}, {Rows: 1, Weight: math.MaxInt - 1}},
-		"sampler: the mixture has more samples than fit an int":                                                  {{Rows: math.MaxInt, Weight: 1}, {Rows: 1, Weight: 1}},
-		"sampler: data set 1 of the mixture reads its sample 3, but has 3 rows: use an order of its own samples": nil,
+		"sampler: at least one dataset in the mixture must have a positive weight":                                                          {{Rows: 5}},
+		"sampler: dataset 1 of the mixture has a negative row count or weight (5 rows, weight -1)":                                          {{Rows: 1, Weight: 1}, {Rows: 5, Weight: -1}},
+		"sampler: dataset 0 of the mixture has a negative row count or weight (-5 rows, weight 1)":                                          {{Rows: -5, Weight: 1}},
+		"sampler: dataset 0 of the mixture has no samples; set its weight to 0":                                                             {{Weight: 1}},
+		"sampler: the sum of the mixture weights exceeds 65536; use smaller weights, such as 70 and 30":                                     {{Rows: 1, Weight: math.MaxInt}, {Rows: 1, Weight: math.MaxInt - 1}},
+		"sampler: the total number of samples in the mixture overflows int":                                                                 {{Rows: math.MaxInt, Weight: 1}, {Rows: 1, Weight: 1}},
+		"sampler: dataset 1 of the mixture: sample 3 is out of range for 3 rows; Dataset.Order must only return indices below Dataset.Rows": nil,
 	} {
 		if datasets == nil {
 			order := must(sampler.Mixture(sampler.Dataset{Rows: 9, Weight: 1}, sampler.Dataset{Rows: 3, Weight: 1, Order: sampler.Sequential(4)}))

@@ -87,10 +87,10 @@ func TestByName(t *testing.T) {
 		want  string
 	}{
 		{"random", rows, 0, `sampler: unknown order "random": use shuffled, interleaved, torch or sequential`},
-		{"torch", []int{-1}, 0, "sampler: shard 0 has -1 rows: a number of rows must not be negative, and all shards together must fit an int"},
-		{"keyed", []int{1, math.MaxInt}, 0, "sampler: shard 1 has 9223372036854775807 rows: a number of rows must not be negative, and all shards together must fit an int"},
-		{"lanes", rows, -1, "sampler: -1 lanes: use 1 or more, or 0 for the default"},
-		{"keyed", rows, 3, "sampler: the order keyed has no lanes: use the order lanes, or leave out their number"},
+		{"torch", []int{-1}, 0, "sampler: shard 0 has an invalid row count -1: must not be negative, and the total must not overflow int"},
+		{"keyed", []int{1, math.MaxInt}, 0, "sampler: shard 1 has an invalid row count 9223372036854775807: must not be negative, and the total must not overflow int"},
+		{"lanes", rows, -1, "sampler: invalid number of lanes -1: must be positive, or 0 for the default"},
+		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes; use \"interleaved\", or omit the number of lanes"},
 	} {
 		if order, err := sampler.ByName(tt.name, tt.rows, tt.lanes); err == nil || err.Error() != tt.want || order != nil {
 			t.Errorf("%v, %v, want %q", order, err, tt.want)
@@ -100,17 +100,17 @@ func TestByName(t *testing.T) {
 
 func TestOrderPanics(t *testing.T) {
 	for want, f := range map[string]func(){
-		"sampler: an order of -1 samples":                                func() { sampler.Sequential(-1) },
-		"sampler: an order of -2 samples":                                func() { sampler.Shuffled(-2) },
-		"sampler: an order of -3 samples":                                func() { sampler.Torch(-3) },
-		"sampler: position 10 is out of range: the order has 10 samples": func() { sampler.Shuffled(10).Epoch(0, 0)(10) },
-		"sampler: position -1 is out of range: the order has 10 samples": func() { sampler.Shuffled(10).Epoch(0, 0)(-1) },
-		"sampler: -1 lanes: the number must not be negative":             func() { sampler.Interleaved(nil, -1) },
-		"sampler: shard 1 has -3 rows":                                   func() { sampler.Interleaved([]int{4, -3}, 1) },
-		"sampler: position 0 is out of range: the order has 0 samples":   func() { sampler.Interleaved([]int{0}, 1).Epoch(0, 0)(0) },
-		"sampler: sample 4 is out of range: the order has 4 samples":     func() { sampler.Interleaved([]int{4}, 1).(sampler.Invertible).Inverse(0, 0)(4) },
-		"sampler: sample -1 is out of range: the order has 4 samples":    func() { sampler.Shuffled(4).(sampler.Invertible).Inverse(0, 0)(-1) },
-		"sampler: an order of -9223372036854775808 samples":              func() { sampler.Interleaved([]int{math.MaxInt, 1}, 1) },
+		"sampler: invalid number of samples -1: must not be negative":                   func() { sampler.Sequential(-1) },
+		"sampler: invalid number of samples -2: must not be negative":                   func() { sampler.Shuffled(-2) },
+		"sampler: invalid number of samples -3: must not be negative":                   func() { sampler.Torch(-3) },
+		"sampler: position 10 is out of range for 10 samples":                           func() { sampler.Shuffled(10).Epoch(0, 0)(10) },
+		"sampler: position -1 is out of range for 10 samples":                           func() { sampler.Shuffled(10).Epoch(0, 0)(-1) },
+		"sampler: invalid number of lanes -1: must not be negative":                     func() { sampler.Interleaved(nil, -1) },
+		"sampler: shard 1 has a negative row count -3":                                  func() { sampler.Interleaved([]int{4, -3}, 1) },
+		"sampler: position 0 is out of range for 0 samples":                             func() { sampler.Interleaved([]int{0}, 1).Epoch(0, 0)(0) },
+		"sampler: sample 4 is out of range for 4 samples":                               func() { sampler.Interleaved([]int{4}, 1).(sampler.Invertible).Inverse(0, 0)(4) },
+		"sampler: sample -1 is out of range for 4 samples":                              func() { sampler.Shuffled(4).(sampler.Invertible).Inverse(0, 0)(-1) },
+		"sampler: invalid number of samples -9223372036854775808: must not be negative": func() { sampler.Interleaved([]int{math.MaxInt, 1}, 1) },
 	} {
 		if p := panics(f); p != want {
 			t.Errorf("panics with %v, want %s", p, want)

@@ -287,7 +287,7 @@ func visit(d sampler.Distributed, epoch, from int) (samples []int) {
 	return samples
 }
 
-var proposals = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) or (?:step (\d+) \(position (\d+)\)|the end of the epoch)(?:, or resume here with a global batch of (\d+)(?: or (\d+))?)?$`)
+var proposals = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) or (?:step (\d+) \(position (\d+)\)|the end of the epoch)(?:, or resume from this checkpoint with global batch size (\d+)(?: or (\d+))?)?$`)
 
 // checkProposals follows the suggestions of an error. An epoch of d has end
 // samples.
@@ -460,19 +460,19 @@ func TestHugeLengths(t *testing.T) {
 func TestValidate(t *testing.T) {
 	ten := sampler.Sequential(10)
 	for want, d := range map[string]sampler.Distributed{
-		"":                                       {Order: ten, World: 3, Rank: 2, Global: 3},
-		"sampler: Order is nil: use an order":    {},
-		"World is -1: it is the number of ranks": {Order: ten, World: -1},
-		"Rank is 3: in a World of 3, ranks are from 0 to 2": {Order: ten, World: 3, Rank: 3},
-		"Rank is -1: in a World of 1":                       {Order: ten, Rank: -1},
-		"Rank is 1: in a World of 1":                        {Order: ten, Rank: 1},
-		"Tail is 3: use Pad, Drop or Uneven":                {Order: ten, Tail: 3},
-		"Tail is -1: use Pad":                               {Order: ten, Tail: -1},
-		"Global is -2: it is the size of the global batch":  {Order: ten, Global: -2},
-		"global batch below the World of 4":                 {Order: ten, World: 4, Global: 3},
-		"Order deck/1(-1) has the length -1":                {Order: deck(-1)},
-		"is too long to be padded: use Drop or Uneven":      {Order: sampler.Sequential(math.MaxInt), World: 2},
-		"Rank is 9: in a World of 2, ranks are from 0 to 1; Global is -1: it is the size of the global batch, or 0; Order is nil": {World: 2, Rank: 9, Global: -1},
+		"": {Order: ten, World: 3, Rank: 2, Global: 3},
+		"sampler: Order is nil; set it to a sampling order":             {},
+		"invalid World -1: the number of ranks":                         {Order: ten, World: -1},
+		"invalid Rank 3 for world size 3: must be between 0 and 2":      {Order: ten, World: 3, Rank: 3},
+		"invalid Rank -1 for world size 1":                              {Order: ten, Rank: -1},
+		"invalid Rank 1 for world size 1":                               {Order: ten, Rank: 1},
+		"invalid Tail 3: must be Pad, Drop or Uneven":                   {Order: ten, Tail: 3},
+		"invalid Tail -1: must be Pad":                                  {Order: ten, Tail: -1},
+		"invalid Global -2: the global batch size must not be negative": {Order: ten, Global: -2},
+		"smaller than world size 4":                                     {Order: ten, World: 4, Global: 3},
+		"sampling order deck/1(-1) has negative length -1":              {Order: deck(-1)},
+		"is too long to be padded; set Tail to Drop or Uneven":          {Order: sampler.Sequential(math.MaxInt), World: 2},
+		"invalid Rank 9 for world size 2: must be between 0 and 1; invalid Global -1: the global batch size must not be negative; Order is nil": {World: 2, Rank: 9, Global: -1},
 	} {
 		err := d.Validate()
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
@@ -490,7 +490,7 @@ func TestValidate(t *testing.T) {
 			}
 		}
 	}
-	if p := panics(func() { sampler.Distributed{Order: ten}.Epoch(0, -1) }); p != "sampler: skip is -1" {
+	if p := panics(func() { sampler.Distributed{Order: ten}.Epoch(0, -1) }); p != "sampler: invalid skip -1: must not be negative" {
 		t.Errorf("a skip of -1 panics with %v", p)
 	}
 }
@@ -505,7 +505,7 @@ func panics(f func()) (p any) {
 // Methods that need Global say so if it is 0.
 func TestWithoutGlobal(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Sequential(10), World: 2}
-	const want = "sampler: Global is 0: set it to the size of the global batch"
+	const want = "sampler: Distributed.Global is 0; set it to the global batch size"
 	for _, f := range []func(){func() { d.Batches() }, func() { d.Steps() }, func() { d.Cursor(0, 0) }} {
 		if p := panics(f); p != want {
 			t.Errorf("panic %v, want %q", p, want)

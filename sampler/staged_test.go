@@ -136,13 +136,13 @@ func TestWrongStages(t *testing.T) {
 		return sampler.Stage{Epoch: epoch, Position: position, Length: 10, Sources: []sampler.Source{{Dataset: sampler.Dataset{Rows: rows, Weight: 1}}}}
 	}
 	for want, stages := range map[string][]sampler.Stage{
-		"no stage":                  nil,
-		"but no samples":            {stage(0, 0, 0), stage(1, 0, 4)},
-		"can only grow":             {stage(0, 0, 5), stage(1, 0, 4)},
+		"at least one stage":        nil,
+		"but contains no samples":   {stage(0, 0, 0), stage(1, 0, 4)},
+		"rows cannot be removed":    {stage(0, 0, 5), stage(1, 0, 4)},
 		"position 11 of epoch 0":    {stage(0, 0, 5), stage(0, 11, 5)},
 		"position 2 of epoch 1":     {stage(0, 0, 5), stage(1, 3, 5), stage(1, 2, 5)},
 		"position 0 of epoch -1":    {stage(0, 0, 5), stage(-1, 0, 5)},
-		"the length that it had":    {{Sources: stage(0, 0, 5).Sources}, stage(1, 0, 5)},
+		"invalid Stage.Length 0":    {{Sources: stage(0, 0, 5).Sources}, stage(1, 0, 5)},
 		fmt.Sprint("epoch ", 1<<62): {stage(0, 0, 5), stage(1<<62, 0, 5)},
 	} {
 		if _, err := sampler.Staged(stages...); err == nil || !strings.Contains(err.Error(), want) {

@@ -113,7 +113,7 @@ func TestStreamingResume(t *testing.T) {
 	of := func(global int) sampler.Distributed {
 		return sampler.Distributed{Order: sampler.Streaming([]int{40, 60}, global, 0), Global: global}
 	}
-	if _, err := of(4).Resume(of(8).Cursor(1, 3)); err == nil || !strings.Contains(err.Error(), "global batch of 8, and now that is 4") {
+	if _, err := of(4).Resume(of(8).Cursor(1, 3)); err == nil || !strings.Contains(err.Error(), "global batch size cannot change from 8 to 4") {
 		t.Errorf("in mid-epoch: %v", err)
 	}
 	for _, c := range []sampler.Cursor{of(8).Cursor(2, 0), of(8).Cursor(1, 13)} {

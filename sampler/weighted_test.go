@@ -76,11 +76,11 @@ func TestWeightedAsPyTorch(t *testing.T) {
 
 func TestWeightedErrors(t *testing.T) {
 	for want, weights := range map[string][]float64{
-		"sampler: sample 1 has the weight -1: use a finite weight of 0 or more":                             {1, -1},
-		"sampler: sample 2 has the weight NaN: use a finite weight of 0 or more":                            {1, 0, math.NaN()},
-		"sampler: sample 0 has the weight +Inf: use a finite weight of 0 or more":                           {math.Inf(1)},
-		"sampler: the sum of the weights is 0: at least one must be above 0, and the sum must be finite":    {0, 0},
-		"sampler: the sum of the weights is +Inf: at least one must be above 0, and the sum must be finite": {1e308, 1e308},
+		"sampler: sample 1 has invalid weight -1: must be finite and non-negative":   {1, -1},
+		"sampler: sample 2 has invalid weight NaN: must be finite and non-negative":  {1, 0, math.NaN()},
+		"sampler: sample 0 has invalid weight +Inf: must be finite and non-negative": {math.Inf(1)},
+		"sampler: the sum of the weights must be positive and finite, but got 0":     {0, 0},
+		"sampler: the sum of the weights must be positive and finite, but got +Inf":  {1e308, 1e308},
 	} {
 		if order, err := sampler.Weighted(weights, 1); err == nil || err.Error() != want || order != nil {
 			t.Errorf("%v: %v, %v, want %q", weights, order, err, want)
@@ -116,12 +116,12 @@ func TestExclude(t *testing.T) {
 
 func TestSubsetErrors(t *testing.T) {
 	for want, f := range map[string]func() (sampler.Order, error){
-		"sampler: a subset of 2 samples in the order keyed/1(3): use an order of 2": func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(3), []int{4, 5}) },
-		"sampler: sample 1 of the subset is -5: samples count from 0":               func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(2), []int{4, -5}) },
-		"sampler: the excluded samples are from 3 to 10, but the order keyed/1(10) has samples from 0 to 9": func() (sampler.Order, error) {
+		"sampler: the subset has 2 samples, but sampling order keyed/1(3) has a different length; use an order of length 2": func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(3), []int{4, 5}) },
+		"sampler: element 1 of the subset is -5, but sample indices must not be negative":                                   func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(2), []int{4, -5}) },
+		"sampler: excluded sample indices range from 3 to 10, but valid indices for order keyed/1(10) are 0 to 9": func() (sampler.Order, error) {
 			return sampler.Exclude(sampler.Shuffled(10), []int{10, 3})
 		},
-		"sampler: samples can't be excluded from the order subset/1(keyed/1(1), af5570f5a1810b7a): exclude them from the orders in it, leave them out of the subset, or give them the weight 0": func() (sampler.Order, error) {
+		"sampler: Exclude does not support sampling order subset/1(keyed/1(1), af5570f5a1810b7a); apply Exclude to the underlying orders, omit the samples from the subset, or set their weights to 0": func() (sampler.Order, error) {
 			return sampler.Exclude(must(sampler.Subset(sampler.Shuffled(1), []int{0})), nil)
 		},
 	} {

@@ -57,23 +57,23 @@ func TestOpenSays(t *testing.T) {
 		want    []string
 	}{
 		{"no driver", []string{"LD_LIBRARY_PATH="}, "0", []string{
-			"count: 0 cuda: no driver: libcuda.so.1: cannot open shared object file", "install NVIDIA's driver", "Container Toolkit", "is: 303"}},
+			"count: 0 cuda: no driver found: libcuda.so.1: cannot open shared object file", "install the NVIDIA driver", "Container Toolkit", "is: 303"}},
 		{"driver too old", []string{"SIM_DRIVER=11040"}, "0", []string{
-			"count: 2 <nil>", "open: cuda: the driver is too old: it supports CUDA 11.4, but 11.8 is needed: install driver 520 or newer"}},
+			"count: 2 <nil>", "open: cuda: the driver is too old: it supports CUDA 11.4, but CUDA 11.8 is required; install driver 520 or newer"}},
 		{"no device", []string{"SIM_DEVICES=0"}, "0", []string{
-			"count: 0 cuda: the driver finds no GPU:", "is: 100"}},
+			"count: 0 cuda: no GPU found:", "is: 100"}},
 		{"none visible", []string{"CUDA_VISIBLE_DEVICES="}, "0", []string{
-			`the driver finds no GPU (CUDA_VISIBLE_DEVICES is "")`, "is: 100"}},
+			`no GPU found (CUDA_VISIBLE_DEVICES is "")`, "is: 100"}},
 		{"one visible", []string{"CUDA_VISIBLE_DEVICES=1"}, "1", []string{
-			"count: 1 <nil>", `open: cuda: there is no GPU 1: this process sees 1, numbered from 0 (CUDA_VISIBLE_DEVICES is "1")`}},
-		{"out of range", nil, "2", []string{"open: cuda: there is no GPU 2: this process sees 2, numbered from 0"}},
-		{"negative", nil, "-1", []string{"open: cuda: there is no GPU -1: this process sees 2"}},
+			"count: 1 <nil>", `open: cuda: invalid GPU index 1: the number of visible GPUs is 1 (CUDA_VISIBLE_DEVICES is "1")`}},
+		{"out of range", nil, "2", []string{"open: cuda: invalid GPU index 2: the number of visible GPUs is 2"}},
+		{"negative", nil, "-1", []string{"open: cuda: invalid GPU index -1: the number of visible GPUs is 2"}},
 		{"driver does not start", []string{"SIM_FAIL=cuInit@1=999"}, "0", []string{
-			"the driver doesn't start", "cuInit", "CUDA_ERROR_UNKNOWN (999)"}},
-		{"library of another driver", []string{"SIM_FAIL=cuInit@1=803"}, "0", []string{"remove CUDA's compat folder", "803"}},
-		{"no forward compatibility", []string{"SIM_FAIL=cuInit@1=804"}, "0", []string{"remove CUDA's compat folder", "804"}},
+			"failed to initialize the driver", "cuInit", "CUDA_ERROR_UNKNOWN (999)"}},
+		{"library of another driver", []string{"SIM_FAIL=cuInit@1=803"}, "0", []string{"remove CUDA's compat directory", "803"}},
+		{"no forward compatibility", []string{"SIM_FAIL=cuInit@1=804"}, "0", []string{"remove CUDA's compat directory", "804"}},
 		{"out of memory", []string{"SIM_MEM=2097152"}, "0", []string{
-			"open: <nil>", "alloc: cuda: no room for 3145728 bytes on GPU 0: 2097152 of its 2097152 bytes are free", "CUDA_ERROR_OUT_OF_MEMORY", "true", "close: <nil>"}},
+			"open: <nil>", "alloc: cuda: failed to allocate 3145728 bytes on GPU 0 (2097152 of 2097152 bytes are free)", "CUDA_ERROR_OUT_OF_MEMORY", "true", "close: <nil>"}},
 		{"all functions bound at start", []string{"LD_BIND_NOW=1"}, "0", []string{"open: <nil>"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

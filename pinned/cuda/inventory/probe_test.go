@@ -99,7 +99,7 @@ func TestProbeDegrades(t *testing.T) {
 		SystemGetCudaDriverVersionFunc: func() (int, nvml.Return) { return 0, nvml.ERROR_UNKNOWN },
 		DeviceGetCountFunc:             func() (int, nvml.Return) { return 0, nvml.ERROR_NO_PERMISSION },
 	}
-	if _, err := l.probe(); err == nil || !strings.Contains(err.Error(), "counting GPUs") {
+	if _, err := l.probe(); err == nil || !strings.Contains(err.Error(), "failed to count GPUs") {
 		t.Errorf("without permission: %v", err)
 	}
 }
