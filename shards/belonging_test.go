@@ -133,17 +133,17 @@ func TestCopiesOfFiles(t *testing.T) {
 		mnist[name] = text
 	}
 	checkFolders(t, map[string]folderCase{
-		"unpacked":         {files: unpacked, rows: 6, said: `/0.jsonl and /0.jsonl.zst .* twice: open '/\*.jsonl.zst'`},
+		"unpacked":         {files: unpacked, rows: 6, said: `/0.jsonl and /0.jsonl.zst .* duplicated; open '/\*.jsonl.zst'`},
 		"the cure":         {files: unpacked, path: "*.jsonl.zst", rows: 4},
 		"a pattern":        {files: unpacked, path: "*", rows: 6, said: "may be duplicated"},
 		"named":            {files: unpacked, path: "{0.jsonl,0.jsonl.zst}", rows: 4},
 		"two compressions": {files: filesWith(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, said: "0.csv.gz and /0.csv.zst .*; move the copies elsewhere"},
 		"tgz":              {files: filesWith(t, string(archive), "0.tar 0.tgz"), rows: 2, said: "0.tar and /0.tgz"},
 		"two extensions":   {files: filesWith(t, twoLines, "0.json 0.jsonl"), rows: 4, said: "0.json and /0.jsonl"},
-		"mnist":            {files: mnist, rows: 2, said: `twice.*open '/\*.gz'`},
+		"mnist":            {files: mnist, rows: 2, said: `duplicated.*open '/\*.gz'`},
 		"other names":      {files: filesWith(t, twoLines, "0.jsonl 1.jsonl.gz a/b/0.jsonl.gz 0.1.jsonl"), rows: 8},
-		"folder below":     {files: filesWith(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, said: `/a.jsonl.gz and /unpacked/a.jsonl .* twice: open '/unpacked/\*.jsonl'`},
-		"folder above":     {files: filesWith(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, said: `twice: open '/gz/\*.jsonl.gz'`},
+		"folder below":     {files: filesWith(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, said: `/a.jsonl.gz and /unpacked/a.jsonl .* duplicated; open '/unpacked/\*.jsonl'`},
+		"folder above":     {files: filesWith(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, said: `duplicated; open '/gz/\*.jsonl.gz'`},
 		"not compressed":   {files: filesWith(t, twoLines, "a.jsonl more/a.jsonl b.jsonl.gz"), rows: 6},
 		"folders beside":   {files: filesWith(t, twoLines, "1/part-0.jsonl.gz 2/part-0.jsonl"), rows: 4},
 		"partitions":       {files: filesWith(t, twoLines, "day=1/part-0.jsonl.gz day=2/part-0.jsonl"), rows: 4},
@@ -169,7 +169,7 @@ func TestFilesWithoutBytes(t *testing.T) {
 		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
 		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
 	})
-	checkWarning(t, putFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is damaged")
+	checkWarning(t, putFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is corrupt")
 	lines["3.jsonl.gz"] = compressedAs(t, ".gz", "")
 	var bad []string
 	v, err := shards.Verify(putFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
@@ -195,13 +195,13 @@ func TestFilesOfOtherLibraries(t *testing.T) {
 		"zarr 3":         {files: zarr, said: "contains a Zarr store, whose files .such as /x/zarr.json"},
 		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, said: "belongs to a Zarr store"},
 		"zarr, named":    {files: zarr, path: "zarr.json", rows: 1},
-		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), said: "has a Zarr store"},
-		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), said: "has a Lance table"},
+		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), said: "contains a Zarr store"},
+		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), said: "contains a Lance table"},
 		"litdata":        {files: litdata, said: "contains a litdata directory"},
 		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16}, rows: 2, said: "belongs to a litdata directory"},
 		"tfds":           {files: folder("a/1.0/dataset_info.json a/1.0/features.json", "a/1.0/a.array_record-00000-of-00001"), said: "contains a TFDS directory"},
-		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), said: "has a model"},
-		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), said: "has a model"},
+		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), said: "contains a model"},
+		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), said: "contains a model"},
 		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, said: `/tokens/tokenizer.json: the file is read as rows.*open '/data/\*.json'`},
 		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, said: "come from /attributes.json, which may contain only metadata"},
 		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},

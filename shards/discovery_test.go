@@ -188,7 +188,7 @@ func TestClassesOfSplits(t *testing.T) {
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp1"},
 		{files: insects + " val/aphid/0.png", split: "train", rows: "0:ant0 1:bee1 2:wasp2"},
-		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", said: "lacks 1.*aphid"},
+		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", said: "missing 1 of.*aphid"},
 		{files: insects + " test/0.png", split: "test", rows: "5"},
 		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", split: "val", rows: "2:bee1"},
 		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", path: "Val2017", rows: "2:bee1"},

@@ -65,7 +65,7 @@ func TestLengthsIn(t *testing.T) {
 	if got, err := s.LengthsIn(t.Context(), "image", 4, 6); err != nil || !slices.Equal(got, []int{3, 3}) {
 		t.Errorf("lists of a fixed size: got %v, %v", got, err)
 	}
-	if _, err := s.LengthsIn(t.Context(), "image", 4, 10); err == nil || !strings.Contains(err.Error(), "there are 9 rows") {
+	if _, err := s.LengthsIn(t.Context(), "image", 4, 10); err == nil || !strings.Contains(err.Error(), "the dataset has 9 rows") {
 		t.Errorf("too many rows: got %v", err)
 	}
 	if _, err := s.LengthsIn(t.Context(), "label", 0, 1); err == nil || !strings.Contains(err.Error(), `one of ["image"]`) {

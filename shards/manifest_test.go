@@ -48,7 +48,7 @@ func TestUnlistedFilesWarn(t *testing.T) {
 	for path, want := range map[string]string{"a": "a/backup/index.json and 9 more: skipping files", "b": ""} {
 		got := ""
 		open(t, path, shards.Options{Warn: func(text string) { got += text }})
-		if before, _, _ := strings.Cut(got, ","); before != want {
+		if before, _, _ := strings.Cut(got, " that are not listed"); before != want {
 			t.Errorf("%s: the warning is %q, want %q", path, got, want)
 		}
 	}

@@ -188,7 +188,7 @@ func TestWriteErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		refuse("Write got 1 columns, expected 4 as in the first call: [tokens int32[-1] id int64", good[0])
-		refuse("column 1 is id int32, expected id int64 as before", changed(1, func(c *batch.Column) { c.Type = batch.Int32 })...)
+		refuse("column 1 is id int32, expected id int64 as in the first call", changed(1, func(c *batch.Column) { c.Type = batch.Int32 })...)
 	}
 	for range 2 {
 		if err := w.Close(); err != nil {

@@ -125,7 +125,7 @@ func (s *search) number(ctx context.Context, own, train, others map[string]bool)
 	}
 	if len(train) > 0 && len(names) > len(train) {
 		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool { return !own[name] })
-		format.Warn(ctx, fmt.Sprintf("%s: %d classes are missing from the training split, such as %q; "+
+		format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
 			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
 	}
 	if a, b := outOfOrder(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {

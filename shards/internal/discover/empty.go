@@ -32,7 +32,7 @@ func warnOfEmptied(ctx context.Context, read []source.File) {
 	if len(emptied) == 0 {
 		return
 	}
-	message := fmt.Sprintf("no rows can be read from corrupt file %s: %v", emptied[0].Name, ErrEmpty)
+	message := fmt.Sprintf("%s is corrupt, so no rows are read from it: %v", emptied[0].Name, ErrEmpty)
 	if len(emptied) > 1 {
 		message += fmt.Sprintf(" (%d files have 0 bytes; run shardfeed verify to list them)", len(emptied))
 	}

@@ -110,7 +110,7 @@ var firstLine = lazy.Regexp(`^` + magic + `(\d{1,9}) `)
 func decode(name string, content []byte) (*Index, error) {
 	line, body, _ := bytes.Cut(content, []byte("\n"))
 	if m := firstLine().FindSubmatch(line); m != nil && string(m[1]) != version {
-		return nil, fmt.Errorf("%s: unsupported index version %s (expected version %s); "+
+		return nil, fmt.Errorf("%s: the index has unsupported version %s (expected %s); "+
 			"upgrade shardfeed, or run shardfeed index again", name, m[1], version)
 	}
 	x := &Index{Sum: fmt.Sprintf("%x", sha256.Sum256(body))}

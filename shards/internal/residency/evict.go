@@ -95,7 +95,7 @@ func (m *manager) warnSmallCache(problem string) {
 		m.onShortage(problem)
 		return
 	}
-	m.Store.Warn(fmt.Sprintf("%s: %s: %s", m.Name, problem, m.advice()))
+	m.Store.Warn(fmt.Sprintf("%s: %s; %s", m.Name, problem, m.advice()))
 }
 
 // advice says what to do about a small cache, for a caller that has only given its steps.

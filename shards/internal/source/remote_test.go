@@ -69,9 +69,9 @@ func TestRefuses(t *testing.T) {
 		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", remote.DefaultTimeout + remote.MaxWait},
 		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {testserver.Cut(0), remote.ErrBroken, "broke off after", remote.DefaultTimeout + remote.MaxWait},
+		"cut":     {testserver.Cut(0), remote.ErrBroken, "interrupted after", remote.DefaultTimeout + remote.MaxWait},
 		"damaged": {testserver.Damage(50), nil, "corrupted in transit", 2 * time.Minute},
-		"hanging": {testserver.Hang(), nil, "no answer in time", remote.DefaultTimeout + time.Minute},
+		"hanging": {testserver.Hang(), nil, "request timed out", remote.DefaultTimeout + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)

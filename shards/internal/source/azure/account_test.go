@@ -22,10 +22,10 @@ var azureConnections = map[string]string{
 	"UseDevelopmentStorage=true;AccountKey=c2VjcmV0":                                                     "devstoreaccount1 secret http://127.0.0.1:10000/devstoreaccount1/c/k",
 	"AccountName=abc": "abc  https://abc.blob.core.windows.net/c/k",
 
-	"c2VjcmV0":                                               "field 1 isn't",
-	"c2VjcmV0==":                                             "field 1 is none",
-	"AccountName=abc;AcountKey=c2VjcmV0":                     "field 2 is none",
-	"AccountName=abc;AccountKey=":                            "field 2 isn't",
+	"c2VjcmV0":                                               "connection string field 1 is not",
+	"c2VjcmV0==":                                             "connection string field 1 must be one",
+	"AccountName=abc;AcountKey=c2VjcmV0":                     "connection string field 2 must be one",
+	"AccountName=abc;AccountKey=":                            "connection string field 2 is not",
 	"DefaultEndpointsProtocol=https":                         "the storage account name is missing",
 	"BlobEndpoint=https://host;AccountKey=c2VjcmV0":          "the storage account name is missing",
 	"AccountName=abc,AccountKey=c2VjcmV0":                    "the storage account name must",
@@ -42,7 +42,7 @@ func TestAzureConnectionStrings(t *testing.T) {
 		t.Setenv("AZURE_STORAGE_CONNECTION_STRING", text)
 		a, err := azureAccountFromEnv()
 		if err != nil {
-			if !strings.HasPrefix(err.Error(), "AZURE_STORAGE_CONNECTION_STRING: "+want) || strings.Contains(strings.ToLower(err.Error()), "c2vjcmv0") {
+			if !strings.HasPrefix(err.Error(), "invalid AZURE_STORAGE_CONNECTION_STRING: "+want) || strings.Contains(strings.ToLower(err.Error()), "c2vjcmv0") {
 				t.Errorf("%q: %v, want %s", text, err, want)
 			}
 		} else if got := fmt.Sprintf("%s %s %s", a.name, a.key, a.url("c", "k", nil)); got != want || a.tokens {

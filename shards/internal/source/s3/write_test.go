@@ -148,7 +148,7 @@ func TestS3RefusesWrites(t *testing.T) {
 			prepare(t, s)
 			start := time.Now()
 			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(content))
-			if err == nil || !strings.HasPrefix(err.Error(), "can't write s3://bkt/x: ") || !strings.Contains(err.Error(), says) || len(s.Keys()) > 0 {
+			if err == nil || !strings.HasPrefix(err.Error(), "cannot write s3://bkt/x: ") || !strings.Contains(err.Error(), says) || len(s.Keys()) > 0 {
 				t.Error(err)
 			}
 			if took := time.Since(start); took > 3*time.Second {

@@ -106,7 +106,8 @@ func (m *checksumMismatch) Error() string {
 		return fmt.Sprintf("data was corrupted in transit: %s; if this happens again, the stored checksum may be wrong; %s",
 			facts, cure)
 	case m.header == headerMD5:
-		return fmt.Sprintf("%s in %d downloads, so the stored checksum is probably stale; %s", facts, m.downloads, cure)
+		return fmt.Sprintf("%s in %d downloads, so the stored checksum is stale, "+
+			"unless the data is corrupted in transit every time; %s", facts, m.downloads, cure)
 	default:
 		return fmt.Sprintf("data was corrupted in transit or in storage: %s in %d downloads; %s", facts, m.downloads, cure)
 	}
