@@ -119,16 +119,16 @@ func TestAccumulationStandsBeforeTheFirstOver(t *testing.T) {
 func TestAccumulationRefuses(t *testing.T) {
 	own := func([]int) (sampler.Order, error) { return sampler.Sequential(9), nil }
 	for want, cfg := range map[string]pipeline.Config{
-		"Config.Accumulation is -1": {Accumulation: -1},
-		"with Config.Sampler":       {Accumulation: 2, Sampler: own},
-		"can't fill 3 batches":      {Accumulation: 3, World: 2, GlobalBatch: 5},
+		"invalid Config.Accumulation -1": {Accumulation: -1},
+		"with Config.Sampler":            {Accumulation: 2, Sampler: own},
+		"too small for 3 gradient":       {Accumulation: 3, World: 2, GlobalBatch: 5},
 	} {
 		if _, err := pipeline.New(unread(9), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 	p := accumulating(t, 9, pipeline.Config{}, [3]int{1, 2, 3})[0]
-	for _, c := range [][3]string{{"/1(b", "/2(b", "later version"}, {"batches=3", "batches=0", "damaged"}, {"ranks", "rank", "damaged"}} {
+	for _, c := range [][3]string{{"/1(b", "/2(b", "newer version"}, {"batches=3", "batches=0", "corrupt"}, {"ranks", "rank", "corrupt"}} {
 		saved := p.Cursor(batch.Step{})
 		saved.Order = strings.Replace(saved.Order, c[0], c[1], 1)
 		if _, _, err := p.Resume(saved); err == nil || !strings.Contains(err.Error(), c[2]) {

@@ -34,20 +34,20 @@ func TestAdviceForWorkersThatWait(t *testing.T) {
 	}
 	slowMemory := shards.Options{Alloc: &slow{}} // it delays the stage that gathers rows, as a slow mount does
 	for want, openPipeline := range map[string]func(*testing.T) *pipeline.Pipeline{
-		"the mount or disk is the limit": func(t *testing.T) *pipeline.Pipeline {
+		"copy the data to a faster disk": func(t *testing.T) *pipeline.Pipeline {
 			return open(t, path, pipeline.Config{BatchSize: 16, Workers: 2, Options: slowMemory})
 		},
 		"set Config.AutoWorkers": func(t *testing.T) *pipeline.Pipeline {
 			return open(t, path, pipeline.Config{BatchSize: 8, Workers: 2, Options: slowMemory})
 		},
-		"the loader adds workers by itself, so if they stay at 6": func(t *testing.T) *pipeline.Pipeline {
+		"workers are added automatically, so if their number stays at 6": func(t *testing.T) *pipeline.Pipeline {
 			data := paced{rows: 6, spend: taking(12)}
 			return data.open(t, pipeline.Config{Workers: 6, AutoWorkers: true})
 		},
-		"raise Config.Workers and Streaming.Lanes": func(t *testing.T) *pipeline.Pipeline {
+		"increase Config.Workers and Streaming.Lanes": func(t *testing.T) *pipeline.Pipeline {
 			return openSet(t, pipeline.Stream(path, pipeline.Streaming{Length: 40}), pipeline.Config{Workers: 2, Transform: sleep})
 		},
-		"the queue is deep": func(t *testing.T) *pipeline.Pipeline {
+		"the prefetch queue is large": func(t *testing.T) *pipeline.Pipeline {
 			data := paced{rows: 60, spend: func(step batch.Step) {
 				if step.Index == 2 {
 					time.Sleep(300 * time.Millisecond)
@@ -112,8 +112,8 @@ func TestAdviceForWorkersThatCompute(t *testing.T) {
 	t.Run("user code", func(t *testing.T) {
 		block := make([]byte, 4<<20)
 		data := paced{rows: 20, spend: func(batch.Step) { sha256.Sum256(block) }}
-		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 1}), "raise Config.Workers to 2, or store the result")
-		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 2}), "use more cores", "or store the result")
+		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 1}), "increase Config.Workers to 2, or precompute")
+		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 2}), "use more cores", "or precompute")
 	})
 	t.Run("images", func(t *testing.T) {
 		var file bytes.Buffer
@@ -129,7 +129,7 @@ func TestAdviceForWorkersThatCompute(t *testing.T) {
 	})
 	t.Run("wide rows", func(t *testing.T) {
 		path := write(t, batch.Ragged("x", slices.Repeat([][]byte{make([]byte, 1<<20)}, 40)))
-		awaitAdvice(t, open(t, path, pipeline.Config{BatchSize: 4, Workers: 1}), "read fewer Options.Columns")
+		awaitAdvice(t, open(t, path, pipeline.Config{BatchSize: 4, Workers: 1}), "read fewer columns (Options.Columns)")
 	})
 }
 
@@ -141,5 +141,5 @@ func TestAdviceForDownloads(t *testing.T) {
 		files.ServeHTTP(w, r)
 	}))
 	p := open(t, server.URL+"/rows.jsonl", pipeline.Config{BatchSize: 500, Workers: 2})
-	awaitAdvice(t, p, "raise SHARDFEED_CACHE_SIZE")
+	awaitAdvice(t, p, "increase SHARDFEED_CACHE_SIZE")
 }

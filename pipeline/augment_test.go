@@ -94,13 +94,13 @@ func TestAugmentRefuses(t *testing.T) {
 		images options
 		other  batch.Column
 	}{
-		{`column "mask" wouldn't follow`, options{Augment: warps, Columns: byColumn{"mask": labels}}, mask},
-		{`column "bbox" wouldn't follow`, options{Augment: warps}, boxes},
-		{`column "small" wouldn't follow`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
-		{`"mask" looks like masks`, options{Augment: colors}, mask},
+		{`misalign it with column "mask"`, options{Augment: warps, Columns: byColumn{"mask": labels}}, mask},
+		{`misalign it with column "bbox"`, options{Augment: warps}, boxes},
+		{`misalign it with column "small"`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
+		{`"mask" appears to contain segmentation masks`, options{Augment: colors}, mask},
 		{"Images.Augment would change a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
 		{"the size of images: end it", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, ids(2)},
-		{"leaves it undecoded", options{Augment: colors, Encoded: true}, ids(2)},
+		{"disables decoding", options{Augment: colors, Encoded: true}, ids(2)},
 		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
 		{"Images.Augment: RandAugment: its Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
 	} {
@@ -113,7 +113,7 @@ func TestAugmentRefuses(t *testing.T) {
 	if _, err := pipeline.Open(t.Context(), write(t, photo), whole); err == nil || !strings.Contains(err.Error(), "Options.Whole") {
 		t.Errorf("whole rows: %v", err)
 	}
-	if _, err := pipeline.Open(t.Context(), write(t, ids(2)), pipeline.Config{Images: options{Augment: colors}}); err == nil || !strings.Contains(err.Error(), "no column has images") {
+	if _, err := pipeline.Open(t.Context(), write(t, ids(2)), pipeline.Config{Images: options{Augment: colors}}); err == nil || !strings.Contains(err.Error(), "no column contains images") {
 		t.Errorf("no images: %v", err)
 	}
 }

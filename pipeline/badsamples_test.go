@@ -89,7 +89,7 @@ func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip i
 	cfg.Warn = func(message string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if strings.Contains(message, "lost") {
+		if strings.Contains(message, "missing or corrupt shard") {
 			got.warnings = append(got.warnings, message)
 		}
 	}
@@ -192,7 +192,7 @@ func TestLostShardCountsAgainstTheLimit(t *testing.T) {
 	l := newLossy(t, 0, 4, 2)
 	l.lose(t, 1, 2)
 	for _, path := range l.paths() {
-		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to 32 or more"} {
+		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to at least 32"} {
 			err := passOf(t, filesAt(path), skipping(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
 			if err == nil || !strings.Contains(err.Error(), needs) || !strings.Contains(err.Error(), "part-0000") {
 				t.Errorf("%s, limit %d: %v", path, limit, err)
@@ -322,8 +322,8 @@ func TestLostShardOfGroups(t *testing.T) {
 		}
 	}
 	for says, d := range map[string]pipeline.Dataset{
-		"bucket":            filesAt(l.remote()).Bucket(16, ""),
-		"needs the lengths": filesAt(l.remote()).Select([]int{1, 20, 40}).Pack(packing),
+		"bucket":                   filesAt(l.remote()).Bucket(16, ""),
+		"requires the row lengths": filesAt(l.remote()).Select([]int{1, 20, 40}).Pack(packing),
 	} {
 		if err := passOf(t, d, cfg, 0, 0).err; err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), shardName(0)) {
 			t.Errorf("%s: %v", says, err)

@@ -92,17 +92,17 @@ func TestBadLengths(t *testing.T) {
 		return all.BucketBy(pipeline.Bucketing{Size: size, Lengths: lengths})
 	}
 	for want, d := range map[string]pipeline.Dataset{
-		"row 1 is null":                all.Bucket(4, "s"),
-		"row 2 is null or NaN":         given(4, 1, 1, math.NaN()),
-		"row 0 has the length -1":      given(4, -1, 1, 1),
-		"4.5, and a bucket has room":   given(4.25, 1, 4.5, 1),
-		"+Inf, and a bucket has room":  given(4, 1, math.Inf(1), 1),
-		"2 lengths for 3 rows":         given(4, 1, 1),
-		"finite number above 0":        given(math.NaN(), 1, 1, 1),
-		`no column "t"`:                all.Bucket(4, "t"),
-		"leave out one":                all.BucketBy(pipeline.Bucketing{Size: 4, Column: "id", Lengths: []float64{1, 1, 1}}),
-		"array of lengths doesn't fit": all.Weighted([]float64{1, 1, 1}, 0).BucketBy(pipeline.Bucketing{Size: 4, Lengths: []float64{1, 1, 1}}),
-		"8.5 tokens: allow 1 to":       documents(t, 0, 3).BucketBy(pipeline.Bucketing{Size: 8.5}),
+		"row 1 is null":                                all.Bucket(4, "s"),
+		"row 2 is null or NaN":                         given(4, 1, 1, math.NaN()),
+		"row 0 has negative length -1":                 given(4, -1, 1, 1),
+		"4.5, which exceeds the bucket size":           given(4.25, 1, 4.5, 1),
+		"+Inf, which exceeds the bucket size":          given(4, 1, math.Inf(1), 1),
+		"2 lengths for 3 rows":                         given(4, 1, 1),
+		"finite number greater than 0":                 given(math.NaN(), 1, 1, 1),
+		`column named "t"`:                             all.Bucket(4, "t"),
+		"specify only one":                             all.BucketBy(pipeline.Bucketing{Size: 4, Column: "id", Lengths: []float64{1, 1, 1}}),
+		"mixed dataset by an array of lengths":         all.Weighted([]float64{1, 1, 1}, 0).BucketBy(pipeline.Bucketing{Size: 4, Lengths: []float64{1, 1, 1}}),
+		"8.5: the number of tokens must be an integer": documents(t, 0, 3).BucketBy(pipeline.Bucketing{Size: 8.5}),
 	} {
 		if _, err := d.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)

@@ -143,7 +143,7 @@ func TestAdviceCountsUnknownRanks(t *testing.T) {
 		t.Fatalf("before reading: %q", warnings())
 	}
 	m.read(ranks, func() bool { return len(warnings()) > 0 })
-	advice := regexp.MustCompile(`for 4 ranks .*SHARDFEED_CACHE_SIZE=([\d.]+[KM]B)`).FindStringSubmatch(strings.Join(warnings(), "\n"))
+	advice := regexp.MustCompile(`with 4 ranks .*SHARDFEED_CACHE_SIZE=([\d.]+[KM]B)`).FindStringSubmatch(strings.Join(warnings(), "\n"))
 	if advice == nil {
 		t.Fatalf("the warnings are %q", warnings())
 	}

@@ -154,7 +154,7 @@ func TestDropBadErrors(t *testing.T) {
 		want    string
 	}{
 		{pipeline.Own("rows", rowsWithDamage{}), 0, "Options.SkipBad is 0"},
-		{pipeline.Own("rows", rowsWithDamage{8, 9}), 1, "more than 1 samples can't be read"},
+		{pipeline.Own("rows", rowsWithDamage{8, 9}), 1, "too many bad samples (the limit is 1)"},
 		{pipeline.Stream(text, pipeline.Streaming{Length: 1}), 1, "not supported with a Stream"},
 	} {
 		p, err := c.data.Open(t.Context(), pipeline.Config{BatchSize: 11, DropBad: true, Options: shards.Options{SkipBad: c.skipBad}})

@@ -69,7 +69,7 @@ func TestTwoResolutions(t *testing.T) {
 func TestImagesThatDontFollow(t *testing.T) {
 	type options = pipeline.Images
 	center := options{Height: 16, Width: 16}
-	const left, aspect = `doesn't follow the crop and flip of column "photo"`, `has an image of 30×30 pixels beside one of 64×48`
+	const left, aspect = `is not cropped and flipped in the same way as column "photo"`, `(30×30 pixels) has a different aspect ratio than the 64×48`
 	for name, c := range map[string]struct {
 		column        string
 		width, height int

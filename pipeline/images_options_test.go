@@ -20,19 +20,19 @@ var labels = pipeline.Images{Mode: "labels"}
 func TestBadImageOptions(t *testing.T) {
 	path := write(t, batch.Ragged("mask", pictures(t, 2)), batch.Ragged("photo", pictures(t, 2)), ids(2))
 	for want, columns := range map[string]byColumn{
-		`"photo": Images.Scale is [1 0.5]`: {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
-		"Images.Ratio is [2]":              {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
-		"limit a random crop":              {"photo": {Scale: []float64{0.5, 1}}},
-		"Images.Resize is 3":               {"photo": {Height: 2, Width: 4, Resize: 3}},
-		"no other Images.Crop":             {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
-		`Images.Mode is "hsv"`:             {"photo": {Mode: "hsv"}},
-		`Images.Interpolation is "box"`:    {"photo": {Interpolation: "box"}},
-		"Images.Type is int64":             {"photo": {Type: batch.Int64}},
-		"would blend labels":               {"mask": {Mode: "labels", Interpolation: "bicubic"}},
-		"Images.Mean would change labels":  {"mask": {Mode: "labels", Mean: []float64{1}}},
-		"another Images.Flip":              {"mask": {Mode: "labels", Flip: true}},
-		`"id", which has no image files`:   {"id": labels},
-		`"masks", which isn't read`:        {"masks": labels},
+		`"photo": invalid Images.Scale [1 0.5]`:    {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
+		"invalid Images.Ratio [2]":                 {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
+		"apply only to random crops":               {"photo": {Scale: []float64{0.5, 1}}},
+		"Images.Resize is 3":                       {"photo": {Height: 2, Width: 4, Resize: 3}},
+		"no other Images.Crop":                     {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
+		`Images.Mode is "hsv"`:                     {"photo": {Mode: "hsv"}},
+		`Images.Interpolation is "box"`:            {"photo": {Interpolation: "box"}},
+		"Images.Type is int64":                     {"photo": {Type: batch.Int64}},
+		"would blend labels":                       {"mask": {Mode: "labels", Interpolation: "bicubic"}},
+		"Images.Mean would change labels":          {"mask": {Mode: "labels", Mean: []float64{1}}},
+		"Images.Flip differs":                      {"mask": {Mode: "labels", Flip: true}},
+		`"id", which does not contain image files`: {"id": labels},
+		`"masks", which is not among the loaded`:   {"masks": labels},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, pipeline.Config{Images: pipeline.Images{Columns: columns}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
@@ -72,8 +72,8 @@ func TestImageWarnings(t *testing.T) {
 	}{
 		"clipped":        {deep(1, 0), ids(2), pipeline.Images{}, `column "photo": 16-bit`},
 		"not clipped":    {deep(0, 255), ids(2), pipeline.Images{Flip: true}, ""},
-		"palette":        {photo, twice("mask", image.NewPaletted(size, color.Palette{color.White})), pipeline.Images{}, `"mask" looks like masks, and is turned to RGB,`},
-		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, `"mask" looks like masks, and is turned to RGB and resized`},
+		"palette":        {photo, twice("mask", image.NewPaletted(size, color.Palette{color.White})), pipeline.Images{}, `"mask" appears to contain segmentation masks, but is being converted to RGB,`},
+		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, `"mask" appears to contain segmentation masks, but is being converted to RGB and resized`},
 		"not decoded":    {photo, twice("mask", image.NewGray(size)), pipeline.Images{Encoded: true}, ""},
 		"array, flipped": {photo, array, pipeline.Images{Flip: true}, `column "y"`},
 		"labels":         {photo, array, pipeline.Images{Flip: true, Columns: byColumn{"y": labels}}, ""},

@@ -104,8 +104,8 @@ func TestOriginsHaveCandidatesWithoutSetInputs(t *testing.T) {
 
 func TestSetInputsIsChecked(t *testing.T) {
 	for want, inputs := range map[string]func([]int) []int{
-		"give one for each row": func(from []int) []int { return append(from, 0) },
-		"count the rows from 0": func(from []int) []int { return append(from[1:], len(from)) },
+		"one index per output row":  func(from []int) []int { return append(from, 0) },
+		"SetInputs is out of range": func(from []int) []int { return append(from[1:], len(from)) },
 	} {
 		_, err := reversedLines(t, inputs).Open(t.Context(), pipeline.Config{BatchSize: 1, Options: shards.Options{SkipBad: 2}})
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -157,7 +157,7 @@ func TestOwnBadRowIsSkippedOnce(t *testing.T) {
 		}
 		checkPostError(t, run.skipped[0], "row 12 of posts")
 		cfg.World = 2
-		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "must be bad on all ranks") != (grouping != "rows") {
+		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "same rows fail on all ranks") != (grouping != "rows") {
 			t.Errorf("on two ranks, the warnings are %q", run.warnings)
 		}
 	})
@@ -190,11 +190,12 @@ func TestOwnRowThatChangesItsLength(t *testing.T) {
 	eachPostView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
 		for _, length := range []int{0, 6, 8} {
 			got := run(t, view, length)
-			want := fmt.Sprint("row 47 of posts: its length has changed from 7 to ", length)
+			want := fmt.Sprint("row 47 of posts: the row length has changed from 7 to ", length)
+			warning := fmt.Sprint("length of row 47 of posts has changed from 7 to ", length)
 			if (got.err != nil) != strings.HasPrefix(grouping, "pack") || got.err != nil && !strings.Contains(got.err.Error(), want) {
 				t.Errorf("length %d: the error is %v", length, got.err)
 			}
-			if strings.Contains(got.warnings, want) != strings.HasPrefix(grouping, "bucket") {
+			if strings.Contains(got.warnings, warning) != strings.HasPrefix(grouping, "bucket") {
 				t.Errorf("length %d: the warnings are %q", length, got.warnings)
 			}
 		}
@@ -269,7 +270,7 @@ func TestOwnErrorAboutAnotherRowKeepsItsCause(t *testing.T) {
 	var cfg pipeline.Config
 	cfg.SkipBad = 1
 	run := runPosts(t, failing.own(), cfg, func() { failure = &batch.SampleError{Sample: 999, Err: errNoPost} })
-	checkPostError(t, run.err, "wasn't asked for")
+	checkPostError(t, run.err, "was not requested")
 	if _, ok := errors.AsType[*batch.SampleError](run.err); ok || len(run.skipped) > 0 {
 		t.Errorf("a sample got the blame: error %v, skipped %v", run.err, run.skipped)
 	}

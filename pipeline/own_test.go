@@ -254,8 +254,8 @@ func TestOwnDataWithBadRows(t *testing.T) {
 
 func TestOwnDataThatBreaksItsContract(t *testing.T) {
 	for words, change := range map[string]func(*batch.Batch) (*batch.Batch, error){
-		"in their order": func(b *batch.Batch) (*batch.Batch, error) { slices.Reverse(b.Samples); return b, nil },
-		"keep them the same": func(b *batch.Batch) (*batch.Batch, error) {
+		"all requested samples in order": func(b *batch.Batch) (*batch.Batch, error) { slices.Reverse(b.Samples); return b, nil },
+		"the same columns in every batch": func(b *batch.Batch) (*batch.Batch, error) {
 			return batch.From(b.Step, batch.Values(fmt.Sprint(b.Rows()), b.Samples))
 		},
 		"use SetNull": func(b *batch.Batch) (*batch.Batch, error) {

@@ -235,7 +235,7 @@ func TestFollowingTheAdviceHalvesTheWait(t *testing.T) {
 		data          *paced
 		before, after pipeline.Config
 	}{
-		"as for storage: set Config.AutoWorkers":    {&paced{spend: taking(12)}, pipeline.Config{Workers: 4}, pipeline.Config{Workers: 4, AutoWorkers: true}},
+		"I/O-bound; set Config.AutoWorkers":    {&paced{spend: taking(12)}, pipeline.Config{Workers: 4}, pipeline.Config{Workers: 4, AutoWorkers: true}},
 		"AutoWorkers, and set Config.Prefetch to 2": {&paced{spend: taking(12)}, pipeline.Config{Workers: 4, Prefetch: 4}, pipeline.Config{Workers: 4, Prefetch: 20, AutoWorkers: true}},
 		"workers idle: set Config.Prefetch to 32":   {&paced{spend: unevenly}, pipeline.Config{Workers: 4, Prefetch: 8}, pipeline.Config{Workers: 4, Prefetch: 32}},
 	} {
@@ -255,7 +255,7 @@ func TestAdviceTellsTheStartFromGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := paced{rows: 12, spend: taking(3)}
 		p := data.open(t, pipeline.Config{Workers: 4})
-		for epoch, want := range []string{"180.0 s at the start: loading is not the bottleneck", "range over Epochs"} {
+		for epoch, want := range []string{"180.0 s at startup): data loading is not the bottleneck", "iterate with Epochs"} {
 			stepThrough(t, p.Epoch(t.Context(), epoch, 0))
 			if _, advice := p.Stats().Bottleneck(); !strings.Contains(advice, want) {
 				t.Error(advice)

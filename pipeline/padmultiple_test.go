@@ -102,12 +102,12 @@ func TestPadMultipleErrors(t *testing.T) {
 	dir := write(t, batch.Ragged("tokens", staircase(30)))
 	files := func(multiple int) pipeline.Dataset { return pipeline.Files(dir, shards.Options{PadMultiple: multiple}) }
 	for want, data := range map[string]pipeline.Dataset{
-		"is -1":                       files(-1),
-		"no column is padded":         files(8),
-		"is 4 for source 1":           pipeline.Concat(files(8), files(4)),
-		"row 25 has 25 tokens, or 32": files(8).Bucket(30, ""),
-		"always have 30 tokens":       files(8).Pack(pipeline.Packing{Length: 30}),
-		"has a fixed shape":           pipeline.Own("pairs", tokenPairs{}).Bucket(30, ""),
+		"is -1":                          files(-1),
+		"no column is padded":            files(8),
+		"is 4 for source 1":              pipeline.Concat(files(8), files(4)),
+		"row 25 has 25 tokens (32 after": files(8).Bucket(30, ""),
+		"the packed length 30":           files(8).Pack(pipeline.Packing{Length: 30}),
+		"has a fixed shape":              pipeline.Own("pairs", tokenPairs{}).Bucket(30, ""),
 	} {
 		_, err := data.Open(t.Context(), pipeline.Config{Options: shards.Options{PadMultiple: 8, Cache: t.TempDir()}})
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -246,17 +246,17 @@ func TestFillText(t *testing.T) {
 func TestWrongConfig(t *testing.T) {
 	path := write(t, ids(5))
 	for want, cfg := range map[string]pipeline.Config{
-		"BatchSize is -1":               {BatchSize: -1},
-		"GlobalBatch are both set":      {BatchSize: 1, GlobalBatch: 2},
-		"Sampler are both set":          {Order: "torch", Sampler: func([]int) (sampler.Order, error) { return nil, nil }},
-		`"any": use shuffled`:           {Order: "any"},
-		"Rank is 3":                     {Rank: 3},
-		"Workers is -1":                 {Workers: -1},
-		"at most 4096":                  {Prefetch: 1 << 20},
-		"has row 5, and the data has 5": {Select: []int{5}},
-		"no column has images":          {Images: pipeline.Images{Flip: true}},
-		"set both":                      {Images: pipeline.Images{Height: 3}},
-		`text for column "id"`:          {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
+		"BatchSize -1":                         {BatchSize: -1},
+		"combined with Config.GlobalBatch":     {BatchSize: 1, GlobalBatch: 2},
+		"combined with Config.Sampler":         {Order: "torch", Sampler: func([]int) (sampler.Order, error) { return nil, nil }},
+		`"any": use shuffled`:                  {Order: "any"},
+		"Rank is 3":                            {Rank: 3},
+		"Workers -1":                           {Workers: -1},
+		"between 1 and 4096":                   {Prefetch: 1 << 20},
+		"5 is out of range: the dataset has 5": {Select: []int{5}},
+		"no column contains images":            {Images: pipeline.Images{Flip: true}},
+		"both must be positive":                {Images: pipeline.Images{Height: 3}},
+		`text for column "id"`:                 {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

@@ -281,7 +281,7 @@ func TestMixtureAfterOneSource(t *testing.T) {
 		}
 	}
 	train(t, named(0, twin.at(1), web.at(1)), cfg, cursors[2], 1)
-	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is taken for it`) {
+	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is assumed to be that dataset`) {
 		t.Errorf("two sources of that size give the warnings %q", warnings)
 	}
 }
@@ -315,27 +315,27 @@ func TestRefusedChanges(t *testing.T) {
 		edit      func(*sampler.Cursor)
 		want      []string
 	}{
-		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights [0.5 0.5], and has the weights [0.75 0.25]", "Config.AllowChanges"}},
-		{then: plain, now: unnamed(99, web.at(1), code.at(1)), want: []string{"length was 160, and is 99", "Config.AllowChanges"}},
-		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" is added`, `source "code" is removed`, "Config.AllowChanges"}},
+		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights changed from [0.5 0.5] to [0.75 0.25]", "Config.AllowChanges"}},
+		{then: plain, now: unnamed(99, web.at(1), code.at(1)), want: []string{"length changed from 160 to 99", "Config.AllowChanges"}},
+		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" was added`, `source "code" was removed`, "Config.AllowChanges"}},
 		{then: withNames, now: named(0, code.at(1), web.at(1)), want: []string{"another order", "Config.AllowChanges"}},
-		{then: web.data(), now: plain, want: []string{"no mixture", "Config.AllowChanges"}},
-		{then: web.data(), now: unnamed(0, math.at(1), web.at(1)), cfg: allowing, want: []string{"put it first"}},
-		{then: plain, now: web.data(), cfg: allowing, want: []string{"that was a mixture"}},
+		{then: web.data(), now: plain, want: []string{"from a single source to a mixture", "Config.AllowChanges"}},
+		{then: web.data(), now: unnamed(0, math.at(1), web.at(1)), cfg: allowing, want: []string{"move that source to the front"}},
+		{then: plain, now: web.data(), cfg: allowing, want: []string{"saved with a mixture"}},
 		{then: plain, now: unnamed(0, web.at(1)), cfg: allowing, want: []string{"only be added at the end"}},
-		{then: plain, now: unnamed(0, code.at(1), web.at(1)), cfg: allowing, want: []string{"source 0 has the data of source 1"}},
+		{then: plain, now: unnamed(0, code.at(1), web.at(1)), cfg: allowing, want: []string{"source 0 now refers to the data that was saved as source 1"}},
 		{then: plain, now: unnamed(0, web.at(1), other.at(1), code.at(1)), cfg: allowing, want: []string{"source 1 is now source 2"}},
-		{then: withNames, now: named(0, as("web", code.data()), as("code", web.data())), cfg: allowing, want: []string{`source "web" has the data of source "code"`}},
-		{then: withNames, now: named(0, web.at(1), as("code", math.data())), cfg: allowing, want: []string{`source "code" has other rows`, "80 rows", "30 rows"}},
-		{then: withNames, now: named(0, web.at(1), as("code", other.data())), cfg: allowing, want: []string{`source "code" has other rows`, "books"}},
-		{then: withNames, now: named(0, web.at(1), as("code", alike.data())), cfg: allowing, want: []string{`source "code" has other rows`, "papers"}},
-		{then: withNames, now: named(0, web.at(1), as("code", code.data().Select([]int{1, 2}))), cfg: allowing, want: []string{`source "code" has other rows`, "a selection of 2"}},
+		{then: withNames, now: named(0, as("web", code.data()), as("code", web.data())), cfg: allowing, want: []string{`source "web" now refers to the data that was saved as source "code"`}},
+		{then: withNames, now: named(0, web.at(1), as("code", math.data())), cfg: allowing, want: []string{`source "code" has changed since`, "80 rows", "30 rows"}},
+		{then: withNames, now: named(0, web.at(1), as("code", other.data())), cfg: allowing, want: []string{`source "code" has changed since`, "books"}},
+		{then: withNames, now: named(0, web.at(1), as("code", alike.data())), cfg: allowing, want: []string{`source "code" has changed since`, "papers"}},
+		{then: withNames, now: named(0, web.at(1), as("code", code.data().Select([]int{1, 2}))), cfg: allowing, want: []string{`source "code" has changed since`, "a selection of 2"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Seed: 1}, want: []string{"seed 0, now 1"}},
-		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80), now torch/2(80)"}},
-		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"later version", "course/2"}},
-		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"later version", "ramps"}},
-		{then: withNames, now: withNames, edit: future(`[1,1]`, `[2,1]`), want: []string{"damaged", "source 2"}},
-		{then: plain, now: plain, cfg: allowing, edit: future("mixture/1", "mixture/2"), want: []string{"later version", "mixture/2"}},
+		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80) to torch/2(80)"}},
+		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"newer version", "course/2"}},
+		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"newer version", "ramps"}},
+		{then: withNames, now: withNames, edit: future(`[1,1]`, `[2,1]`), want: []string{"corrupt", "source 2"}},
+		{then: plain, now: plain, cfg: allowing, edit: future("mixture/1", "mixture/2"), want: []string{"newer version", "mixture/2"}},
 	} {
 		_, cursors := train(t, c.then, pipeline.Config{}, sampler.Cursor{}, 3)
 		if c.edit != nil {
@@ -377,14 +377,14 @@ func TestAppendedFiles(t *testing.T) {
 		"sorts first":      {of: same, file: "+.arrow", rows: 50},
 		"concat":           {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.data())) }, rows: 60},
 		"mixture":          {of: inMixture, rows: 20},
-		"no consent":       {of: same, refuse: true, want: "10 more rows: it had [40 rows], and has [50 rows]: to go on with that, set Config.AllowChanges"},
+		"no consent":       {of: same, refuse: true, want: "grown by 10 rows (saved: [40 rows], current: [50 rows]); to resume with these changes, set Config.AllowChanges"},
 		"midway":           {of: same, midway: true, want: "only between epochs"},
 		"mixture, midway":  {of: inMixture, midway: true, want: "only between epochs"},
-		"mixture, first":   {of: inMixture, file: "+.arrow", want: "as a new source"},
-		"split":            {of: split, want: "as a new source"},
-		"split in mixture": {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a new source"},
-		"Config.Select":    {of: same, cfg: pipeline.Config{Select: []int{1, 2, 30}, Order: pipeline.StreamingAuto}, want: "as a new source"},
-		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a new source"},
+		"mixture, first":   {of: inMixture, file: "+.arrow", want: "as a separate source"},
+		"split":            {of: split, want: "as a separate source"},
+		"split in mixture": {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a separate source"},
+		"Config.Select":    {of: same, cfg: pipeline.Config{Select: []int{1, 2, 30}, Order: pipeline.StreamingAuto}, want: "as a separate source"},
+		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a separate source"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			web, cfg := newFolder(t, "web", 0, 20, 20), c.cfg
@@ -420,7 +420,7 @@ func TestMovedSource(t *testing.T) {
 	var warnings []string
 	cfg.Warn = func(w string) { warnings = append(warnings, w) }
 	got, _ := train(t, named(0, web.at(1), moved.at(1)), cfg, cursors[4], 15)
-	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "goes on with moved") {
+	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "to moved since") {
 		t.Errorf("the steps are %v, want %v, with the warnings %q", got, want[5:], warnings)
 	}
 }

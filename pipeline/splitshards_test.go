@@ -44,7 +44,7 @@ func TestSplitShards(t *testing.T) {
 		{slices.Repeat([]int{10}, 10), 0.3, 70, ""},
 		{[]int{10, 10}, 0.5, 10, ""},
 		{[]int{390, 60, 190, 100, 260}, 0.9, 100, ""},
-		{[]int{40, 20, 40}, 0.99, 20, "20 % of the rows instead of 1 %"},
+		{[]int{40, 20, 40}, 0.99, 20, "20% of the rows instead of 1%"},
 	} {
 		all := pipeline.Files(putShards(t, c.sizes...), shards.Options{})
 		want, _ := readIDs(t, all)
@@ -99,12 +99,12 @@ func TestSplitShardsAfterOtherOperations(t *testing.T) {
 	}
 	side := func(some, _ pipeline.Dataset) pipeline.Dataset { return some }
 	for want, d := range map[string]pipeline.Dataset{
-		"at least 2, and the data has 1": side(all.Select([]int{4, 5}).SplitShards(0.5, 0, nil)),
-		"isn't ascending":                side(all.Select([]int{9, 0}).SplitShards(0.5, 0, nil)),
-		"because of weighted or mix":     side(pipeline.Mix([]pipeline.Dataset{all, all}, []float64{1, 1}, 0).SplitShards(0.5, 0, nil)),
-		"between 0 and 1":                side(all.SplitShards(math.NaN(), 0, nil)),
-		"have 15 rows":                   side(all.SplitShards(0.5, 0, []int{8, 7})),
-		"has the size -1":                side(all.SplitShards(0.5, 0, []int{-1, 9, 8})),
+		"at least 2 shards, but the dataset has 1": side(all.Select([]int{4, 5}).SplitShards(0.5, 0, nil)),
+		"non-ascending":           side(all.Select([]int{9, 0}).SplitShards(0.5, 0, nil)),
+		"because weighted or mix": side(pipeline.Mix([]pipeline.Dataset{all, all}, []float64{1, 1}, 0).SplitShards(0.5, 0, nil)),
+		"between 0 and 1":         side(all.SplitShards(math.NaN(), 0, nil)),
+		"add up to 15 rows":       side(all.SplitShards(0.5, 0, []int{8, 7})),
+		"invalid size -1":         side(all.SplitShards(0.5, 0, []int{-1, 9, 8})),
 	} {
 		if _, err := d.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)

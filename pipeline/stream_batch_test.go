@@ -98,8 +98,8 @@ func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 		early, edited := other, other
 		early.Step--
 		edited.Global = 8
-		wantText(t, newWorld(t, d, cfg, 1).resume(early), "where the run has changed")
-		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "wasn't saved with a global batch of 8")
+		wantText(t, newWorld(t, d, cfg, 1).resume(early), "where the run's configuration changed")
+		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "global batch size 8 in the saved state is not the value")
 	}
 }
 

@@ -94,9 +94,9 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	}
 	w.skip = 9
 	_, _, err := w.try(1)
-	wantText(t, err, "before the last change")
+	wantText(t, err, "before the most recent change")
 	later.Step = 9
-	wantText(t, w.resume(later), "where the run has changed")
+	wantText(t, w.resume(later), "where the run's configuration changed")
 }
 
 // A corpus grows by a folder. The error names it, and the run goes on from the old folder.

@@ -37,17 +37,17 @@ func TestStreamRefusesWhatNeedsCounts(t *testing.T) {
 	some, _ := d.Split(0.5, 0, nil)
 	whole, _ := d.SplitShards(0.5, 0, nil)
 	for advice, refused := range map[string][]pipeline.Dataset{
-		"drop rows in its transform": {d.Select([]int{0}), mixed.Select([]int{0})},
-		"mix streams by weight":      {d.Weighted([]float64{1}, 0)},
-		"for each part":              {some, whole},
-		"pack it":                    {d.Bucket(100, "")},
-		"use mix":                    {pipeline.Concat(d, d)},
-		"pack each source":           {mixed.Pack(pipeline.Packing{Length: 8})},
-		"to one mixture":             {pipeline.Mix([]pipeline.Dataset{d, mixed}, []float64{1, 1}, 0)},
-		"Streaming.Length":           {c.stream(pipeline.Streaming{Length: -1}, once)},
-		"Streaming.Lanes":            {c.stream(pipeline.Streaming{Lanes: 5000}, once)},
-		"Streaming.Window":           {c.stream(pipeline.Streaming{Window: -1}, once)},
-		"tokenize it first":          {pipeline.Stream(c.dir, pipeline.Streaming{}).Pack(pipeline.Packing{Length: 8})},
+		"filter rows in the stream's transform": {d.Select([]int{0}), mixed.Select([]int{0})},
+		"mix streams by weight":                 {d.Weighted([]float64{1}, 0)},
+		"for each split":                        {some, whole},
+		"pack the stream":                       {d.Bucket(100, "")},
+		"use mix":                               {pipeline.Concat(d, d)},
+		"pack each source":                      {mixed.Pack(pipeline.Packing{Length: 8})},
+		"to a single mixture":                   {pipeline.Mix([]pipeline.Dataset{d, mixed}, []float64{1, 1}, 0)},
+		"Streaming.Length":                      {c.stream(pipeline.Streaming{Length: -1}, once)},
+		"Streaming.Lanes":                       {c.stream(pipeline.Streaming{Lanes: 5000}, once)},
+		"Streaming.Window":                      {c.stream(pipeline.Streaming{Window: -1}, once)},
+		"tokenize the data first":               {pipeline.Stream(c.dir, pipeline.Streaming{}).Pack(pipeline.Packing{Length: 8})},
 	} {
 		for _, d := range refused {
 			wantText(t, streamError(t, d, pipeline.Config{}), advice)
@@ -73,13 +73,13 @@ func TestStreamTransformFails(t *testing.T) {
 		"no tokenizer": func(pipeline.Rows) ([]batch.Column, error) { return nil, cause },
 		"panic: oh":    func(pipeline.Rows) ([]batch.Column, error) { panic("oh") },
 		"Goexit":       func(pipeline.Rows) ([]batch.Column, error) { runtime.Goexit(); return nil, nil },
-		"same for all": func(pipeline.Rows) ([]batch.Column, error) {
+		"must return the same columns": func(pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Values("id", []int32{1})}, nil
 		},
 		"[id int64 x int64]": func(pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1})}, nil
 		},
-		"the values of 1 rows": func(pipeline.Rows) ([]batch.Column, error) {
+		"its row count 1": func(pipeline.Rows) ([]batch.Column, error) {
 			tokens := batch.Ragged("id", [][]int64{{1, 2}})
 			tokens.Type = batch.Int32
 			return []batch.Column{tokens}, nil
@@ -89,7 +89,7 @@ func TestStreamTransformFails(t *testing.T) {
 			tokens.Shape = []int{-2}
 			return []batch.Column{tokens}, nil
 		},
-		"equally many": func(pipeline.Rows) ([]batch.Column, error) {
+		"the same number of rows": func(pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1, 2})}, nil
 		},
 	} {
@@ -100,15 +100,15 @@ func TestStreamTransformFails(t *testing.T) {
 func TestStreamDropsEverything(t *testing.T) {
 	c := newCorpus(t, 1, 40, 0, 40)
 	nothing := c.stream(pipeline.Streaming{}, func(int) int { return 0 })
-	wantText(t, streamError(t, nothing, pipeline.Config{}), "transform tokenize drops every row")
-	wantText(t, streamError(t, nothing.Pack(pipeline.Packing{Length: 8}), pipeline.Config{}), "transform tokenize leaves no tokens")
+	wantText(t, streamError(t, nothing, pipeline.Config{}), "transform tokenize dropped every row")
+	wantText(t, streamError(t, nothing.Pack(pipeline.Packing{Length: 8}), pipeline.Config{}), "transform tokenize returned no tokens")
 	onlyPass0 := pipeline.Stream(c.dir, pipeline.Streaming{Name: "fading", Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		if rows.Epoch > 0 {
 			return nil, nil
 		}
 		return []batch.Column{rows.Column("id")}, nil
 	}})
-	wantText(t, streamError(t, onlyPass0, pipeline.Config{BatchSize: 2}), "transform fading drops every row")
+	wantText(t, streamError(t, onlyPass0, pipeline.Config{BatchSize: 2}), "transform fading dropped every row")
 
 	last := c.stream(pipeline.Streaming{}, func(id int) int { return id / 80 })
 	if steps, _ := newWorld(t, last, pipeline.Config{GlobalBatch: 2}, 2).run(3); !slices.Equal(flat(steps), slices.Repeat([]int{80}, 6)) {
@@ -133,7 +133,7 @@ func TestStreamNoticesAnotherTransform(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _, err := w.try(1)
-		wantText(t, err, "transform tokenize has given other rows", "part-00")
+		wantText(t, err, "output of transform tokenize has changed", "part-00")
 	}
 }
 
@@ -158,10 +158,10 @@ func TestStreamNoticesOtherTokens(t *testing.T) {
 func TestStreamNoticesAnotherListing(t *testing.T) {
 	line := []byte("{\"id\": 1, \"text\": \"1\"}\n")
 	for text, change := range map[string]func(c *corpus){
-		"part-003.jsonl.gz is missing":            func(c *corpus) { os.Remove(c.file(3)) },
-		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
-		"the files from part-060.jsonl.gz on are": func(c *corpus) { c.put(t, 60, line); c.put(t, 61, line) },
-		"there were 60, and there are 2": func(c *corpus) {
+		"part-003.jsonl.gz is missing":           func(c *corpus) { os.Remove(c.file(3)) },
+		"part-002b.jsonl.gz is new":              func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
+		"added, starting with part-060.jsonl.gz": func(c *corpus) { c.put(t, 60, line); c.put(t, 61, line) },
+		"with 60 files, and there are now 2": func(c *corpus) {
 			for i := range 58 {
 				os.Remove(c.file(i))
 			}
@@ -215,8 +215,8 @@ func TestStreamWarnsOfTooFewFiles(t *testing.T) {
 		{[]int{50, 50, 50, 50}, 0, 4, ""},
 		{[]int{50, 50, 1}, 0, 2, ""},
 		{[]int{50}, 0, 4, "4 times its share"},
-		{[]int{50, 50}, 4, 1, "in place of 4"},
-		{[]int{90, 10}, 2, 1, "repeat when about 2"},
+		{[]int{50, 50}, 4, 1, "instead of 4"},
+		{[]int{90, 10}, 2, 1, "repeat after about 2"},
 	} {
 		w := newWorld(t, newCorpus(t, 1, c.counts...).stream(pipeline.Streaming{Lanes: c.lanes}, once), pipeline.Config{GlobalBatch: 4}, c.size)
 		w.run(1)
@@ -236,7 +236,7 @@ func TestStreamWarnsOfEarlyRepeats(t *testing.T) {
 		}
 		w := newWorld(t, newCorpus(t, 1, 300, 300).stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 16}, 1)
 		w.run(50)
-		if w.warned("come again long before") != uneven {
+		if w.warned("repeated long before") != uneven {
 			t.Errorf("the warnings are %q", w.warnings)
 		}
 	}
@@ -247,22 +247,22 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	d, cfg := c.stream(pipeline.Streaming{}, once), pipeline.Config{GlobalBatch: 4}
 	_, at := newWorld(t, d, cfg, 1).run(3)
 	for text, w := range map[string]*world{
-		"seed":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
-		"not shuffled":     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
-		"windows of 9":     newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
-		"packing":          newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
-		"AllowChanges":     newWorld(t, c.stream(pipeline.Streaming{Length: 9}, once), cfg, 1),
-		"this one has non": newWorld(t, filesAt(c.dir), cfg, 1),
+		"seed":                     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
+		"not shuffled":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
+		"windows of 9":             newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
+		"packing":                  newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
+		"AllowChanges":             newWorld(t, c.stream(pipeline.Streaming{Length: 9}, once), cfg, 1),
+		"the current one does not": newWorld(t, filesAt(c.dir), cfg, 1),
 	} {
 		wantText(t, w.resume(at), text)
 	}
 	w := newWorld(t, d, cfg, 1)
 	for text, damage := range map[string]func(c *sampler.Cursor){
-		"had no stream": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
-		"later version": func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
-		"damaged":       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
-		"no lane":       func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
-		"only epoch 0":  func(c *sampler.Cursor) { c.Epoch = 1 },
+		"the saved dataset did not":     func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
+		"newer version":                 func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
+		"corrupt":                       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
+		"unknown source or stream lane": func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
+		"only epoch 0":                  func(c *sampler.Cursor) { c.Epoch = 1 },
 	} {
 		damaged := at
 		damage(&damaged)
@@ -362,7 +362,7 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err := transformed.try(1)
-	wantText(t, err, "other rows than before")
+	wantText(t, err, "changed since they were last read")
 
 	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
 	w := newWorld(t, d, pipeline.Config{}, 1)
@@ -370,5 +370,5 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err = w.try(1)
-	wantText(t, err, "part-000", "other rows than before")
+	wantText(t, err, "part-000", "changed since they were last read")
 }

@@ -91,7 +91,7 @@ func TestSelectiveFiltersGiveFullRows(t *testing.T) {
 			t.Fatal(err)
 		}
 		old, _ := w.run(100)
-		if padding := paddingOf(old, 256); padding < 0.05 || !w.warned("a new run fills its rows") {
+		if padding := paddingOf(old, 256); padding < 0.05 || !w.warned("start a new run to reduce the padding") {
 			t.Errorf("%s: in the first format, %.1f %% is padding, with the warnings %q", strategy, 100*padding, w.warnings)
 		}
 	}
@@ -111,7 +111,7 @@ func TestFiltersKeepTheSharesOfTokens(t *testing.T) {
 
 func TestPaddingThatRemainsHasAWarning(t *testing.T) {
 	c := newCorpus(t, 1, 1000, 1000)
-	for want, s := range map[string]pipeline.Streaming{"fewer Streaming.Lanes": {}, "Streaming.Window": {Window: 100}} {
+	for want, s := range map[string]pipeline.Streaming{"reduce Streaming.Lanes": {}, "Streaming.Window": {Window: 100}} {
 		w := newWorld(t, c.stream(s, oneIn(100)).Pack(pipeline.Packing{Length: 128}), pipeline.Config{GlobalBatch: 2}, 1)
 		if w.run(30); !w.warned("padding") || !w.warned(want) {
 			t.Errorf("the warnings are %q, want one with %q", w.warnings, want)
@@ -281,7 +281,7 @@ func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 		for _, token := range flat(slices.Concat(before, after)) {
 			delete(missing, token/100)
 		}
-		if len(missing) >= lanes*window || !w.warned("leaves out the rest of its current window") {
+		if len(missing) >= lanes*window || !w.warned("skips the rest of its current shuffle window") {
 			t.Errorf("%v are missing, and the warnings are %q", slices.Sorted(maps.Keys(missing)), w.warnings)
 		}
 	}
@@ -328,7 +328,7 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 		return cursors[0], nil
 	}
 	_, err = goOn(d, joined, 1)
-	wantText(t, err, "other rows than before", "Config.AllowChanges")
+	wantText(t, err, "has changed for the shuffle window", "Config.AllowChanges")
 
 	for rank := range 2 {
 		cfg.AllowChanges = true
@@ -338,7 +338,7 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 		}
 		cfg.AllowChanges = false
 		_, err = goOn(d, changed, rank)
-		wantText(t, err, "saved positions of all ranks", "Config.AllowChanges")
+		wantText(t, err, "saved states of all ranks", "Config.AllowChanges")
 		if _, err = goOn(d, changed.WithBookmarks("own"), rank); err != nil {
 			t.Errorf("a rank that continues itself: %v", err)
 		}
@@ -352,7 +352,7 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 	w.run(1)
 	w.skip = 0
 	_, _, err = w.try(1)
-	wantText(t, err, "can't go back")
+	wantText(t, err, "cannot rewind")
 }
 
 func TestTransformThatRemembersIsNoChange(t *testing.T) {
@@ -366,7 +366,7 @@ func TestTransformThatRemembersIsNoChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err := w.try(1)
-	wantText(t, err, "must not remember rows")
+	wantText(t, err, "make the transform stateless")
 }
 
 func TestRepairedFileMovesNoOther(t *testing.T) {
@@ -386,7 +386,7 @@ func TestRepairedFileMovesNoOther(t *testing.T) {
 	if err := os.WriteFile(c.file(2), whole, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	wantText(t, newWorld(t, d, cfg, 1).resume(at), "part-002.jsonl.gz had", "Config.AllowChanges")
+	wantText(t, newWorld(t, d, cfg, 1).resume(at), "part-002.jsonl.gz changed size", "Config.AllowChanges")
 
 	for _, cfg.AllowChanges = range []bool{true, false} {
 		w := newWorld(t, d, cfg, 3)

@@ -194,7 +194,7 @@ func (h *history) period() {
 			}
 			h.at, _ = pipeline.JoinCursors(cursors...)
 		}
-		if w.warned("may repeat") {
+		if w.warned("may be repeated") {
 			h.t.Fatalf("with the cursors of all ranks, the warnings are %q", w.warnings)
 		}
 		w.close()

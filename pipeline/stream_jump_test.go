@@ -72,7 +72,7 @@ func TestChangeWithStaleBookmarks(t *testing.T) {
 	if err := w.resume(at); err != nil {
 		t.Fatal(err)
 	}
-	if w.run(1); !w.warned("documents may repeat or be missed") || w.warned("skipped") {
+	if w.run(1); !w.warned("documents may be repeated or skipped") || w.warned("skipped steps") {
 		t.Errorf("the warnings are %q", w.warnings)
 	}
 }

@@ -48,7 +48,7 @@ func TestLanesStayWithoutAllowChanges(t *testing.T) {
 	want, _ := first.run(10)
 	for _, cfg.AllowChanges = range []bool{false, true} {
 		w := resumedWorld(t, c.stream(pipeline.Streaming{Lanes: 4}, once), cfg, 1, at)
-		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.warned("keeps the 2 lanes") {
+		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.warned("continues to use the 2 stream lanes") {
 			t.Errorf("the rows are %v, and the warnings %q", got, w.warnings)
 		}
 		at = withoutRecords(at) // which an earlier release would have continued with the same rows
@@ -92,7 +92,7 @@ func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
 	before := transformed()
 	steps, _ := second.run(300)
 	delivered := len(slices.DeleteFunc(flat(steps), func(token int) bool { return token%100 != 1 }))
-	if made := transformed() - before; made > 2*delivered || !second.warned("may repeat or be missed") || second.warned("ranks share") {
+	if made := transformed() - before; made > 2*delivered || !second.warned("may be repeated or skipped") || second.warned("ranks share") {
 		t.Errorf("it has transformed %d documents and delivered %d, with the warnings %q", made, delivered, second.warnings)
 	}
 }
@@ -136,7 +136,7 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 				missed++
 			}
 		}
-		if missed > (lanes-1)*window || !nearby.warned("documents may repeat or be missed") {
+		if missed > (lanes-1)*window || !nearby.warned("documents may be repeated or skipped") {
 			t.Errorf("at length %d, it has missed %d of %d documents, with the warnings %q", length, missed, len(want), nearby.warnings)
 		}
 		_, at = nearby.run(1)
@@ -166,7 +166,7 @@ func TestCursorsStayBelow64KB(t *testing.T) {
 			}
 		}
 		consumed, err := pipeline.Consumed(h.at)
-		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("had no room") == s.namesInputs {
+		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("could not be recorded") == s.namesInputs {
 			t.Errorf("the run has consumed %+v or %v, and the warnings are %q", consumed, err, w.warnings)
 		}
 	}

@@ -353,7 +353,7 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 	}
 	cursors[1].Step++
 	_, err = pipeline.JoinCursors(cursors...)
-	wantText(t, err, "cursor 1", "step 251")
+	wantText(t, err, "saved state 1", "step 251")
 }
 
 func TestStreamRankFetchesItsShare(t *testing.T) {

@@ -84,7 +84,7 @@ func TestPartsOfAChangedFile(t *testing.T) {
 		if got := valuesIn(t, out); !slices.Equal(got, want) {
 			t.Errorf("rows 100 and 900 are %d and %d", got[100], got[900])
 		}
-		wantError(t, convertPart(t, source, out, shards.Options{}, last), "exists already")
+		wantError(t, convertPart(t, source, out, shards.Options{}, last), "already exists")
 		if left, _ := os.ReadDir(filepath.Dir(out)); len(left) != 1 {
 			t.Errorf("%v are left", left)
 		}
@@ -99,8 +99,8 @@ func TestPartsWithOtherOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := Options{Part: 1, Parts: 2}
-	wantError(t, convertPart(t, source, out, fill(-2), last), `was Fill={"i":-1}, and is Fill={"i":-2} now`)
-	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "is Nulls=true now")
+	wantError(t, convertPart(t, source, out, fill(-2), last), `from Fill={"i":-1} to Fill={"i":-2};`)
+	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "to Nulls=true;")
 	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
 	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
 

@@ -184,7 +184,7 @@ func TestWrongOptionsForTypedShards(t *testing.T) {
 		`column "price": it has 1 null`: {},
 		"no column has lists":           {Columns: []string{"n", "tags"}, MaxLength: 2},
 		`column "tags", whose rows`:     {Nulls: true, Pad: map[string]float64{"tags": 0}},
-		`not ["typo"]`:                  {Nulls: true, Fill: map[string]float64{"typo": 0}},
+		`not read: ["typo"]`:                  {Nulls: true, Fill: map[string]float64{"typo": 0}},
 		`no column "typo"`:              {Columns: []string{"tags", "typo"}},
 	} {
 		_, err := shards.Open(dir, opts)
@@ -208,8 +208,8 @@ func TestDamagedTypedShards(t *testing.T) {
 	content[len(content)/2] ^= 1
 	must(t, os.WriteFile(name, content, 0o666))
 	_, err = shards.Open(dir, shards.Options{Nulls: true, Checksums: true})
-	wantError(t, err, "part-00001.arrow: it is damaged")
-	if got := problems(); len(got) != 1 || !strings.Contains(got[0], "it is damaged") {
+	wantError(t, err, "part-00001.arrow: file is corrupt")
+	if got := problems(); len(got) != 1 || !strings.Contains(got[0], "file is corrupt") {
 		t.Errorf("Verify reports %q", got)
 	}
 

@@ -86,7 +86,7 @@ func TestUploadEqualsLocal(t *testing.T) {
 			}
 			other := opts
 			other.Rows = 8
-			if _, err := Write(t.Context(), table, url, other); err == nil || !strings.Contains(err.Error(), "another conversion") {
+			if _, err := Write(t.Context(), table, url, other); err == nil || !strings.Contains(err.Error(), "different conversion") {
 				t.Errorf("another plan: %v", err)
 			}
 		}
@@ -104,7 +104,7 @@ func TestUploadEqualsLocal(t *testing.T) {
 			t.Errorf("after the end: error %v, objects %q", err, bucket.Keys())
 		}
 		if err := Check(url, Options{Parts: 2}); errors.Is(err, fs.ErrExist) != (opts.Parts == 1 || opts.Split != nil) {
-			t.Errorf("%+v: Check of another conversion: %v", opts, err)
+			t.Errorf("%+v: Check of different conversion: %v", opts, err)
 		}
 		compareWithLocal(t, bucket, dir)
 	}
