@@ -88,10 +88,36 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return d.Cursor(0, 0), nil
 	}
 	if c.Epoch < 0 || c.Step < 0 || c.Global < 1 {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is invalid (epoch %d, step %d, "+
-			"global batch size %d): epoch and step must not be negative, and the batch size must be at least 1",
+		return Cursor{}, fmt.Errorf("sampler: the saved state is invalid (epoch %d, step %d, global batch size %d): "+
+			"epoch and step must not be negative, and the batch size must be at least 1",
 			c.Epoch, c.Step, c.Global)
 	}
+	if changes := d.changesSince(c); changes != nil {
+		return Cursor{}, errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
+	}
+	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
+		return Cursor{}, fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
+			"but an epoch has only %d steps with global batch size %d; "+
+			"count steps from the start of each epoch and do not modify Plan.Size, "+
+			"or resume from Cursor(%d, 0) to start the next epoch", c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
+	}
+	end := min(d.total(), d.Order.Len()) // the length of the epoch without padding
+	if c.Step >= ceilDiv(end, c.Global) {
+		return d.Cursor(c.Epoch+1, 0), nil
+	}
+	if c.Step > 0 && c.Order != d.name() {
+		return Cursor{}, fault.OtherBatchf("sampler: the saved state is at step %d of epoch %d, "+
+			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
+			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
+	}
+	if position := c.Step * c.Global; position%d.Global == 0 {
+		return d.Cursor(c.Epoch, position/d.Global), nil
+	}
+	return Cursor{}, d.misaligned(c, end)
+}
+
+// changesSince describes each setting that differs from the run that saved c and prevents resuming.
+func (d Distributed) changesSince(c Cursor) []string {
 	var changes []string
 	compare := func(field string, saved, current any) {
 		if saved != current {
@@ -99,7 +125,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		}
 	}
 	// Part of an order's name depends on the global batch size. Ignore that part at the start of an epoch,
-	// and if the size has changed, which is checked separately below.
+	// and if the size has changed, which Resume checks separately.
 	otherPartsDiffer := batchSizePart().ReplaceAllString(c.Order, "") != batchSizePart().ReplaceAllString(d.name(), "")
 	mustMatchExactly := c.Global == d.Global && c.Step > 0
 	if savedRows, rows := rowCounts(c.Order, d.name()); savedRows != rows {
@@ -110,28 +136,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	}
 	compare("seed", c.Seed, d.Seed)
 	compare("tail", c.Tail, d.Tail)
-	if changes != nil {
-		return Cursor{}, errors.New("sampler: the cursor does not match the current run: " + strings.Join(changes, "; "))
-	}
-	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, "+
-			"but an epoch has only %d steps with global batch size %d; "+
-			"count steps from the start of each epoch and do not modify Plan.Size, or resume from Cursor(%d, "+
-			"0) to start the next epoch", c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
-	}
-	end := min(d.total(), d.Order.Len()) // the length of the epoch without padding
-	if c.Step >= ceilDiv(end, c.Global) {
-		return d.Cursor(c.Epoch+1, 0), nil
-	}
-	if c.Step > 0 && c.Order != d.name() {
-		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d, "+
-			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
-			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
-	}
-	if position := c.Step * c.Global; position%d.Global == 0 {
-		return d.Cursor(c.Epoch, position/d.Global), nil
-	}
-	return Cursor{}, d.misaligned(c, end)
+	return changes
 }
 
 // rowCounts extracts the row counts from the names of two orders of the same kind. It returns empty
@@ -186,7 +191,7 @@ func (d Distributed) misaligned(c Cursor, end int) error {
 	} else if below+above > 0 {
 		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", below+above)
 	}
-	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with global batch size %d), "+
+	return fault.OtherBatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
 		"which is not a multiple of the new global batch size %d; resume from a checkpoint at step %d (position %d) or %s%s",
 		position, c.Epoch, c.Step, c.Global, global, before, before*c.Global, after, alternative)
 }

@@ -90,7 +90,7 @@ func ExampleDistributed_Resume() {
 	// {"order":"keyed/1(60)","seed":1,"tail":"pad","global":6,"epoch":0,"step":9}
 	// rank 2 of 3 continues with [58 53]
 	// step 6 <nil>
-	// sampler: the cursor does not match the current run: seed changed from 1 to 2
+	// sampler: the saved state does not match the current run: seed changed from 1 to 2
 }
 
 func ExampleRand() {

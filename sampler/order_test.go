@@ -86,7 +86,7 @@ func TestByName(t *testing.T) {
 		lanes int
 		want  string
 	}{
-		{"random", rows, 0, `sampler: unknown order "random": use shuffled, interleaved, torch or sequential`},
+		{"random", rows, 0, `sampler: unknown order "random"; use shuffled, interleaved, torch or sequential`},
 		{"torch", []int{-1}, 0, "sampler: shard 0 has an invalid row count -1: must not be negative, and the total must not overflow int"},
 		{"keyed", []int{1, math.MaxInt}, 0, "sampler: shard 1 has an invalid row count 9223372036854775807: must not be negative, and the total must not overflow int"},
 		{"lanes", rows, -1, "sampler: invalid number of lanes -1: must be positive, or 0 for the default"},

@@ -139,7 +139,7 @@ func TestModules(t *testing.T) {
 	}); err == nil || !strings.Contains(err.Error(), "something") {
 		t.Errorf("an unknown kernel: %v", err)
 	}
-	if err := d.Close(); err == nil || !strings.Contains(err.Error(), "modules: 1") {
+	if err := d.Close(); err == nil || !strings.Contains(err.Error(), "and 1 modules") {
 		t.Errorf("Close with a module loaded: %v", err)
 	}
 	if err := d.Close(); err != nil {
