@@ -1,7 +1,8 @@
-"""Seed the transforms of albumentations, which have generators of their own since version 1.4.19.
+"""Seed albumentations transforms, which have had their own random number generators since version 1.4.19.
 
-A program may have thousands, or make them for each sample. So we don't look for them: while a sample is read,
-their classes hand out one pair of generators. With set_random_seed, each would draw the same numbers instead.
+A program may have thousands of transforms, or create new ones for each sample, so we do not search for them. Instead,
+we install descriptors on their base classes that return one shared pair of generators while a sample is being read.
+Calling set_random_seed on each transform would make them all produce the same numbers.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import numpy
 from .._base.hints import RandomGenerator
 from .._random.threads import BySample
 
-_MAKERS: dict[str, Callable[[int], RandomGenerator]] = {
+_GENERATOR_FACTORIES: dict[str, Callable[[int], RandomGenerator]] = {
     "random_generator": numpy.random.default_rng,
     "py_random": random.Random,
 }
@@ -27,8 +28,8 @@ class _Sample:
     """What the transforms share while one sample is read."""
 
     seed: int
-    generators: dict[str, RandomGenerator] = field(default_factory=dict)  # for that seed, by attribute
-    seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms, by id
+    generators: dict[str, RandomGenerator] = field(default_factory=dict)  # created on first use, by attribute name
+    seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms that the user has seeded, by id
 
 
 _sample: BySample[_Sample] = BySample()
@@ -40,17 +41,17 @@ def is_imported() -> bool:
 
 
 def seed(number: int) -> None:
-    """Let all transforms draw from this seed, until the next call or release."""
+    """Make all transforms use generators with this seed, until seed or release is called."""
     _sample.replace(_Sample(number))
     for name in "BaseCompose", "BasicTransform":
         kind = getattr(sys.modules["albumentations"], name, None)
         if kind is not None and hasattr(kind, "set_random_state") and "py_random" not in vars(kind):
-            for attribute in _MAKERS:
+            for attribute in _GENERATOR_FACTORIES:
                 setattr(kind, attribute, _Generator(attribute))
 
 
 def release() -> None:
-    """Give the transforms their own generators back."""
+    """Let the transforms use their own generators again."""
     if _sample.get() is not None:
         _sample.replace(None)
 
@@ -62,7 +63,7 @@ def has_drawn() -> bool:
 
 
 class _Generator:
-    """The attribute of a transform that holds a generator."""
+    """A descriptor for a transform's generator attribute. It returns the shared generator while a sample is read."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -73,7 +74,7 @@ class _Generator:
         sample = _sample.get()
         if sample is not None and id(transform) not in sample.seeded_by_user:
             if self._name not in sample.generators:
-                sample.generators[self._name] = _MAKERS[self._name](sample.seed)
+                sample.generators[self._name] = _GENERATOR_FACTORIES[self._name](sample.seed)
             return sample.generators[self._name]
         try:
             return vars(transform)[self._name]
@@ -82,9 +83,10 @@ class _Generator:
 
     def __set__(self, transform: object, generator: RandomGenerator) -> None:
         vars(transform)[self._name] = generator
-        # A Dataset may seed a transform itself, to treat two images alike.
         sample = _sample.get()
-        if sample is not None and (
-            vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"
-        ):
+        if sample is None:
+            return
+        # Respect a seed that the Dataset sets itself, for example to augment an image and its mask identically.
+        has_seed = vars(transform).get("seed") is not None
+        if has_seed or sys._getframe(1).f_code.co_name == "set_random_state":
             sample.seeded_by_user[id(transform)] = transform

@@ -1,7 +1,8 @@
-"""Back up all that a sampler can change when it iterates, and restore it in place.
+"""Back up everything that a sampler can modify while it iterates, and restore it in place.
 
-state_dict isn't enough for that. It may lack a cursor or a helper object, and a sampler's load_state_dict needn't be exact.
-Restoring in place keeps the objects that a running iterator or the program refers to.
+lockstep.py uses this to undo extra calls to iter(sampler). A sampler's state_dict is not enough: it may omit a counter
+or a helper object, and load_state_dict may be inexact. Restoring in place keeps existing references valid, such as
+those of a running iterator.
 """
 
 from __future__ import annotations
@@ -20,35 +21,36 @@ from .._workers.generators import is_own
 from .._workers.reach import origin_of
 from .sampler_stack import SamplerStack, generator_state, set_generator_state
 
-_MOST_OBJECTS = 5000  # with attributes. The search takes the nearest first, and the far ones are data or the trainer.
-_MOST_CONTAINERS = 200_000
-_LARGEST_FAR_ARRAY = 1 << 24  # bytes. Larger arrays are backed up only if they are attributes of a sampler.
+# Limits of the breadth-first search from the samplers. Objects beyond them are usually the data or the trainer.
+_MAX_OBJECTS = 5000
+_MAX_CONTAINERS = 200_000
+_MAX_ARRAY_BYTES = 1 << 24  # larger arrays are backed up only if they are direct attributes of a sampler
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 
 
 class Backup:
-    """The contents of the samplers, and of the objects, containers, arrays and random generators that they refer to.
+    """A copy of the contents of the samplers, and of the objects, arrays and random number generators they refer to.
 
-    The objects of an earlier backup are included too, so that restoring that one can be undone.
+    If `earlier` is passed, the new backup also covers all of its objects, so that it can undo earlier.restore().
     """
 
     def __init__(self, samplers: SamplerStack, earlier: Backup | None = None) -> None:
         self._samplers = samplers
         self._own_attributes = {id(value) for value in samplers.attribute_values()}
         self._restores: list[Callable[[], None]] = []
-        self._saved: dict[int, object] = {}  # by id
-        self._objects_left, self._containers_left = _MOST_OBJECTS, _MOST_CONTAINERS
+        self._saved: dict[int, object] = {}  # the objects that are backed up, by id
+        self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
         waiting = deque(samplers.members)
         while waiting:
             waiting.extend(self._save(waiting.popleft()))
         if earlier is not None:
-            self._objects_left, self._containers_left = _MOST_OBJECTS, _MOST_CONTAINERS
+            self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
             self._own_attributes |= earlier._own_attributes
             for value in earlier._saved.values():
                 self._save(value)
 
     def restore(self) -> None:
-        """Give all objects their saved contents again. Those that haven't changed aren't written to."""
+        """Restore the saved contents of all objects. Unchanged objects are not written to."""
         for restore in self._restores:
             restore()
 
@@ -59,7 +61,7 @@ class Backup:
         if isinstance(value, (numpy.ndarray, torch.Tensor)):
             self._save_array(value)
             return ()
-        if is_own(value):
+        if is_own(value):  # a random number generator other than the global ones
             state = generator_state(value)
             self._add(value, lambda: set_generator_state(value, state))
             return ()
@@ -73,7 +75,9 @@ class Backup:
         self._add(value, lambda: _restore_dict(vars(value), attributes))
         is_sampler = any(value is member for member in self._samplers.members)
         holds_data = is_dataset or isinstance(value, (torch.utils.data.Dataset, torch.nn.Module))
-        return _without_scalars(attributes.values()) if is_sampler or not holds_data else ()
+        if holds_data and not is_sampler:
+            return ()  # do not search inside datasets and models
+        return _without_scalars(attributes.values())
 
     def _save_container(self, container: Any) -> Iterable[object]:
         if self._containers_left == 0:
@@ -91,15 +95,11 @@ class Backup:
 
     def _save_array(self, array: Any) -> None:
         if isinstance(array, torch.Tensor):
-            is_writable = (
-                not array.requires_grad
-                and array.layout == torch.strided
-                and array.is_contiguous()
-                and not array.is_meta
-            )
+            has_plain_values = not array.requires_grad and not array.is_meta
+            is_writable = has_plain_values and array.layout == torch.strided and array.is_contiguous()
         else:
             is_writable = array.flags.writeable and not isinstance(array, numpy.memmap)
-        if is_writable and (id(array) in self._own_attributes or array.nbytes <= _LARGEST_FAR_ARRAY):
+        if is_writable and (id(array) in self._own_attributes or array.nbytes <= _MAX_ARRAY_BYTES):
             copy = array.clone() if isinstance(array, torch.Tensor) else array.copy()
             self._add(array, lambda: _restore_array(array, copy))
 
@@ -109,12 +109,14 @@ class Backup:
 
 
 def _has_plain_attributes(value: object) -> bool:
-    """Report whether an object keeps its state in attributes. Other threads may use those of the standard library, such as queues."""
+    """Report whether an object can be backed up through its __dict__.
+
+    Standard library objects, such as queues, are excluded because other threads may be using them.
+    """
     kind = type(value)
-    if (
-        issubclass(kind, (type, ModuleType, FunctionType, MethodType))
-        or type(getattr(value, "__dict__", None)) is not dict
-    ):
+    if issubclass(kind, (type, ModuleType, FunctionType, MethodType)):
+        return False
+    if type(getattr(value, "__dict__", None)) is not dict:
         return False
     return kind is SimpleNamespace or origin_of(sys.modules.get(kind.__module__)) != "standard"
 
@@ -130,7 +132,7 @@ def _are_same(present: Any, saved: Any) -> bool:
 
 
 def _restore_dict(present: dict[Any, Any], saved: dict[Any, Any]) -> None:
-    if not _are_same(present, saved):  # the keys, in their order
+    if not _are_same(present, saved):  # compares the keys and their order
         present.clear()
     if not _are_same(present.values(), saved.values()):
         for key, value in saved.items():
@@ -140,7 +142,10 @@ def _restore_dict(present: dict[Any, Any], saved: dict[Any, Any]) -> None:
 def _restore_items(present: Any, saved: list[object]) -> None:
     if not _are_same(present, saved):
         present.clear()
-        (present.update if isinstance(present, set) else present.extend)(saved)
+        if isinstance(present, set):
+            present.update(saved)
+        else:
+            present.extend(saved)
 
 
 def _restore_array(present: Any, saved: Any) -> None:

@@ -1,9 +1,11 @@
-"""Let PyTorch's samplers keep their order in 4 bytes a row, instead of a list that takes 47.
+"""Reduce the memory that PyTorch's samplers use for their list of indices from 47 to 4 bytes per row.
 
-They make that list with randperm(...).tolist() or list(range(...)), and then only extend, slice and iterate it, which an array
-does too. So while a loader draws indices, their two modules see stand-ins for the names torch and list. The samplers' own code
-runs, also within a subclass or a framework's wrapper, so the rows and the generators' states are PyTorch's. Another thread that
-uses a sampler meanwhile gets the same rows too.
+The samplers build that list with randperm(...).tolist() or list(range(...)), and then only extend, slice and iterate
+over it. An array.array supports the same operations. So while a loader takes indices from a sampler, we shadow the
+names `torch` and `list` in PyTorch's two sampler modules with versions that produce arrays.
+
+The samplers' own code still runs, even in a subclass or a framework's wrapper, so the indices and the random numbers
+are the same as in PyTorch. This is also true for another thread that uses a sampler at the same time.
 """
 
 from __future__ import annotations
@@ -16,13 +18,14 @@ from typing import Any
 import torch
 from torch.utils.data import distributed, sampler
 
-LARGE = 1 << 18  # rows, from which the memory matters
-_MOST = 2**31 - 1  # that 4 bytes hold
+LARGE = 1 << 18  # the number of rows at which the saving starts to matter
+_MAX_INT32 = 2**31 - 1
 
 
 def randperm(count: int, **options: Any) -> torch.Tensor:
-    """Return torch.randperm. If that is large, its tolist returns an array with the same memory."""
-    if not LARGE <= count <= _MOST or set(options) != {"generator"} or not torch.empty(0).is_cpu:
+    """Call torch.randperm. For a large result, tolist() returns an array that shares the tensor's memory."""
+    is_supported = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"}
+    if not is_supported or not torch.empty(0).is_cpu:  # the default device may be a GPU
         return torch.randperm(count, **options)
     rows = array("i", [0]) * count
     order = torch.randperm(count, out=torch.frombuffer(rows, dtype=torch.int32), **options)
@@ -31,6 +34,8 @@ def randperm(count: int, **options: Any) -> torch.Tensor:
 
 
 class _Torch:
+    """Replaces the torch module inside PyTorch's sampler modules."""
+
     randperm = staticmethod(randperm)
 
     def multinomial(self, *args: Any, **options: Any) -> torch.Tensor:
@@ -45,13 +50,16 @@ class _Torch:
 
 
 def _list(items: Any = ()) -> Sequence[Any]:
-    return array("i", items) if type(items) is range and LARGE <= items.stop <= _MOST else list(items)
+    """Replace the built-in list, returning an array for a large range."""
+    if type(items) is range and LARGE <= items.stop <= _MAX_INT32:
+        return array("i", items)
+    return list(items)
 
 
 @contextmanager
 def compact_orders() -> Iterator[None]:
-    """Return the context in which to call iter and next for a sampler."""
-    if "list" in vars(distributed):
+    """Make PyTorch's samplers use arrays. Call iter and next on a sampler within this context."""
+    if "list" in vars(distributed):  # the replacements are already installed
         yield
         return
     vars(distributed).update(torch=_Torch(), list=_list)

@@ -1,4 +1,9 @@
-"""Use the state_dict and load_state_dict of an IterableDataset and of its iterator."""
+"""Save and restore an IterableDataset and its iterator through their state_dict and load_state_dict methods.
+
+States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset).
+Restoring takes two calls: load before iter(dataset), and begin after it. sampler_states.py also uses DatasetState to
+serialize the states of samplers.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +22,25 @@ SHUFFLE_BUFFER = "the state_dict of a Hugging Face IterableDataset does not incl
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
-_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the loop has taken batches
+_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the training loop has taken batches
 
 
 class _LoadedDataset(NamedTuple):
-    """An IterableDataset of Hugging Face that may have got a state. Unless we reset it, all later iterations start there too."""
+    """A Hugging Face IterableDataset into which a state may have been loaded.
+
+    Such a dataset starts every later iteration from the loaded state, so we must reset it after the first.
+    """
 
     dataset: UserDataset
-    start: object  # the state that it had been given before
-    progress: object  # the object in which it counts its rows. Each iteration makes a new one.
+    start: object  # the value to which _starting_state_dict is reset
+    progress: object  # its _state_dict before the load; starting an iteration replaces this object
 
 
 class WithIterator(NamedTuple):
-    """The state of a Dataset whose iterator has one. Each list has one state or none. These names are stored."""
+    """The combined state of a Dataset and its stateful iterator.
+
+    Each list contains one state, or is empty. The class and field names are stored in checkpoints.
+    """
 
     dataset: list[object]
     iterator: list[object]
@@ -41,72 +52,75 @@ def has_state(owner: object) -> bool:
 
 
 class DatasetState:
-    """Takes and loads the states of a Dataset, as text."""
+    """Saves and loads the state of one Dataset, as a string."""
 
     def __init__(self, dataset: UserDataset) -> None:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
-        self._iterator: Any = None  # of the running iteration, if it has a state of its own
-        has_weights = isinstance(dataset, torch.nn.Module) and isinstance(
-            dataset, torch.utils.data.Dataset
-        )  # and no position
-        self._has_own = has_state(dataset) and not has_weights
-        self._refusal: Exception | None = None  # of the last load, if the Dataset may need its __iter__ first
-        self.problem = ""  # why a state isn't used, for a warning at the first save
-        if self._has_own and _is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable):
+        self._iterator: Any = None  # the current iterator, if it has its own state_dict
+        # The state_dict of a Dataset that is also an nn.Module contains weights, not a position.
+        has_weights = isinstance(dataset, torch.nn.Module) and isinstance(dataset, torch.utils.data.Dataset)
+        self._is_stateful = has_state(dataset) and not has_weights
+        self._load_error: Exception | None = None  # set if load failed, and begin should retry after __iter__
+        self.problem = ""  # why the state cannot be used; reported in a warning at the first save
+        if self._is_stateful and _is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable):
             self.problem = SHUFFLE_BUFFER
 
     @property
     def is_usable(self) -> bool:
-        """Whether there is a state to take."""
-        return (self._has_own or self._iterator is not None) and not self.problem
+        """Whether the Dataset or its iterator has a state that can be saved."""
+        return (self._is_stateful or self._iterator is not None) and not self.problem
 
     def take(self) -> str | None:
-        """Return the state. If it can't be had or stored, note why, and return None."""
+        """Return the current state. If that fails, set self.problem and return None."""
         try:
-            return self._text()
+            return self._serialize()
         except Exception as error:
-            self.problem = f"the state_dict of {type(self._dataset).__name__} cannot be saved ({error!r}; only numbers, strings, arrays and containers are supported)"
+            self.problem = (
+                f"the state_dict of {type(self._dataset).__name__} cannot be saved "
+                f"({error!r}; only numbers, strings, arrays and containers are supported)"
+            )
             return None
 
     def take_unread(self) -> str | None:
-        """Return the state before iter(dataset), or None, since some Datasets have none yet. take reports a lasting error."""
+        """Return the state before iter(dataset), or None on error, since some Datasets have no state until then."""
         self._iterator = None
         with suppress(Exception):
-            return self._text()
+            return self._serialize()
         return None
 
     def take_opening(self) -> str | None:
-        """Return take_unread, or None for a Dataset that has no state or needs none, as those of Hugging Face."""
-        return self.take_unread() if self._has_own and not self.problem and not _is_huggingface(self._dataset) else None
+        """Like take_unread, but return None for Hugging Face datasets, which rewind themselves, and stateless ones."""
+        if not self._is_stateful or self.problem or _is_huggingface(self._dataset):
+            return None
+        return self.take_unread()
 
-    def _text(self) -> str:
-        own = [self._dataset.state_dict()] if self._has_own else []
-        if own and self._iterator is None:
-            return typed_json.dumps(own[0])
-        return typed_json.dumps(
-            WithIterator(own, [] if self._iterator is None else [self._iterator.state_dict()]), [WithIterator]
-        )
+    def _serialize(self) -> str:
+        dataset_states = [self._dataset.state_dict()] if self._is_stateful else []
+        if dataset_states and self._iterator is None:
+            return typed_json.dumps(dataset_states[0])
+        iterator_states = [] if self._iterator is None else [self._iterator.state_dict()]
+        return typed_json.dumps(WithIterator(dataset_states, iterator_states), [WithIterator])
 
     def begin(self, iterator: Any, state: str | None, again: bool) -> None:
-        """Note the result of iter(dataset), and give it its part of the state that load got, if there is one.
+        """Remember the result of iter(dataset), and finish restoring `state`, which was passed to load, if any.
 
-        With again, a Dataset that is its own iterator gets the state a second time, since its __iter__ may make a new position.
+        If `again` is set, the state is loaded into the Dataset a second time. This is for a Dataset that is its own
+        iterator, and resets its position in __iter__.
         """
         self._iterator = iterator if iterator is not self._dataset and has_state(iterator) else None
-        refusal, self._refusal = self._refusal, None
+        load_error, self._load_error = self._load_error, None
         if state is None:
             return
-        if refusal is not None and iterator is not self._dataset:
-            raise refusal
+        if load_error is not None and iterator is not self._dataset:
+            raise load_error
         parts = _parts(state)
-        # If __iter__ counts epochs, the iterator's state would hide from the check that it has counted one twice.
-        has_counted = (
-            parts.iterator
-            and parts.dataset
-            and typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
-        )
-        if again or has_counted or refusal is not None:
+        # __iter__ may have changed the restored Dataset, for example by incrementing an epoch counter. Checking the
+        # next batch would not reveal this, because the iterator's state determines that batch.
+        changed_by_iter = False
+        if parts.iterator and parts.dataset:
+            changed_by_iter = typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
+        if again or changed_by_iter or load_error is not None:
             self._dataset.load_state_dict(*parts.dataset)
         for part in parts.iterator:
             iterator.load_state_dict(part)
@@ -118,15 +132,15 @@ class DatasetState:
         return _first_states.get(self._dataset) or None
 
     def note_read(self) -> None:
-        """Note that the loop takes a batch from this copy of the Dataset."""
+        """Note that the training loop takes a batch from this copy of the Dataset."""
         _read.set(self._dataset, True)
 
     def was_read(self) -> bool:
-        """Report whether any loader has called note_read for it."""
+        """Report whether any loader has called note_read for this Dataset."""
         return bool(_read.get(self._dataset))
 
     def rewind(self, opening: str) -> None:
-        """Load a state of take_opening. The Dataset may refuse it, so the caller checks the next batch."""
+        """Load a state returned by take_opening. Errors are ignored, so the caller must verify the next batch."""
         with suppress(Exception):
             self.load(opening)
         self.forget_loaded()
@@ -134,7 +148,8 @@ class DatasetState:
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""
         self.forget_loaded()
-        for dataset in filter(_is_huggingface, reachable([self._dataset]) if "datasets" in sys.modules else ()):
+        nested = reachable([self._dataset]) if "datasets" in sys.modules else ()
+        for dataset in filter(_is_huggingface, nested):
             start = None if dataset is self._dataset else getattr(dataset, "_starting_state_dict", None)
             self._loaded.append(_LoadedDataset(dataset, start, getattr(dataset, "_state_dict", None)))
         for part in _parts(state).dataset:
@@ -143,13 +158,17 @@ class DatasetState:
             except Exception as error:
                 if not hasattr(type(self._dataset), "__next__"):
                     raise
-                self._refusal = error
+                self._load_error = error
 
     def forget_used(self) -> None:
-        """After a batch, reset the Hugging Face datasets that have begun from their loaded states. A wrapper may begin others later."""
+        """Reset the Hugging Face datasets that have started iterating from their loaded states.
+
+        This is called after each batch, because a wrapper may start its inner datasets at different times.
+        """
         waiting = []
         for loaded in self._loaded:
-            if loaded.dataset is not self._dataset and getattr(loaded.dataset, "_state_dict", None) is loaded.progress:
+            is_inner = loaded.dataset is not self._dataset
+            if is_inner and getattr(loaded.dataset, "_state_dict", None) is loaded.progress:  # not started yet
                 waiting.append(loaded)
             else:
                 loaded.dataset._starting_state_dict = loaded.start
@@ -173,6 +192,6 @@ def _is_huggingface(dataset: UserDataset) -> bool:
 
 def _has_shuffle_buffer(examples: object) -> bool:
     inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
-    return "BufferShuffled" in type(examples).__name__ or any(
-        _has_shuffle_buffer(each) for each in inner if each is not None
-    )
+    if "BufferShuffled" in type(examples).__name__:
+        return True
+    return any(_has_shuffle_buffer(each) for each in inner if each is not None)

@@ -1,4 +1,9 @@
-"""Run the tasks of an iteration, in the loop's process or in workers, and hand over batches and errors as PyTorch does."""
+"""Run an iteration's tasks, and deliver the resulting batches and errors as PyTorch does.
+
+A task is a request for one batch. A fetcher takes tasks from an Iteration and passes them to a reader, the object that
+calls the user's Dataset. InLoopFetcher runs the reader in the main process, for num_workers=0, and WorkerFetcher runs
+one in each worker. Both report timings to the Pacer, which tunes num_workers="auto" and feeds stats().
+"""
 
 from __future__ import annotations
 
@@ -35,43 +40,45 @@ from .torch_pool import TorchPool
 
 
 class Iteration(Protocol):
-    """The source of tasks. Without workers, the loop's process is worker 0."""
+    """The source of tasks. Without workers, the main process counts as worker 0."""
 
     record: Record
 
     def is_live(self, worker: int) -> bool:
-        """Report whether a worker takes tasks."""
+        """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""
 
     def task(self) -> ReaderTask:
         """Return the next task, or None at the end."""
 
     def note(self, task: ReaderTask, worker: int, result: Result) -> bool:
-        """Note the result of a task in the record. Report whether it is for the loop: a batch or an error."""
+        """Record a task's result, and report whether it is a batch or error to deliver to the training loop."""
 
 
 class InLoopFetcher:
-    """Reads each batch when the loop asks for it. warning is None if the reader doesn't seed the generators.
+    """Reads each batch in the main process, when the training loop asks for it.
 
-    The reader's Go process stays for the next iteration, and ends with the loader's lifetime.
+    `warning` detects other threads that use the random number generators, and is None if the reader does not seed them.
+    If the reader starts a Go process for image transforms, it is reused by later iterations until the loader is closed.
     """
 
     processes = ()
 
     def __init__(
-        self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
+        self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
     ) -> None:
         self._read = spec.start_in_loop()
-        self._pacer, self._stopwatch = pacer, Stopwatch()
+        self._pacer = pacer
+        self._stopwatch = Stopwatch()
         self.close = weakref.finalize(self, _leave_idle, self._read.runner.engine, self._read.read_ahead, lifetime)
         self.close.atexit = False
         lifetime.own(lifetime, end_idle)
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
-        self._pins = pins
-        self._iteration: Iteration  # from begin
+        self._pin_memory = pin_memory
+        self._iteration: Iteration  # set by begin
         self._task: ReaderTask = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
     def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
-        """Do a task for each copy of the Dataset."""
+        """Run one task per copy of the Dataset. Without workers, there is only one copy."""
         return [self._read(task) for task in tasks]
 
     def begin(self, iteration: Iteration) -> None:
@@ -83,7 +90,8 @@ class InLoopFetcher:
         """Return the next batch or error, or None at the end."""
         if not self._iteration.is_live(0):
             return None
-        task = self._task = self._task or self._iteration.task()
+        self._task = self._task or self._iteration.task()
+        task = self._task
         if task is None:
             return None
         self._stopwatch.start()
@@ -97,56 +105,59 @@ class InLoopFetcher:
         """Return the batch of a result, or raise its error."""
         if result.failure is not None:
             raise self.error(result.failure, 0)
-        return pin(result.batch) if self._pins else result.batch
+        return pin(result.batch) if self._pin_memory else result.batch
 
     def error(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise."""
         return failure.error
 
     def abort(self) -> None:
-        """End the reader's Go process, if it has one, and its threads."""
+        """Stop the reader's threads, and its Go process if it has one."""
         self._read.read_ahead.close()
         self._read.runner.close()
 
     def wake(self) -> None:
-        """Do nothing: the loop runs the user's code, and waits for no worker."""
+        """Do nothing, since the main process never waits for a worker."""
 
 
 class WorkerFetcher:
-    """Deals tasks to the workers in turn, and keeps prefetch_factor of them waiting for each. The workers end with it.
+    """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each.
 
-    With "auto", it draws tasks further ahead, and passes as many on as the pacer says. The Pool then chooses their workers, so
-    the iteration, whose record must not depend on timing, sees only worker 0.
+    The pool identifies each submitted task by a number, its ticket. The workers stop when the fetcher is closed or
+    garbage collected.
+
+    With num_workers="auto", tasks are first queued here, and the pacer decides how many are in flight. The pool picks
+    the worker. That choice depends on timing and must not affect the saved state, so the iteration is always told
+    worker 0.
     """
 
-    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pins: bool, pacer: Pacer) -> None:
-        self._count, self._in_order, self._timeout = (
-            loader.num_workers,
-            getattr(loader, "in_order", True),
-            loader.timeout,
-        )
-        self._pacer, self._settings = pacer, pacer.settings
-        self._drawn: deque[ReaderTask] = deque()  # with "auto", the tasks beyond the depth
-        self._iteration: Iteration  # from begin
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, pacer: Pacer) -> None:
+        self._num_workers = loader.num_workers
+        self._in_order = getattr(loader, "in_order", True)
+        self._timeout = loader.timeout
+        self._pacer = pacer
+        self._settings = pacer.settings
+        self._queued: deque[ReaderTask] = deque()  # with "auto", tasks not yet submitted to the pool
+        self._iteration: Iteration  # set by begin
         self._turn = 0  # the worker that gets the next task
-        self._worker = 0  # that made the last result
-        self._waiting: dict[int, tuple[ReaderTask, int]] = {}  # tasks and their workers, by ticket
-        self._arrived: dict[int, Result] = {}
+        self._worker = 0  # the worker that produced the last result
+        self._in_flight: dict[int, tuple[ReaderTask, int]] = {}  # submitted tasks and their workers, by ticket
+        self._arrived: dict[int, Result] = {}  # results not yet delivered, by ticket
         context = loader.multiprocessing_context or multiprocessing
         self._pool = _start(context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
         self._processes = self._pool.processes()
-        self._pinning = pin_thread() if pins else None
+        self._pinning = pin_thread() if pin_memory else None
         self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
 
     @property
     def processes(self) -> list[Any]:
-        """The workers that are running. After their end, it has those that were seen last."""
+        """The running worker processes or, after shutdown, the last ones that were running."""
         self._processes = self._pool.processes() or self._processes
         return self._processes
 
     def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Give each worker a task, and wait for all."""
-        self._forget()
+        self._discard_tasks()
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
         results = []
         for ticket in tickets:
@@ -157,7 +168,7 @@ class WorkerFetcher:
 
     def begin(self, iteration: Iteration) -> None:
         """Give the workers the first tasks of an iteration."""
-        self._forget()
+        self._discard_tasks()
         self._iteration = iteration
         self._turn = iteration.record.progress.turn
         for _ in range(self._settings.sampler_ahead()):
@@ -167,16 +178,17 @@ class WorkerFetcher:
         """Return the next batch or error, or None at the end."""
         if self._settings.auto:
             self._follow_pacer()
-        while self._waiting:
+        while self._in_flight:
             ticket = self._next_ticket()
-            task, turn = self._waiting.pop(ticket)
+            task, turn = self._in_flight.pop(ticket)
             self._worker = self._pool.deliver(ticket)
             result = self._arrived.pop(ticket)
-            counts = self._iteration.note(task, turn, result)
+            should_deliver = self._iteration.note(task, turn, result)
             self._submit()
-            if counts:
+            if should_deliver:
                 if self._iteration.record.iterable:
-                    self._pacer.latest.ended += self._count - sum(map(self._iteration.is_live, range(self._count)))
+                    live_workers = sum(map(self._iteration.is_live, range(self._num_workers)))
+                    self._pacer.latest.ended += self._num_workers - live_workers
                 return result
         self._pool.return_loans()
         return None
@@ -187,19 +199,18 @@ class WorkerFetcher:
             raise self.error(result.failure, self._worker)
         if self._pinning is None:
             return result.batch
+        # With pinning, result.batch is a Future (see _pinned).
         if (error := result.batch.exception()) is not None:
             trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-            raise self.error(
-                Failure(error, "the thread that pins memory", trace), self._worker
-            )  # error itself would make a cycle
+            # Raise a new exception, because raising `error` itself would create a reference cycle.
+            raise self.error(Failure(error, "the pin memory thread", trace), self._worker)
         return result.batch.result()
 
     def error(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
-        trace = (
-            failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"
-        )  # errors of this package come without one
+        # Errors raised by shardfeed itself have no traceback.
+        trace = failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"
         wrapper.exc_msg = trace + failure.note()
         try:
             wrapper.reraise()  # type: ignore[no-untyped-call]
@@ -208,7 +219,7 @@ class WorkerFetcher:
         return failure.error
 
     def wake(self) -> None:
-        """Make a wait for the workers fail. Any thread may call this."""
+        """Interrupt a thread that is waiting for the workers, making it raise. Any thread may call this."""
         self._pool.wake()
 
     def abort(self) -> None:
@@ -219,47 +230,53 @@ class WorkerFetcher:
         self._arrived.clear()
 
     def _follow_pacer(self) -> None:
+        """Start the workers and submit the tasks that the pacer now allows."""
         pool = self._pool
         assert isinstance(pool, Pool)
         pool.grow()
-        self._pass_on()
+        self._submit_queued()
 
-    def _pass_on(self) -> None:
-        while self._drawn and len(self._waiting) < max(1, self._pacer.depth()):
-            self._waiting[self._pool.submit(self._drawn[0], 0)] = self._drawn[0], 0
-            self._drawn.popleft()
+    def _submit_queued(self) -> None:
+        while self._queued and len(self._in_flight) < max(1, self._pacer.depth()):
+            task = self._queued[0]
+            ticket = self._pool.submit(task, 0)
+            self._in_flight[ticket] = task, 0
+            self._queued.popleft()
 
     def _submit(self) -> None:
-        workers = [(self._turn + k) % self._count for k in range(self._count)]
+        """Take the iteration's next task, and submit it to a worker or, with "auto", queue it."""
+        workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
         live = [worker for worker in workers if self._iteration.is_live(worker)]
         task = self._iteration.task() if live else None
         if self._settings.auto:
             self._pacer.note_batches(self._iteration.record.drawn, is_all=task is None)
         if task is None:
-            self._pool.return_loans()  # no task may carry them any more
+            # Freed batch buffers normally go back to the workers along with a task, but there are no more tasks.
+            self._pool.return_loans()
         elif self._settings.auto:
-            self._drawn.append(pickle.loads(pickle.dumps(task, 5)))  # the sampler may fill the same list again
+            self._queued.append(pickle.loads(pickle.dumps(task, 5)))  # copy, since the sampler may reuse its list
         else:
             worker = live[0] if self._in_order else min(live, key=self._tasks_of)
-            self._waiting[self._pool.submit(task, worker)] = task, worker
+            self._in_flight[self._pool.submit(task, worker)] = task, worker
             self._turn = worker + 1
-        self._pass_on()
+        self._submit_queued()
 
     def _tasks_of(self, worker: int) -> int:
-        return sum(worker == other for _, other in self._waiting.values())
+        return sum(worker == other for _, other in self._in_flight.values())
 
     def _next_ticket(self) -> int:
-        """Wait for the oldest task, or with in_order=False for any."""
-        oldest = next(iter(self._waiting))
-        wanted = [oldest] if self._in_order else list(self._waiting)
-        self._wait(wanted if self._arrived.keys().isdisjoint(wanted) else [], oldest)
-        for ticket in self._waiting:
+        """Wait for the oldest task to finish, or for any task with in_order=False, and return its ticket."""
+        oldest = next(iter(self._in_flight))
+        wanted = [oldest] if self._in_order else list(self._in_flight)
+        must_block = self._arrived.keys().isdisjoint(wanted)
+        self._wait(wanted if must_block else [], oldest)
+        for ticket in self._in_flight:
             if (answer := self._pool.take(ticket)) is not None:
                 self._arrived[ticket] = self._pinned(_as_result(answer))
         return next(ticket for ticket in wanted if ticket in self._arrived)
 
     def _pinned(self, result: Result) -> Result:
-        """Pin a batch as soon as it is here, while the loop uses an earlier one."""
+        """Start pinning a batch in the background, and return the result with a Future in place of the batch."""
         if self._pinning is None:
             return result
         pinned: Future[Collated] = self._pinning.submit(pin, result.batch)
@@ -278,11 +295,13 @@ class WorkerFetcher:
         if not arrived:
             raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds: {self._pool.hanging(oldest)}")
 
-    def _forget(self) -> None:
-        # As in PyTorch, workers with turns finish these tasks, so that the state of their Datasets doesn't depend on timing.
-        self._pool.forget(self._waiting, cancel=self._settings.auto)
-        self._drawn.clear()
-        self._waiting.clear()
+    def _discard_tasks(self) -> None:
+        """Discard all outstanding tasks and results."""
+        # As in PyTorch, a fixed set of workers still finishes these tasks, so that the state of their Datasets does not
+        # depend on timing.
+        self._pool.forget(self._in_flight, cancel=self._settings.auto)
+        self._queued.clear()
+        self._in_flight.clear()
         self._arrived.clear()
 
 
@@ -290,6 +309,7 @@ Fetcher = Union[InLoopFetcher, WorkerFetcher]
 
 
 def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
+    """Stop reading ahead, but keep the Go process for the next iteration unless the loader is closed."""
     read_ahead.close()
     engine.leave_idle(lifetime)
     if lifetime.closed:
@@ -299,7 +319,9 @@ def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> No
 def _start(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
     spawn_by_default()
     try:
-        with SharedVerdicts.for_forks() if context.get_start_method() == "fork" else nullcontext() as shared:
+        # Forked workers share the results of checking Go's image transforms against Python's.
+        is_fork = context.get_start_method() == "fork"
+        with SharedVerdicts.for_forks() if is_fork else nullcontext() as shared:
             spec = replace(spec, native=spec.native._replace(shared=shared))
             pool.start(context, spec, pool.pacer.workers)
     except BaseException:

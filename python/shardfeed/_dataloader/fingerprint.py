@@ -1,4 +1,4 @@
-"""Checksums of batches, indices and Datasets. States and seeds hold these numbers, so they must not change.
+"""Checksums of batches, indices and Datasets. Saved states and seeds depend on these values, so they must not change.
 
 _writing/fingerprint.py lists the package's other hashers.
 """
@@ -20,12 +20,12 @@ from torch.utils.data import ConcatDataset, Subset
 from .._base.hints import Array, UserDataset
 from .._batches.memory import is_dense
 
-_MOST_NUMBERS = 128  # of an array
-_MOST_ITEMS = 8  # of a list
-_MOST_DEPTH = 8  # of containers within containers
+_MAX_NUMBERS = 128  # array elements or mapping values to sample
+_MAX_ITEMS = 8  # list items to sample
+_MAX_DEPTH = 8  # levels of nested containers to visit
 
 
-def fingerprint(value: object, depth: int = _MOST_DEPTH) -> int:
+def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
     """Return a checksum that is the same in each process. It reads only a sample of a large value."""
     if isinstance(value, (list, tuple)):
         return _of_list(value, depth)
@@ -42,22 +42,21 @@ def fingerprint(value: object, depth: int = _MOST_DEPTH) -> int:
     if depth == 0:
         return 0
     if isinstance(value, Mapping):
-        return (
-            sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MOST_NUMBERS)) & 0xFFFFFFFF
-        )  # in any order
+        # A sum does not depend on the order of the keys.
+        return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MAX_NUMBERS)) & 0xFFFFFFFF
     if isinstance(value, (type, ModuleType)) or callable(value):
         return 0
-    # An object may refer to much else, such as its Dataset.
+    # Halve the depth for other objects, since they may refer to large structures such as their Dataset.
     fields = {name: getattr(value, name, None) for name in getattr(type(value), "__dataclass_fields__", ())}
     return fingerprint(fields or getattr(value, "__dict__", {}), (depth + 1) // 2)
 
 
-def of_dataset(dataset: UserDataset) -> int:
-    """Return a checksum of a map-style Dataset without reading it: of its length, its parts, and the rows of a Subset."""
+def dataset_checksum(dataset: UserDataset) -> int:
+    """Return a checksum of a map-style Dataset's length, ConcatDataset parts and Subset indices. No sample is read."""
     if isinstance(dataset, Subset):
-        return extend(of_dataset(dataset.dataset), fingerprint(dataset.indices))
+        return extend(dataset_checksum(dataset.dataset), fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
-        return fingerprint([of_dataset(part) for part in dataset.datasets])
+        return fingerprint([dataset_checksum(part) for part in dataset.datasets])
     return rows_in(dataset) & 0xFFFFFFFF
 
 
@@ -74,7 +73,7 @@ def extend(checksum: int, number: int) -> int:
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
-    """Return the bytes of some integers, or None if one is no integer or too large. This is faster than numpy or array."""
+    """Pack integers as int64, or return None if an item is not one. struct is faster here than numpy or array."""
     try:
         return struct.pack(f"{len(items)}q", *items)
     except (struct.error, TypeError):
@@ -85,7 +84,10 @@ def _of_list(items: Sequence[object], depth: int) -> int:
     if items and isinstance(items[0], (int, numpy.integer)) and (packed := as_int64(items)) is not None:
         return crc32(packed)
     checksum = len(items)
-    for item in items[:: len(items) // _MOST_ITEMS + 1] if depth else ():
+    if depth == 0:
+        return checksum
+    step = len(items) // _MAX_ITEMS + 1
+    for item in items[::step]:
         checksum = extend(checksum, fingerprint(item, depth - 1))
     return checksum
 
@@ -93,12 +95,13 @@ def _of_list(items: Sequence[object], depth: int) -> int:
 def _of_tensor(tensor: torch.Tensor) -> int:
     try:
         return _of_array(tensor.numpy())
-    except (TypeError, RuntimeError):  # such as bfloat16, which numpy lacks
+    except (TypeError, RuntimeError):  # for example bfloat16, which numpy does not support
         return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
 
 
 def _of_array(values: Array, depth: int = 0) -> int:
-    sample = values.flat[:: values.size // _MOST_NUMBERS | 1]  # an odd step visits all columns of most shapes
-    if values.dtype.kind not in "biufcSU":
+    step = (values.size // _MAX_NUMBERS) | 1  # an odd step visits all columns of most shapes
+    sample = values.flat[::step]
+    if values.dtype.kind not in "biufcSU":  # neither numbers nor strings
         return _of_list(sample.tolist(), depth)
     return crc32(sample.tobytes(), values.size)

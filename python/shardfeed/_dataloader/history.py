@@ -1,7 +1,9 @@
-"""Keep a resumed run from repeating earlier epochs, if its sampler hides which epoch it is in.
+"""Keep a resumed run from repeating earlier epochs when its sampler has no `epoch` attribute that we can restore.
 
-History remembers the samplers' states at the start of the run and at load_state_dict, from which resume_rules.py decides
-whether to replay. It also remembers how earlier iterations began, and warns if one is repeated.
+History has two uses. It keeps checksums of the samplers' state_dicts from the start of the run and from
+load_state_dict. From these, resume_rules.py decides whether to replay, that is, to run the sampler through the saved
+iteration again. History also keeps a checksum of the first batch of each early epoch, and warns if that batch appears
+again after resuming.
 """
 
 from __future__ import annotations
@@ -12,37 +14,40 @@ from .record import Record, SamplerStates
 from .resume_rules import EPOCH_ADVICE, Action, Facts, rule_for
 from .sampler_stack import SamplerStack
 
-_OPENINGS = 8  # to keep. A sampler that has lost its count begins with the first.
-_WATCHED = 2  # iterations after a resume. Of many, one may begin like an earlier one by chance.
+# The number of first batches to remember. A sampler that loses its epoch counter restarts at the earliest of them.
+_MAX_FIRST_BATCHES = 8
+# The number of iterations to check after resuming. Checking many would find matches by chance.
+_CHECKED_ITERATIONS = 2
 
 
 class History:
-    """What a loader knows of the run's earlier iterations, also of those before a resume."""
+    """What a loader knows about the run's earlier iterations, including those before the run was resumed."""
 
     def __init__(self) -> None:
-        self._origin: int | None = None  # as in SamplerStates
-        self._openings: tuple[int, ...] = ()  # as in Record
-        self._must_not_repeat: tuple[int, ...] = ()
-        self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
-        self._finished: sampler_states.Attributes | None = (
-            None  # if load_state_dict has brought the samplers to the end of the saved iteration
-        )
+        self._initial_checksum: int | None = None  # the checksum of the samplers' states at the start of the run
+        self._first_batch_checksums: tuple[int, ...] = ()  # saved as Record.openings
+        self._must_not_repeat: tuple[int, ...] = ()  # first batch checksums that trigger the warning
+        self._checksum_at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
+        # The samplers' attributes, if load_state_dict has advanced them to the end of the saved iteration.
+        self._finished: sampler_states.Attributes | None = None
         self._has_iterated = False
-        self._since_load = 0  # iterations
+        self._iterations_since_load = 0
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
-        """Take the history of a loaded state."""
-        self._at_load = sampler_states.checksum_in(samplers, saved)
+        """Restore the history from a loaded record."""
+        self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
         self._finished = None
         self._must_not_repeat = ()
-        self._since_load = 0
+        self._iterations_since_load = 0
         if saved.rank != rank:
             return
-        self._openings = saved.openings
+        self._first_batch_checksums = saved.openings
         if saved.sampler_states is not None:
-            self._origin = saved.sampler_states.origin
+            self._initial_checksum = saved.sampler_states.origin
         lacks_state = saved.sampler_states is not None and None in saved.sampler_states.start
-        if hides_its_epoch(saved) or (lacks_state and saved.epoch is None and len(saved.openings) == 1):
+        # A single epoch cannot show that the order changes, so assume that a state we could not save counts epochs.
+        may_count_epochs = lacks_state and saved.epoch is None and len(saved.openings) == 1
+        if counts_epochs_internally(saved) or may_count_epochs:
             self._must_not_repeat = saved.openings
 
     def states(self, samplers: SamplerStack) -> SamplerStates | None:
@@ -50,14 +55,14 @@ class History:
         start = sampler_states.take(samplers)
         if not start:
             return None
-        if self._origin is None:
-            self._origin = sampler_states.checksum(start)
-        return SamplerStates(start, self._origin)
+        if self._initial_checksum is None:
+            self._initial_checksum = sampler_states.checksum(start)
+        return SamplerStates(start, self._initial_checksum)
 
-    def add(self, record: Record, opening: int) -> None:
-        """Note the checksum of a new iteration's first batch."""
+    def add(self, record: Record, first_batch_checksum: int) -> None:
+        """Remember the checksum of a new iteration's first batch, and warn if an epoch is being repeated."""
         self._has_iterated = True
-        if opening in self._must_not_repeat and self._since_load < _WATCHED:
+        if first_batch_checksum in self._must_not_repeat and self._iterations_since_load < _CHECKED_ITERATIONS:
             warn(
                 "After resuming, the sampler returned the same first batch as in an earlier epoch, so its next "
                 "epochs may repeat earlier ones. If the training loop calls set_epoch, save the epoch number with "
@@ -65,31 +70,35 @@ class History:
                 f"restored. {EPOCH_ADVICE}"
             )
             self._must_not_repeat = ()
-        self._since_load += 1
-        record.openings = self._openings = (*self._openings, opening)[:_OPENINGS]
+        self._iterations_since_load += 1
+        self._first_batch_checksums = (*self._first_batch_checksums, first_batch_checksum)[:_MAX_FIRST_BATCHES]
+        record.openings = self._first_batch_checksums
 
     def may_finish(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the samplers lack their saved states at the load, and have no hidden epoch that the program may have set."""
+        """Report whether load_state_dict should advance the samplers to the end of the saved epoch."""
         states = saved.sampler_states
         assert states is not None
-        return self._at_load != states.now and (
-            self._at_load == states.origin or saved.epoch is not None or not self._may_be_set(samplers)
-        )
+        if self._checksum_at_load == states.now:  # they already have the saved state
+            return False
+        if self._checksum_at_load == states.origin:  # they are unchanged since their creation
+            return True
+        # Do not overwrite an epoch that the program may have set, unless we can read it and set it again.
+        return saved.epoch is not None or not self._program_may_have_set_epoch(samplers)
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration."""
-        self._at_load = sampler_states.checksum_in(samplers, saved)
+        self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
         self._finished = sampler_states.Attributes(samplers) if has_finished else None
 
     def allow_repeats(self) -> None:
-        """Note that the samplers' states decide their order, so an epoch may rightly begin like an earlier one."""
+        """Disable the warning. When the samplers' states determine the order, epochs may start with the same batch."""
         self._must_not_repeat = ()
 
-    def _may_be_set(self, samplers: SamplerStack) -> bool:
+    def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
         return samplers.epoch_sampler is not None and not self._has_iterated
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
-        """Report whether a saved iteration must be replayed, for its remaining batches or to bring the sampler to its end."""
+        """Report whether to replay a saved iteration, either to get its remaining batches or to advance the sampler."""
         rule = rule_for(self._facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
@@ -97,11 +106,12 @@ class History:
 
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         states = saved.sampler_states
-        if (
-            not saved.over or states is None or not saved.has_sampler_states
-        ):  # no rule needs more, so don't ask the samplers
+        if not saved.over or states is None or not saved.has_sampler_states:
+            # These two facts select a rule, so avoid calling the samplers' state_dict.
             return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
         present = sampler_states.checksum_in(samplers, saved)
+        changed_since_load = present != self._checksum_at_load
+        is_untouched = not changed_since_load and self._finished is not None and self._finished.are_untouched()
         return Facts(
             has_latest_state=bool(saved.latest_states),
             is_own=record.is_own(saved),
@@ -111,16 +121,19 @@ class History:
             changed_in_epoch=states.now != sampler_states.checksum(states.start),
             has_saved_state=present == states.now,
             has_initial_state=present == states.origin,
-            had_saved_state_at_load=self._at_load == states.now,
-            changed_since_load=present != self._at_load,
+            had_saved_state_at_load=self._checksum_at_load == states.now,
+            changed_since_load=changed_since_load,
             finished_at_load=self._finished is not None,
-            untouched_since_load=present == self._at_load
-            and self._finished is not None
-            and self._finished.are_untouched(),
-            may_hide_new_epoch=self._may_be_set(samplers),
+            untouched_since_load=is_untouched,
+            may_hide_new_epoch=self._program_may_have_set_epoch(samplers),
         )
 
 
-def hides_its_epoch(saved: Record) -> bool:
-    """Report whether each saved iteration began with other rows, though the sampler shows no epoch and drew from no known generator."""
-    return saved.epoch is None and not saved.drew and len(set(saved.openings)) == len(saved.openings) > 1
+def counts_epochs_internally(saved: Record) -> bool:
+    """Report whether the sampler appears to count epochs internally.
+
+    This is the case if every epoch started with a different batch, although the sampler has no `epoch` attribute and
+    used no random number generator that we know of.
+    """
+    all_epochs_differ = len(saved.openings) > 1 and len(set(saved.openings)) == len(saved.openings)
+    return all_epochs_differ and saved.epoch is None and not saved.drew

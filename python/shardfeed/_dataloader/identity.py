@@ -1,4 +1,4 @@
-"""Keep a value for an object of the user's, without changing the object."""
+"""Associate a value with a user's object, without modifying the object."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ class ByIdentity(Generic[_Value]):
 
     def __init__(self) -> None:
         self._values: dict[int, _Value] = {}
-        self._kept: list[object] = []  # keys that can't have weak references, so that their ids stay theirs
+        # Keys that do not support weak references are kept alive, so that their ids are not reused.
+        self._kept: list[object] = []
 
     def get(self, key: object) -> _Value | None:
         """Return the value of a key, or None."""

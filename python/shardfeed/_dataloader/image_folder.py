@@ -1,17 +1,19 @@
 """Have Go decode and transform the rows of a batch that belong to an ImageFolder.
 
-An ImageFolder is a list of pairs, each a path and a target, which is the number of its class. Its __getitem__ opens a path with
-its function loader, and calls its transform. If those are torchvision's own, Go can compute the same image from the path and a
-seed, so __getitem__ needn't run. This module does that for one batch at a time, in the process that reads the Dataset: a worker,
-or the loop's own. It uses these classes of _native and _imaging:
+An ImageFolder is a list of (path, target) pairs. Its __getitem__ opens the path with its `loader` function and applies
+its transform. If both are unmodified torchvision code, Go can compute the same image from the path and a seed, without
+calling __getitem__. This module does so one batch at a time, in a worker or in the main process. It uses these classes
+from _native and _imaging:
 
-  - A Plan divides a transform into the first steps, which Go runs, and the rest, which stays in Python. The Planner makes it.
+  - A Plan divides a transform into the first steps, which Go runs, and the rest, which stays in Python. The Planner
+    makes it.
   - A SampleJob asks Go for one image: it has a Plan, a path and a seed.
   - A NativeBatch has Go's images for the jobs of a batch. Its method finish runs the rest of the transform on one.
   - The NativeRunner owns the Go process, and notes for stats() why a sample stayed in Python.
 
-A row is an index from the sampler, and its offset is its place in the batch. For example, the batch [70, 3, 12] has row 3 at
-offset 1. If that row belongs to another part of a ConcatDataset, it gets no job, and the caller reads dataset[3] as PyTorch would.
+A row is an index from the sampler, and its offset is its place in the batch. For example, the batch [70, 3, 12] has row
+3 at offset 1. If that row belongs to another part of a ConcatDataset, it gets no job, and the caller reads dataset[3]
+as PyTorch would.
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ def has_image_folder(dataset: UserDataset) -> bool:
 
 
 def uses_array_reader(dataset: UserDataset) -> bool:
-    """Report whether a part is one of torchvision's Datasets in memory, and none is an ImageFolder, whose samples have their own seeds."""
+    """Report whether a Dataset contains an in-memory torchvision Dataset and no ImageFolder.
+
+    An ImageFolder is seeded per sample, but ImageArrayReader requires one seed per batch.
+    """
     return any(map(arrays.kind_of, parts_of(dataset))) and not has_image_folder(dataset)
 
 
@@ -53,33 +58,33 @@ class FolderSamples:
         return image, target if transform is None else transform(target)
 
     def target(self, offset: int, seed: Callable[[int], None]) -> Sample:
-        """Return the target of a row whose image is in native.stacked. Before a target_transform runs, it calls seed with the offset."""
+        """Return the target of a sample whose image is already stacked. Call seed(offset) before a target_transform."""
         target, transform = self._labels[offset]
         if transform is None:
             return target
         seed(offset)
-        self.native.skip(offset)
+        self.native.skip(offset)  # skip the random numbers that Go used for the image
         return transform(target)
 
 
 class ImageFolderReader:
-    """Hands the files of each batch to Go. If the Dataset has its images in memory, the caller uses array_reader instead.
+    """Sends the image files of each batch to Go. For in-memory Datasets, the caller uses array_reader instead.
 
-    It inspects the reader's copy of the Dataset for each batch, so it follows all changes that PyTorch's worker would see.
+    The Dataset is inspected again for each batch, so changes to it take effect just as they would in PyTorch.
     """
 
     def __init__(self, dataset: UserDataset, runner: NativeRunner) -> None:
         self._dataset = dataset
         self._runner = runner
         self._planner = Planner(runner)
-        self._refusal = ""
+        self._fallback_reason = ""  # why Go cannot read this Dataset, or ""
         self.array_reader = ImageArrayReader(dataset, self._planner) if uses_array_reader(dataset) else None
 
     def begin_iteration(self) -> None:
-        """Look for patches of the Dataset's classes."""
+        """Check whether the program has patched the Dataset's classes."""
         refusal = folders.refusal(self._dataset)
         if self.array_reader is None:
-            self._refusal = refusal
+            self._fallback_reason = refusal
         else:
             self.array_reader.begin_iteration()
 
@@ -92,17 +97,19 @@ class ImageFolderReader:
             found = folders.locate(self._dataset, row)
             if found is None:
                 self._runner.note(
-                    self._refusal or "the Dataset has changed, or the sampler returned unsupported indices"
+                    self._fallback_reason or "the Dataset has changed, or the sampler returned unsupported indices"
                 )
                 continue
             folder, index = found
             key = id(folder.transform), id(folder.loader)
             if key not in plans:
                 plans[key] = self._planner.plan(folder.transform, loader=loaders.tensor_loader(folder.loader))
-            plan, entry = plans[key], folder.samples[index]
+            plan = plans[key]
+            entry = folder.samples[index]
             if plan is None:
                 continue
-            if type(entry) not in (tuple, list) or len(entry) != 2 or type(entry[0]) not in (str, PosixPath):
+            is_pair = type(entry) in (tuple, list) and len(entry) == 2
+            if not is_pair or type(entry[0]) not in (str, PosixPath):
                 self._runner.note("the entries of ImageFolder.samples are not (path, target) pairs")
                 continue
             path = os.fspath(entry[0])

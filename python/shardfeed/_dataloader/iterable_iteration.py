@@ -1,6 +1,9 @@
-"""An iteration over an IterableDataset: each worker reads its own copy, and the loop gets their batches in turn.
+"""The main process's side of one iteration over an IterableDataset.
 
-The package comment explains the marks, and iterable_reader.py how a copy gets back to one.
+Each worker reads its own copy of the Dataset, and the training loop receives their batches round-robin. Every batch
+comes with a Mark, which is the position of that copy: the number of batches read, their checksum, and a bookmark from
+which reading can restart. The iteration's Record keeps the latest mark of each worker. To resume, each worker is sent
+its saved mark, and iterable_reader.py brings its copy back to that position.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from .record import Mark, Progress, Record
 from .sampler_stack import SamplerStack, TorchLoader
 
 _END = object()
-_LONG_REPLAY = 100  # batches
+_LONG_REPLAY = 100  # reading this many batches again always triggers a warning
 _WRONG_STATE = (
     "Cannot resume the IterableDataset: its batches do not match the saved run, either after load_state_dict or when "
     "read from the start of the epoch. Use the same data, batch size and collate_fn, seed all of its random number "
@@ -31,7 +34,11 @@ _UNKNOWN_START = (
 
 
 class IterableIteration:
-    """Makes tasks until all copies have ended, and keeps the mark of each. If indices is given, each task takes one of them."""
+    """Produces tasks until all copies of the Dataset are exhausted, and tracks the mark of each copy.
+
+    `indices` is set only if a framework has patched PyTorch's _next_index. Each task then consumes one item from it, so
+    that the patch runs.
+    """
 
     def __init__(
         self, loader: TorchLoader, samplers: SamplerStack, record: Record, indices: Iterator[object] | None
@@ -46,13 +53,13 @@ class IterableIteration:
         record.previous = self._no_marks
 
     def begin(self, fetcher: Fetcher, last: Record | None, saved: Record | None) -> None:
-        """Start all copies at their first row. last is the previous iteration of this loader.
+        """Start all copies at their first row.
 
-        saved is a finished iteration from a loaded state. A Dataset may carry state from one iteration to the next, so each copy
-        is first brought to where that iteration left it.
+        `last` is this loader's previous iteration, and `saved` is a finished iteration from a loaded state. A Dataset
+        may carry state from one iteration to the next, so each copy is first restored to where `saved` left it.
         """
         record = self.record
-        if record.workers and not record.passes:  # new workers start by themselves, with new copies
+        if record.workers and not record.passes:  # new workers have fresh copies, and start without a BeginTask
             fetcher.begin(self)
             return
         last = saved or last
@@ -60,20 +67,17 @@ class IterableIteration:
         if last is not None and (last.rank, len(last.progress.marks)) == (record.rank, len(previous)):
             record.previous = tuple(mark if holds_state(mark) else None for mark in last.progress.marks)
             if saved is not None:
-                previous = [mark if _is_enough(mark) else None for mark in saved.progress.marks]
-        # As in PyTorch, an error of iter(dataset) in a worker comes in place of its first batch.
-        self._call(
-            fetcher,
-            [BeginTask(self._read, record.shared_seed, mark) for mark in previous],
-            raises=any(previous) or not record.workers,
-        )
+                previous = [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
+        tasks = [BeginTask(self._read, record.shared_seed, mark) for mark in previous]
+        # As in PyTorch, an error from iter(dataset) in a worker is normally raised later, in place of its first batch.
+        self._call(fetcher, tasks, raises=any(previous) or not record.workers)
         fetcher.begin(self)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
-        """Bring each copy to its mark in a saved iteration. Raise ValueError if it gives other batches on the way."""
+        """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run."""
         assert saved.now is not None
         record = self.record
-        if saved.rank != record.rank:  # of the marks of another rank, only the number of batches applies
+        if saved.rank != record.rank:  # another rank's marks do not apply, so just skip the same number of batches
             self._call(fetcher, [BeginTask(self._read, record.shared_seed) for _ in self._no_marks], raises=True)
             fetcher.begin(self)
             while record.given < saved.given and fetcher.next() is not None:
@@ -95,7 +99,7 @@ class IterableIteration:
         ]
         if wrong:
             problems += self._read_from_start(fetcher, tasks, wrong)
-        if problem := resume_checks.of_marks(saved, record):
+        if problem := resume_checks.iterable_mismatch(saved, record):
             fetcher.close()
             raise ValueError(_WRONG_STATE if wrong else problem)
         if ResumeProblem.UNCHECKED in problems:
@@ -107,17 +111,18 @@ class IterableIteration:
     def _read_from_start(
         self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]
     ) -> list[ResumeProblem | None]:
-        """Read the copies that have missed their marks again, from their first rows.
+        """Read the Dataset again from its first row, in the workers where loading its state led to the wrong batch.
 
-        This warns, except for a short replay of Datasets that draw: their states often lack only a shuffle, and that is harmless.
+        This warns, unless there are few batches and the Dataset uses random numbers. The state of such a Dataset often
+        omits only its shuffle, which is harmless.
         """
         batches = sum(mark.reads for mark in wrong)
         if batches >= _LONG_REPLAY:
             _warn_of_replay(batches)
-        problems = self._call(
-            fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True
-        )
-        if batches < _LONG_REPLAY and ResumeProblem.UNCHECKED not in problems and not all(mark.drew for mark in wrong):
+        retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
+        problems = self._call(fetcher, retries, raises=True)
+        has_other_warning = batches >= _LONG_REPLAY or ResumeProblem.UNCHECKED in problems
+        if not has_other_warning and not all(mark.drew for mark in wrong):
             _warn_of_replay(batches)
         return problems
 
@@ -131,21 +136,23 @@ class IterableIteration:
         return self._read
 
     def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
+        """Record the worker's new mark, and report whether the result should be delivered to the training loop."""
         given, early, turn, marks = self.record.progress
         last = marks[worker]
         mark = result.mark or last
         if mark is not None and mark.bookmark is None and last is not None:
-            mark = mark._replace(bookmark=last.bookmark)
-        is_for_loop = isinstance(task, ReadTask) and not (result.mark is not None and result.mark.ended)
-        if is_for_loop:
+            mark = mark._replace(bookmark=last.bookmark)  # workers send a bookmark only when it changes
+        is_exhausted = result.mark is not None and result.mark.ended
+        should_deliver = isinstance(task, ReadTask) and not is_exhausted
+        if should_deliver:
             given += 1
             turn = worker + 1
             self.record.drawn = max(self.record.drawn, given)
         self.record.progress = Progress(given, early, turn, (*marks[:worker], mark, *marks[worker + 1 :]))
-        return is_for_loop
+        return should_deliver
 
     def _call(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
-        """Give each copy its task, and return what each has found. With raises, raise the first error."""
+        """Run one task per worker, and return the problem that each reports. If `raises` is set, raise any error."""
         results = fetcher.call_each(tasks)
         for worker, result in enumerate(results):
             if raises and result.failure is not None:
@@ -156,7 +163,7 @@ class IterableIteration:
 
 
 def _warn_of_replay(batches: int) -> None:
-    """Say why a resume is slow."""
+    """Warn that resuming is slow because batches must be read again."""
     warn(
         "The IterableDataset returned different rows after load_state_dict than in the saved run, so its first "
         f"{batches} batches are read again to resume, which may be slow. Make its state_dict save everything that "
@@ -166,10 +173,11 @@ def _warn_of_replay(batches: int) -> None:
 
 
 def can_restore_workers(saved: Record, record: Record) -> bool:
-    """Report whether new workers can be brought to the state that the persistent ones had after a saved iteration."""
-    return (saved.rank, saved.workers) == (record.rank, record.workers) and all(map(_is_enough, saved.progress.marks))
+    """Report whether new workers can be restored to the state of the persistent workers after a saved iteration."""
+    same_workers = saved.rank == record.rank and saved.workers == record.workers
+    return same_workers and all(map(_is_restorable, saved.progress.marks))
 
 
-def _is_enough(mark: Mark | None) -> bool:
-    """Report whether a mark tells what a copy carries into its next iteration."""
+def _is_restorable(mark: Mark | None) -> bool:
+    """Report whether a mark is enough to restore the state that a Dataset carries into its next iteration."""
     return mark is not None and (mark.ended or holds_state(mark))

@@ -1,15 +1,24 @@
-"""Read the batches of one copy of an IterableDataset, and bring it back to a saved Mark.
+"""Read batches from one worker's copy of an IterableDataset, and restore that copy to a saved position.
 
-A Dataset's own state may be incomplete, or be ignored when it is loaded. So a bookmark has the state from one batch before
-the mark. A resume loads that, reads the batch again, and compares the checksum. If that differs, the reader tries once more:
+Terms:
 
-  - If the batch differs each time while the state agrees, it can't be checked. The reader goes on, and reports UNCHECKED.
-  - Otherwise it reports WRONG. The loop then sends a BeginTask with from_start, and the reader reads up to the mark without
-    the state. If the Dataset draws random numbers, the reader reports WRONG without a second try.
+  - A mark is a position: the number of batches read so far, and their checksum.
+  - A bookmark is an earlier point from which reading can restart. It contains the states of the random number
+    generators (RNGs) and, if there is one, the Dataset's state_dict.
+  - The opening is an iteration's first bookmark, taken just before iter(dataset).
+  - To replay is to restore a mark's bookmark and read forward to the mark.
 
-The first bookmark of an iteration is its opening: the point before iter(dataset). Without workers, a loop may roll back to
-there with a Dataset that has moved on, so the opening has the Dataset's state too. That state may be stale, since many
-Datasets reset theirs only in __iter__. A resume therefore loads it only into a Dataset that a loop has read, and checks the result.
+A Dataset's state_dict may be incomplete, or loading it may have no effect. So the bookmark is kept one batch behind the
+mark, and the replay verifies that batch by its checksum. After a mismatch, the reader replays once more:
+
+  - If the batch changes each time but the Dataset's state does not, the batch cannot be verified. The reader continues,
+    and reports UNCHECKED.
+  - Otherwise, the reader reports WRONG. The main process then sends a BeginTask with from_start, and the reader reads
+    from the first row to the mark. If the Dataset uses random numbers, WRONG is reported without the second replay.
+
+Without workers, a program may load an earlier checkpoint after it has advanced the Dataset, so the opening also
+contains the Dataset's state. That state may be stale, because many Datasets reset theirs only in __iter__. It is
+therefore loaded only into a Dataset that has already been read, and the result is verified.
 """
 
 from __future__ import annotations
@@ -41,9 +50,8 @@ from .reader_spec import ReaderSpec, Result
 from .record import Bookmark, Mark
 from .sampler_stack import SamplerStack, Snapshot
 
-_STATE_BYTES = (
-    1 << 16
-)  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
+# Limits the average size of the Dataset state taken per batch. A state twice this size is taken every second batch.
+_STATE_BYTES = 1 << 16
 
 UNCHECKED = (
     "The IterableDataset was restored from its state_dict, but the batch that was read to verify its position does "
@@ -54,18 +62,18 @@ UNCHECKED = (
 
 
 class ResumeProblem(Enum):
-    """What a resume has found wrong with the Dataset's own state. The Result of a BeginTask has it in place of a batch."""
+    """A problem with the Dataset's state, found while resuming. A BeginTask returns it in Result.batch."""
 
-    WRONG = auto()  # it leads to another batch, and the reader waits for a BeginTask with from_start
-    UNCHECKED = auto()  # the reader goes on from it, but couldn't compare a batch
-    UNKNOWN_START = auto()  # the mark is before the first batch, and the state doesn't reliably lead there
+    WRONG = auto()  # the state led to a different batch; the reader waits for a BeginTask with from_start
+    UNCHECKED = auto()  # the reader continues from the state, but could not verify a batch
+    UNKNOWN_START = auto()  # the mark is before the first batch, and the state does not reliably rewind the Dataset
 
 
 class ReadTask(NamedTuple):
     """The task of reading the next batch."""
 
     rows: list[None] | None  # a list as long as the batch, or None for one sample
-    key: str  # of the seeds for albumentations
+    key: str  # the text from which seeds for albumentations are derived
 
     def describe(self) -> str:
         """Name the task, for an error."""
@@ -73,14 +81,14 @@ class ReadTask(NamedTuple):
 
 
 class BeginTask(NamedTuple):
-    """The task of starting an iteration. A new worker needs none to start at the beginning."""
+    """The task of starting or resuming an iteration. It is optional for a new worker that starts at the first row."""
 
     read: ReadTask
     shared_seed: int | None
     previous: Mark | None = None  # the last mark of the previous iteration, which is restored first
     mark: Mark | None = None  # the position to resume from
-    now: States | None = None  # without workers: the loop's generators when the state was saved
-    ahead: int = 0  # batches that the loop had read after the mark by then
+    now: States | None = None  # without workers, the global RNG states when the state was saved
+    ahead: int = 0  # without workers, the number of batches that had been read beyond the mark
     from_start: bool = False  # after ResumeProblem.WRONG: read all batches up to the mark
 
     def describe(self) -> str:
@@ -89,49 +97,52 @@ class BeginTask(NamedTuple):
 
 
 class IterableReader:
-    """Does BeginTasks and ReadTasks. It doesn't seed each batch, since the Dataset's rows may depend on the generators."""
+    """Runs BeginTasks and ReadTasks. It does not seed each batch, since the Dataset's rows may depend on the RNGs."""
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
-        self._spec, self._context = spec, context
+        self._spec = spec
+        self._context = context
         self.runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self.runner)
-        # The Dataset chooses its own rows, so the Scheduler only warns.
+        # Rows cannot be read ahead, because the Dataset chooses them. The Scheduler only issues warnings here.
         self.read_ahead = Scheduler(None, context, lambda task: (), Holdout(None))
         self._samplers = SamplerStack(spec.dataset)
         self._state = DatasetState(spec.dataset)
-        self._fetcher: Any = None
-        self._failure: Failure | None = None  # of iter(dataset)
-        self._reads = self._checksum = 0
-        self._last_batch = 0  # its fingerprint
-        self._drew = self._ended = self._has_given = False
+        self._fetcher: Any = None  # PyTorch's fetcher, which owns the Dataset's iterator
+        self._failure: Failure | None = None  # the error raised by iter(dataset)
+        self._reads = 0  # the number of batches read in this iteration
+        self._checksum = 0  # the running checksum of those batches
+        self._last_batch_checksum = 0
+        self._used_rng = False  # whether iter(dataset) or the first batch used an RNG
+        self._ended = False
+        self._has_delivered = False
         self._bookmark: Bookmark | None = None
-        self._newest: Bookmark | None = None  # from after the last batch. It becomes the bookmark at the next read.
-        self._sent: Bookmark | None = None  # the last one that the loop has got
+        self._next_bookmark: Bookmark | None = None  # taken after the last batch; replaces _bookmark at the next read
+        self._sent_bookmark: Bookmark | None = None  # the last bookmark sent to the main process
         self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
-        self._unread: str | None = None  # the Dataset's state before a resume loaded another
-        self._missed: tuple[int, int, str | None] | None = (
-            None  # the _outcome of loading that other state, if it missed the mark
-        )
+        self._state_before_load: str | None = None  # the Dataset's state before the saved one was loaded
+        self._failed_outcome: tuple[int, int, str | None] | None = None  # _outcome() after a failed replay
 
     def __call__(self, task: BeginTask | ReadTask) -> Result:
         if isinstance(task, BeginTask):
             drew = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
-            with borrowing_generators("IterableDataset") if drew and not owns_generators() else nullcontext():
+            # Outside the main thread, a replay must borrow the global RNGs before it can set them.
+            must_borrow = drew and not owns_generators()
+            with borrowing_generators("IterableDataset") if must_borrow else nullcontext():
                 return self._begin(task)
-        if self._bookmark is None and self._failure is None:
+        if self._bookmark is None and self._failure is None:  # a new worker that was sent no BeginTask
             self._begin(BeginTask(task, None))
-            self._sent = None
+            self._sent_bookmark = None
         if self._failure is not None:
             return Result(failure=self._failure)
-        if not self._context.workers and not self._has_given:
-            self._has_given = True
+        if not self._context.workers and not self._has_delivered:
+            self._has_delivered = True
             self._state.note_read()
-        return self._pending.popleft() if self._pending else self._answer(task)
+        return self._pending.popleft() if self._pending else self._run_task(task)
 
-    def _answer(self, task: ReadTask) -> Result:
-        if (
-            self._ended
-        ):  # don't read for tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
+    def _run_task(self, task: ReadTask) -> Result:
+        if self._ended:
+            # Ignore prefetch tasks after the end. A Dataset that has rewound itself would repeat its rows.
             return Result(mark=self._mark())
         began = perf_counter()
         try:
@@ -148,13 +159,11 @@ class IterableReader:
         )
 
     def _begin(self, task: BeginTask) -> Result:
-        self._failure = self._sent = None
+        self._failure = self._sent_bookmark = None
         self.runner.begin_iteration()
         first = None if self._context.workers else self._state.first()
-        if (
-            task.previous is not None or self._samplers.epoch_sampler is not None
-        ):  # the iteration may have begun in another state
-            first = None
+        if task.previous is not None or self._samplers.epoch_sampler is not None:
+            first = None  # this iteration may not have started from the Dataset's initial state
         try:
             if task.mark is None:
                 self._start(task)
@@ -179,12 +188,13 @@ class IterableReader:
         state = None if self._context.workers else self._state.take_opening()
         self._bookmark = Bookmark(0, 0, self._samplers.snapshot(), state=state)
         self._iterate()
-        self._drew = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
+        self._used_rng = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
 
     def _iterate(self, state: str | None = None, again: bool = False) -> None:
+        """Call iter(dataset). The arguments are passed to DatasetState.begin."""
         spec = self._spec
         self._ended = False
-        self._newest = None
+        self._next_bookmark = None
         self._fetcher = fetch._IterableDatasetFetcher(
             spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last
         )
@@ -194,12 +204,12 @@ class IterableReader:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
         assert self._bookmark is not None
         first = None
-        if self._reads == 0:  # the loop may have drawn since iter
+        if self._reads == 0:  # the training loop may have used the RNGs since iter(dataset)
             first = self._samplers.snapshot()
             self._bookmark = self._bookmark._replace(reading=first, first_reading=first)
-        if self._newest is not None:
-            self._bookmark = self._newest._replace(reading=Snapshot(get_states(), [], None))
-            self._newest = None
+        if self._next_bookmark is not None:
+            self._bookmark = self._next_bookmark._replace(reading=Snapshot(get_states(), [], None))
+            self._next_bookmark = None
         if augmenters.is_imported() and not self._spec.torch_seeds:
             augmenters.seed(fingerprint(f"{task.key} {self._context.number} {self._reads}"))
         batch = failure = None
@@ -213,10 +223,11 @@ class IterableReader:
         finally:
             augmenters.release()
             self._state.forget_used()
-        self._drew = self._drew or (first is not None and self._samplers.snapshot().has_drawn_since(first))
+        if first is not None and not self._used_rng:
+            self._used_rng = self._samplers.snapshot().has_drawn_since(first)
         self._reads += 1
-        self._last_batch = fingerprint(batch)
-        self._checksum = extend(self._checksum, self._last_batch)
+        self._last_batch_checksum = fingerprint(batch)
+        self._checksum = extend(self._checksum, self._last_batch_checksum)
         return batch, failure
 
     def _end(self) -> None:
@@ -228,38 +239,38 @@ class IterableReader:
             self._bookmark = Bookmark(self._reads, self._checksum, self._samplers.snapshot(), at_end=True)
 
     def _mark(self) -> Mark:
-        new = None if self._bookmark is self._sent else self._bookmark
-        self._sent = self._bookmark
-        return Mark(self._reads, self._checksum, new, self._ended, self._drew, self._state.problem)
+        """Return the current position. The bookmark is omitted if the main process already has it."""
+        new = None if self._bookmark is self._sent_bookmark else self._bookmark
+        self._sent_bookmark = self._bookmark
+        return Mark(self._reads, self._checksum, new, self._ended, self._used_rng, self._state.problem)
 
     def _take_own_state(self, has_failed: bool) -> None:
-        """Take the Dataset's state after a batch, for the next bookmark, unless the state is large and the last one is recent."""
+        """Save the Dataset's state after a batch, for use as the next bookmark."""
         last = self._bookmark
         assert last is not None
-        # After its last row, a Dataset may have set its state back for the next iteration.
-        if (
-            not self._state.is_usable
-            or self._fetcher.ended
-            or len(_state_after_opening(last) or "") > _STATE_BYTES * (self._reads - last.reads)
-        ):
+        if not self._state.is_usable:
+            return
+        if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
+            return
+        state_size = len(_state_after_opening(last) or "")
+        if state_size > _STATE_BYTES * (self._reads - last.reads):
             return
         state = self._state.take()
         if state is None:
             return
         new = last._replace(reads=self._reads, checksum=self._checksum, state=state, end_state=None)
-        if has_failed and not self._drew:  # the error may not come again
+        if has_failed and not self._used_rng:  # the error may not recur in a replay, so bookmark the point after it
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
-        self._newest = new
-        if (
-            _state_after_opening(last) is None
-        ):  # the next iteration may need a state, even if this one has only one batch
+        self._next_bookmark = new
+        if _state_after_opening(last) is None:
+            # Restoring the next iteration may require a state, even if this iteration stops after one batch.
             self._bookmark = last._replace(end_state=state)
 
     def _resume(self, task: BeginTask, first: str | None) -> ResumeProblem | None:
-        """Go to the task's mark, by the Dataset's own state or from the start.
+        """Move to the task's mark, either by loading the Dataset's state or by reading from the start.
 
-        first is the Dataset's state when a loader first used it. It is used if the mark has no state from its opening.
+        `first` is the Dataset's state when a loader first used it. It is the fallback if the opening has no state.
         """
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
@@ -268,21 +279,23 @@ class IterableReader:
         if _state_after_opening(mark.bookmark) is None:
             self._start(task)
             return self._resume_from_opening(mark, task.read, mark.bookmark.state or first)
-        self._unread = first or self._state.take_unread()
+        self._state_before_load = first or self._state.take_unread()
         self._replay(mark, task.read)
-        if self._is_at(mark) or self._unread is None:
+        if self._is_at(mark) or self._state_before_load is None:
             return None
-        self._missed = self._outcome()
+        self._failed_outcome = self._outcome()
         return ResumeProblem.WRONG if mark.drew else self._try_again(mark, task.read)
 
     def _resume_from_opening(self, mark: Mark, task: ReadTask, opening: str | None) -> ResumeProblem | None:
-        """Go to a mark whose bookmark is the start of the iteration. opening is the Dataset's state there."""
+        """Move to a mark whose bookmark is the opening. `opening` is the Dataset's state at that point."""
         if opening is not None and self._state.was_read() and opening != self._state.take_opening():
+            # This process has already advanced the Dataset, so it may have to be rewound.
             if mark.reads == 0:
                 problem = self._rewind(mark, task, opening)
                 self._replay(mark, task)
                 return problem
-            self._replay(mark, task)  # first without the state, which a Dataset that starts anew by itself might keep
+            # Try without rewinding first. A Dataset that restarts by itself might keep a loaded state for too long.
+            self._replay(mark, task)
             if self._is_at(mark):
                 return None
             self._state.rewind(opening)
@@ -292,13 +305,15 @@ class IterableReader:
         self._replay(mark, task)
         if self._is_at(mark) or mark.drew or not _has_first_state(mark):
             return None
-        self._replay(_at_first_state(mark), task)  # the iteration didn't begin at a new Dataset's initial state
+        # The saved iteration did not start from a new Dataset's state, so trust the state from after its first batch.
+        self._replay(_at_first_state(mark), task)
         return ResumeProblem.UNCHECKED
 
     def _rewind(self, mark: Mark, task: ReadTask, opening: str) -> ResumeProblem | None:
         """Bring the Dataset to a mark before the first batch.
 
-        Such a mark has no checksum to compare. So read the first batch with and without the state, to see if the result repeats.
+        Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
+        opening state, and check that the result is reproducible.
         """
 
         def first_batch() -> tuple[int, int, str | None] | None:
@@ -306,10 +321,10 @@ class IterableReader:
             return self._outcome() if self._reads else None
 
         unloaded = first_batch()
-        starts_anew = unloaded is not None and first_batch() == unloaded
+        restarts_by_itself = unloaded is not None and first_batch() == unloaded
         self._state.rewind(opening)
         loaded = first_batch()
-        if starts_anew:
+        if restarts_by_itself:
             return None if loaded == unloaded else ResumeProblem.UNKNOWN_START
         self._state.rewind(opening)
         is_repeated = loaded is not None and first_batch() == loaded
@@ -317,51 +332,54 @@ class IterableReader:
         return None if is_repeated else ResumeProblem.UNKNOWN_START
 
     def _try_again(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
-        """Tell a wrong state from batches that differ each time, as they do with a timestamp or an unseeded generator."""
-        checksum, state = self._checksum, self._state.take()
+        """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
+        checksum = self._checksum
+        state = self._state.take()
         self._replay(mark, task)
         if self._is_at(mark):
             return None
-        if self._checksum == checksum or self._reads != mark.reads or self._state.take() != state:
+        is_deterministic = self._checksum == checksum
+        if is_deterministic or self._reads != mark.reads or self._state.take() != state:
             return ResumeProblem.WRONG
         self._checksum = mark.checksum
         return ResumeProblem.UNCHECKED
 
     def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
-        """Undo a resume that has missed the mark, and go there without the Dataset's own state.
+        """Undo a failed replay, and read from the first row to the mark without loading the saved state.
 
-        If this misses the mark in the same way, the state was right, and the values differ from those of the process that saved it.
+        If this ends with the same batch and state as the failed replay, the saved state was correct after all. Only the
+        values in the batches differ from the saved run, so the result is UNCHECKED.
         """
         assert mark.bookmark is not None
-        if self._is_at(mark) or self._unread is None:
+        if self._is_at(mark) or self._state_before_load is None:
             return None
-        self._state.load(self._unread)
+        self._state.load(self._state_before_load)
         self._state.forget_loaded()
         self._start(task)
         start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
         self._replay(mark._replace(bookmark=start), task.read)
-        if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._missed:
+        if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._failed_outcome:
             return None
         self._bookmark, self._checksum = mark.bookmark, mark.checksum
         return ResumeProblem.UNCHECKED
 
     def _outcome(self) -> tuple[int, int, str | None]:
         """Return the number of batches, the fingerprint of the last one, and the Dataset's state."""
-        return self._reads, self._last_batch, self._state.take()
+        return self._reads, self._last_batch_checksum, self._state.take()
 
     def _is_at(self, mark: Mark) -> bool:
         return (self._reads, self._checksum) == (mark.reads, mark.checksum)
 
     def _replay(self, mark: Mark, task: ReadTask) -> None:
-        """Go to a mark's bookmark, and read on to the mark. A Dataset that is its own iterator may want its state after iter."""
+        """Restore a mark's bookmark, and read forward to the mark."""
         assert mark.bookmark is not None
         self._replay_once(mark, task, again=False)
-        if (
-            self._is_at(mark)
-            or _state_after_opening(mark.bookmark) is None
-            or self._fetcher.dataset_iter is not self._spec.dataset
-        ):
+        if self._is_at(mark) or _state_after_opening(mark.bookmark) is None:
             return
+        if self._fetcher.dataset_iter is not self._spec.dataset:
+            return
+        # A Dataset that is its own iterator may reset itself in __iter__, so try loading the state again after that
+        # call. If this does not help, return to the result of the first attempt.
         self._replay_once(mark, task, again=True)
         if not self._is_at(mark):
             self._replay_once(mark, task, again=False)
@@ -369,7 +387,9 @@ class IterableReader:
     def _replay_once(self, mark: Mark, task: ReadTask, again: bool) -> None:
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
-        self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
+        self._reads = bookmark.reads
+        self._checksum = bookmark.checksum
+        self._used_rng = mark.drew
         state = _state_after_opening(bookmark)
         if state is None:
             self._restore(bookmark.opening)
@@ -382,7 +402,7 @@ class IterableReader:
         self._iterate(state, again)
         if bookmark.reading is not None:
             self._restore(bookmark.reading)
-        with suppress(StopIteration):  # the loop sees that the mark differs
+        with suppress(StopIteration):  # if the data ends early, the main process detects the mismatch
             while self._reads < mark.reads:
                 self._read(task)
         if mark.ended:
@@ -391,7 +411,8 @@ class IterableReader:
     def _finish(self, task: ReadTask) -> None:
         """Read past the last batch, since the Dataset may prepare its next iteration there."""
         assert self._bookmark is not None
-        bookmark, reached = self._bookmark, (self._reads, self._checksum)
+        bookmark = self._bookmark
+        reached = self._reads, self._checksum
         with suppress(StopIteration):
             self._read(task)
             if bookmark.end_state is not None:  # the Dataset didn't stop, so load the state saved at its end
@@ -402,31 +423,34 @@ class IterableReader:
         self._ended = True
 
     def _resume_in_loop(self, task: BeginTask, first: str | None) -> Result:
-        """Resume without workers, where the Dataset and the loop share the global generators.
+        """Resume without workers, where the Dataset and the training loop share the global RNGs.
 
-        It also reads the batches that the loop had read ahead, so that the generators can be compared with the saved ones.
+        Batches that had been read beyond the mark are read again too, so that the RNGs can be compared with their saved
+        states.
         """
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
-        of_loop, began = get_states(), task.mark.bookmark.opening.states
+        program_states = get_states()
+        began = task.mark.bookmark.opening.states
         try:
             result = Result(self._resume(task, first), mark=self._mark())
             if result.batch is ResumeProblem.WRONG:
                 return result
-            self._pending.extend(self._answer(task.read) for _ in range(task.ahead))
-            of_loop = _states_after_replay(of_loop, get_states(), task.now, began)
+            self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
+            program_states = _states_after_replay(program_states, get_states(), task.now, began)
         finally:
-            set_states(of_loop)
+            set_states(program_states)
         return result
 
     def _restore_previous(self, mark: Mark, task: ReadTask) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
         assert mark.bookmark is not None
-        samplers, epoch = self._samplers, self._samplers.epoch()
+        samplers = self._samplers
+        epoch = samplers.epoch()
+        # Loading a state may undo the program's set_epoch. We can repeat that call only if the epoch is readable.
+        can_keep_epoch = samplers.epoch_sampler is None or epoch is not None
         if self._context.workers:
             self._repeat_end(mark, task)
-        elif (
-            samplers.epoch_sampler is None or epoch is not None
-        ):  # else we couldn't repeat the program's set_epoch, which the state may undo
+        elif can_keep_epoch:
             with keeping_seeds():
                 samplers.set_epoch(mark.bookmark.opening.epoch)
                 self._repeat_end(mark, task)
@@ -435,7 +459,7 @@ class IterableReader:
         self._state.forget_loaded()
 
     def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
-        """Read the last batch of an earlier iteration again. If the loop had left that iteration, warn if the batch differs."""
+        """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
         self._replay(_at_first_state(mark) if _has_first_state(mark) else mark, task)
         if not (self._is_at(mark) or mark.ended or mark.drew):
             warn(UNCHECKED)
@@ -444,14 +468,14 @@ class IterableReader:
         self._samplers.restore(snapshot._replace(epoch=None))  # only the program sets the epoch
 
 
-def _states_after_replay(of_loop: States, after_replay: States, at_save: States, at_opening: States) -> States:
+def _states_after_replay(program_states: States, after_replay: States, at_save: States, at_opening: States) -> States:
     """Return the states in which a replay without workers leaves the global generators.
 
-    If the replay alone has brought a generator to its saved state, only the Dataset draws from it, and it keeps that state.
-    Each other generator goes back to the state that the loop had.
+    If the replay alone has brought a generator to its saved state, only the Dataset draws from it, and it keeps that
+    state. Each other generator goes back to the state that the training loop had.
     """
     states = []
-    for own, replayed, saved, initial in zip(of_loop, after_replay, at_save, at_opening):
+    for own, replayed, saved, initial in zip(program_states, after_replay, at_save, at_opening):
         only_dataset_drew = replayed == saved and saved != initial
         states.append(replayed if only_dataset_drew else own)
     return States._make(states)
@@ -465,17 +489,13 @@ def _state_after_opening(bookmark: Bookmark) -> str | None:
 def _has_first_state(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
     bookmark = mark.bookmark
-    return (
-        bookmark is not None
-        and _state_after_opening(bookmark) is None
-        and bookmark.end_state is not None
-        and mark.reads == 1
-        and not mark.ended
-    )
+    if bookmark is None or mark.reads != 1 or mark.ended:
+        return False
+    return _state_after_opening(bookmark) is None and bookmark.end_state is not None
 
 
 def _at_first_state(mark: Mark) -> Mark:
-    """Return a mark for which _has_first_state holds, with its bookmark moved to that state."""
+    """Return the mark with its bookmark moved to just after the first batch. Requires _has_first_state(mark)."""
     assert mark.bookmark is not None
     return mark._replace(
         bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state)
@@ -483,9 +503,7 @@ def _at_first_state(mark: Mark) -> Mark:
 
 
 def holds_state(mark: Mark | None) -> bool:
-    """Report whether a mark has a state of the Dataset's own."""
-    return (
-        mark is not None
-        and mark.bookmark is not None
-        and (_state_after_opening(mark.bookmark) is not None or _has_first_state(mark))
-    )
+    """Report whether a mark contains the Dataset's state_dict from after at least one batch."""
+    if mark is None or mark.bookmark is None:
+        return False
+    return _state_after_opening(mark.bookmark) is not None or _has_first_state(mark)

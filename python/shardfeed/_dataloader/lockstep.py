@@ -1,12 +1,13 @@
 """Make all ranks call iter(sampler) equally often during a resume.
 
-A sampler may make a collective call in __iter__, for example to broadcast rank 0's scores. But the calls that a resume needs
-differ between ranks: a rank whose scores have changed must try its saved states, and the others needn't. The ranks can't
-agree on a path, since we make no collective call ourselves. So resume_rules.py gives each stage of a resume a fixed number
-of calls, and a rank that needs fewer makes up the rest with padding.
+To resume, a rank replays its sampler: it runs the saved iteration again, possibly several times. The number of attempts
+can differ between ranks. That would deadlock a sampler that makes a collective call in __iter__, for example to
+broadcast sample weights. The ranks cannot negotiate, because shardfeed makes no collective calls of its own. Instead,
+resume_rules.py assigns a fixed number of calls to each stage of resuming, and a rank that makes fewer adds dummy calls,
+which we call padding.
 
-A padding call repeats the start of the saved iteration, so it gives the other ranks what they got from this one back then.
-Its result is dropped, and what it has changed in the samplers is undone (backup.py).
+A padding call repeats the start of the saved iteration, so the other ranks receive the same data from this rank as in
+the saved run. Its result is discarded, and its changes to the samplers are undone (backup.py).
 """
 
 from __future__ import annotations
@@ -33,26 +34,30 @@ _RELOADED = (
 
 
 class Lockstep:
-    """Counts the calls of iter(sampler) in one resume. It pads them only if the samplers could communicate with other ranks."""
+    """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls."""
 
     def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
-        self._samplers, self._position, self._saved = samplers, position, saved
+        self._samplers = samplers
+        self._position = position
+        self._saved = saved
         self._sampler: Iterable[Index] = samplers.outer
         self.is_active = record.world_size > 1 and not shares.has_only_known_samplers(samplers, record.world_size)
         states = saved.sampler_states
         self._start_states = states.start if states is not None and record.is_own(saved) else []
-        self._due: dict[Stage, int] = {}  # the calls that are left of each stage
+        self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
         self._stage = Stage.ORDER
         if not self.is_active:
             return
-        self._due = calls_of_each_stage(
+        self._calls_left = calls_of_each_stage(
             has_states=states is not None,
             has_latest_state=states is not None and states.latest is not None,
             same_world_size=saved.world_size == record.world_size,
             shares_differ=shares.saved_share(saved, record) is not None,
         )
         if not owns_generators():  # outside the main thread, each replay may need a second attempt
-            self._due = {stage: 2 * calls if stage in _REPLAYS else calls for stage, calls in self._due.items()}
+            self._calls_left = {
+                stage: 2 * calls if stage in _REPLAYS else calls for stage, calls in self._calls_left.items()
+            }
         self._initial = Backup(samplers)
 
     def enter(self, stage: Stage) -> None:
@@ -60,14 +65,14 @@ class Lockstep:
         for earlier in Stage:
             if earlier.value >= stage.value:
                 break
-            for _ in range(self._due.pop(earlier, 0)):
+            for _ in range(self._calls_left.pop(earlier, 0)):
                 self._pad(is_replay=earlier in _REPLAYS)
         self._stage = stage
 
     def count_call(self) -> None:
         """Count a call of iter(sampler) in the current stage."""
-        if self._stage in self._due:
-            self._due[self._stage] -= 1
+        if self._stage in self._calls_left:
+            self._calls_left[self._stage] -= 1
 
     def new_iterator(self) -> Iterator[Index]:
         """Return iter(sampler), and count the call."""
@@ -75,18 +80,19 @@ class Lockstep:
         return iter(self._sampler)
 
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
-        """Pad all calls that are left, and return an iterator with the items of indices.
+        """Make all remaining padding calls, and return an iterator over `indices`.
 
-        The body of a generator runs only in its first next. Ranks that continue with a new iterator make that call when they
-        next need a batch, so the last padding waits for the same moment, unless starts_now is set.
+        If __iter__ is a generator function, its collective call happens only at the first next(). Ranks that continue
+        with a new iterator reach that point when they first fetch a batch. The last padding call is therefore delayed
+        until the same moment, unless `starts_now` is set.
         """
         self.enter(Stage.CONTINUE)
-        if self._due.pop(Stage.CONTINUE, 0) <= 0:
+        if self._calls_left.pop(Stage.CONTINUE, 0) <= 0:
             return indices
         if starts_now:
             self._pad(is_replay=False)
             return indices
-        with self.without_trace():
+        with self.temporarily_reset():
             padding = self._begin_padding()
             during_padding = Backup(self._samplers, self._initial)
 
@@ -94,22 +100,22 @@ class Lockstep:
             nonlocal padding
             with self._switched_to(during_padding):
                 self._take_first(padding)
-                padding = iter(())  # closing a generator may change the sampler
+                padding = iter(())  # close the generator here, where its side effects are undone
             yield from remaining_items(indices)
 
         return after_padding()
 
-    def without_trace(self) -> AbstractContextManager[None]:
-        """Return a context in which the samplers are as before the resume. Afterwards, they are as they are now."""
+    def temporarily_reset(self) -> AbstractContextManager[None]:
+        """Return a context that temporarily resets the samplers to their state before resuming began."""
         return self._switched_to(self._initial)
 
     def _pad(self, is_replay: bool) -> None:
-        with self.without_trace():
+        with self.temporarily_reset():
             padding = self._begin_padding()
             if self._saved.first is not None or not is_replay:
                 self._take_first(padding)
-            del padding  # closing a generator may change the sampler
-            if is_replay:  # which also asks for the length, and some samplers agree on that with the other ranks
+            del padding  # close the generator here, where its side effects are undone
+            if is_replay:  # a replay also calls len(sampler), which may be a collective call too
                 self._samplers.length(self._saved.start)
 
     def _begin_padding(self) -> Iterator[Index]:
@@ -123,6 +129,7 @@ class Lockstep:
 
     @contextmanager
     def _switched_to(self, backup: Backup) -> Iterator[None]:
+        """Restore a backup for the duration of the context, then return the samplers to their current state."""
         samplers = self._samplers
         states = sampler_states.take(samplers)
         present = Backup(samplers, backup)
@@ -132,8 +139,7 @@ class Lockstep:
                 yield
         finally:
             present.restore()
-        if (
-            sampler_states.take(samplers) != states
-        ):  # the state lives where no backup reaches, such as in a class or in C
+        if sampler_states.take(samplers) != states:
+            # The backup missed part of the state, which may be in a class attribute or a C extension.
             sampler_states.load(samplers, states)
             self._position.warn_once(_RELOADED)

@@ -1,6 +1,11 @@
-"""An iteration over a map-style Dataset: draw the indices of its batches, and draw them again to resume.
+"""The main process's side of one iteration over a map-style Dataset.
 
-The package comment explains the replay.
+MapIteration draws (takes) batches of indices from the sampler, and turns each into a task for a worker. It tracks its
+progress in a Record, which is what state_dict saves: record.drawn counts the batches taken from the sampler, and
+record.given those delivered to the training loop. map_resume.py resumes from such a record.
+
+Each task has a key from which the batch's random seed is derived. map_reader.py defines the parts of the key: ROOT,
+EPOCH, REPEAT, SHARD and BATCH.
 """
 
 from __future__ import annotations
@@ -23,10 +28,10 @@ from .._workers.copying import copy_row
 from . import resume_checks, sampler_states, sampler_trial, shares
 from .compact_orders import LARGE, compact_orders
 from .fetching import Fetcher
-from .fingerprint import extend, fingerprint, of_dataset, rows_in
+from .fingerprint import extend, fingerprint, dataset_checksum, rows_in
 from .lockstep import Lockstep
 from .map_reader import BatchTask
-from .position import Position, count_repeat, most_back, rank_and_world_size
+from .position import Position, count_repeat, max_rewind, rank_and_world_size
 from .reader_spec import Result
 from .record import Progress, Record, SamplerStates, Share
 from .resume_rules import Stage
@@ -39,11 +44,16 @@ _AFTER_THE_END = (
     "this epoch, so rows may be repeated. If this is not intended, restart the iterator in __iter__ instead of "
     "__next__."
 )
-_ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from which PyTorch's samplers draw
+# The attributes of PyTorch's samplers whose length is the number of rows.
+_ROW_ATTRIBUTES = "dataset", "data_source", "indices", "weights"
 
 
 class MapIteration:
-    """Makes a task of each batch that the sampler yields. The sampler draws from saved copies of unrestored_generators."""
+    """Creates a task for each batch that the sampler yields.
+
+    `unrestored_generators` names the global random number generators that the program did not restore from its
+    checkpoint. The sampler uses saved copies of them instead (shuffling.py).
+    """
 
     def __init__(
         self,
@@ -54,29 +64,31 @@ class MapIteration:
         unrestored_generators: list[str],
     ) -> None:
         self.record = record
-        self._samplers, self._position, self._unrestored_generators = samplers, position, unrestored_generators
+        self._samplers = samplers
+        self._position = position
+        self._unrestored_generators = unrestored_generators
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
-        self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
+        self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
         self._is_large = any(
             rows_in(vars(member).get(name)) >= LARGE
             for member in samplers.members
             if isinstance(member, Sampler)
-            for name in _ROWS
+            for name in _ROW_ATTRIBUTES
         )
         self._attributes: sampler_states.Attributes  # from before the first replay
         self._lockstep: Lockstep  # of a resume
-        self._asks_after_end = (
-            False  # whether to call next on the sampler's iterator after it has ended, as PyTorch does
-        )
-        self._given: deque[int] = deque()  # the batches in record.recent that the loop has got
-        self._epoch: int | None = None  # of the sampler at the last batch
+        # Whether to keep calling next() on the sampler's iterator after it is exhausted, as PyTorch does.
+        self._asks_after_end = False
+        self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
+        self._epoch: int | None = None  # the sampler's epoch when the last batch was drawn
         record.progress = Progress(given=samplers.skip)
-        # A subclass with a length of its own may make many epochs of one endless sampler.
-        self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else samplers.length(record.start, loader)
+        # A DataLoader subclass that overrides __len__ may split one infinite sampler into epochs of that length.
+        overrides_len = type(loader).__len__ is not DataLoader.__len__
+        self._batches_per_epoch = samplers.length(record.start, loader) if overrides_len else None
 
     def begin(self, fetcher: Fetcher, owner: TorchIterator, is_resumed: bool) -> None:
-        """Give the fetcher its first tasks. From now on, the indices come from the owner's _next_index, as in PyTorch."""
+        """Send the fetcher its first tasks. From now on, indices come from owner._next_index, as in PyTorch."""
         if is_resumed:
             owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
         elif self._samplers.skip:
@@ -87,38 +99,41 @@ class MapIteration:
 
     @compact_orders()
     def resume(self, saved: Record, may_be_empty: bool) -> bool:
-        """Replay a saved iteration, and raise ValueError if it differs. Report False if the next epoch must begin instead.
+        """Replay a saved iteration. Return True to continue it, or False if the next epoch must start instead.
 
-        may_be_empty resumes even if no batch is left.
+        Raise ValueError if the replay does not match. With `may_be_empty`, continue even if no batches are left.
         """
         assert saved.now is not None
         samplers = self._samplers
-        of_program = samplers.snapshot()
+        program_state = samplers.snapshot()
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
             share = shares.saved_share(saved, self.record)
-            leaves = saved.left or resume_checks.is_later(saved, of_program.epoch)
+            skips_rest = saved.left or resume_checks.is_later(saved, program_state.epoch)
             self._lockstep = Lockstep(samplers, self._position, saved, self.record)
-            problem = self._replay_and_check(saved, share, has_generators, leaves)
-            self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or leaves)
-            samplers.set_own_states(saved.now.own if has_generators else of_program.own)
-            # Other ranks may have a step more or less in the epoch's tail, and the loop must still end the saved epoch once.
+            problem = self._replay_and_check(saved, share, has_generators, skips_rest)
+            self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or skips_rest)
+            samplers.set_own_states(saved.now.own if has_generators else program_state.own)
             has_more = not problem and not saved.left and self._has_more()
+            # With a new world size, the epoch may be a step longer or shorter. The training loop must still finish the
+            # saved epoch exactly once, so the saved record decides whether it is over.
             is_over = saved.over if problem or share is not None else not has_more
-            if (may_be_empty or not is_over) and not resume_checks.has_moved_on(saved, of_program.epoch):
+            can_continue = may_be_empty or not is_over
+            if can_continue and not resume_checks.has_set_later_epoch(saved, program_state.epoch):
                 if problem:
                     raise ValueError(problem)
                 return True
-            if problem and is_over and (samplers.epoch_sampler is None or saved.has_sampler_states):
+            depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
+            if problem and is_over and depends_on_history:
                 resume_checks.warn_of_sampler(saved, self.record)
         except BaseException:
-            samplers.restore(of_program)
+            samplers.restore(program_state)
             raise
         # The next epoch begins. An epoch or generator that the program has set since load_state_dict applies to it.
-        if of_program.epoch != saved.now.epoch:
-            samplers.set_epoch(of_program.epoch)
-        if of_program.own != saved.now.own:
-            samplers.set_own_states(of_program.own)
+        if program_state.epoch != saved.now.epoch:
+            samplers.set_epoch(program_state.epoch)
+        if program_state.own != saved.now.own:
+            samplers.set_own_states(program_state.own)
         return False
 
     def is_live(self, worker: int) -> bool:
@@ -133,8 +148,9 @@ class MapIteration:
             return self._draw()
 
     def note(self, task: BatchTask, worker: int, result: Result) -> bool:
+        """Record that a batch is being delivered to the training loop."""
         given, early = self.record.progress[:2]
-        if task.number != given or early:
+        if task.number != given or early:  # with in_order=False, `early` collects batches that arrive out of order
             early |= {task.number}
             while given in early:
                 early -= {given}
@@ -142,75 +158,95 @@ class MapIteration:
         else:
             given += 1
         self.record.progress = Progress(given, early, worker + 1)
-        if self.record.recent:
-            self._given.append(task.number)
-            if len(self._given) > most_back(self.record):
-                self.record.recent.pop(self._given.popleft(), None)
+        if self.record.recent:  # drop the indices of batches that state_dict can no longer rewind to
+            self._delivered.append(task.number)
+            if len(self._delivered) > max_rewind(self.record):
+                self.record.recent.pop(self._delivered.popleft(), None)
         return True
 
-    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, leaves: bool) -> str:
-        """Replay a saved iteration, and say why it differs, or return "".
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, skips_rest: bool) -> str:
+        """Replay a saved iteration, and return an error message if it does not match, or else "".
 
-        share is the saved rank's, if the ranks have changed. leaves says that the training loop doesn't want the rest.
+        `share` describes the saved rank's sharding if the world size has changed. `has_generators` means that the saved
+        RNG states apply to this rank. `skips_rest` means that the training loop will skip the rest of the epoch.
         """
-        samplers, record, lockstep = self._samplers, self.record, self._lockstep
-        record.openings = saved.openings if saved.rank == record.rank else ()
+        self.record.openings = saved.openings if saved.rank == self.record.rank else ()
         if share is not None:
-            lockstep.count_call()
-            with settable_torch_generator(), keeping_seeds():
-                order = shares.Order(samplers, saved, record.world_size)
-            resized = None if self._position.is_in_framework else shares.in_new_steps(saved, record)
-            lockstep.enter(Stage.REPLAY)
-            drew = self._replay(resized or saved)
-            return resume_checks.of_other_ranks(
-                saved, share, record, order, drew and not has_generators, resized is not None
-            )
+            return self._replay_resharded(saved, share, has_generators)
+        samplers, record, lockstep = self._samplers, self.record, self._lockstep
         self._attributes = sampler_states.Attributes(samplers)
         may_load_states = saved.has_sampler_states and record.is_own(saved)
-        # In the first replay, a sampler may get another rank's scores from before their load, and give the right first
-        # batches all the same. So with other ranks, that replay leaves no trace, and the one from the states always follows.
+        # A sampler that communicates may receive data from a rank whose state is not loaded yet, and still yield the
+        # right first batches. For such samplers, always undo attempt 1 and make attempt 2.
         needs_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
+
+        # Attempt 1: replay the samplers as the program created them.
         lockstep.enter(Stage.REPLAY)
-        with lockstep.without_trace() if needs_states else nullcontext():
+        with lockstep.temporarily_reset() if needs_states else nullcontext():
             drew = self._replay(saved)
             was_changed = may_load_states and sampler_states.differ(samplers, saved)
             if needs_states:
                 self._indices = iter(())
-        problem = resume_checks.of_sampler(saved, record, drew and not has_generators)
+        problem = resume_checks.sampler_mismatch(saved, record, drew and not has_generators)
+
         if may_load_states and saved.data == record.data:
+            # Attempt 2: replay from the samplers' states at the start of the saved iteration.
             if needs_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
                 self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
-                problem = resume_checks.of_sampler(saved, record, False)
-            # Other rows from the first batch on, with the saved state, mean another seed or sampler.
-            is_next_epoch = saved.over and samplers.epoch_sampler is not None  # which the program may have set already
-            may_be_feedback = saved.share == record.share and (
-                was_changed or is_next_epoch or saved.first_checksum == record.first_checksum
-            )
-            if saved.latest_states and (may_be_feedback if problem else sampler_states.differ(samplers, saved)):
-                return self._go_on_from_latest(saved, problem, leaves)
-        if (not problem or (saved.over and not record.is_own(saved))) and sampler_states.differ(samplers, saved):
+                problem = resume_checks.sampler_mismatch(saved, record, False)
+            # Attempt 3: continue from the samplers' states at the time of the checkpoint.
+            if self._needs_latest_states(saved, problem, was_changed):
+                return self._continue_from_latest(saved, problem, skips_rest)
+
+        is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
+        can_proceed = not problem or is_other_ranks_finished_epoch
+        if can_proceed and sampler_states.differ(samplers, saved):
             resume_checks.warn_of_lost_states(saved, record)
         return problem
+
+    def _replay_resharded(self, saved: Record, share: Share, has_generators: bool) -> str:
+        """Replay after the world size has changed (see shares.py). Return an error message, or ""."""
+        record = self.record
+        self._lockstep.count_call()
+        with settable_torch_generator(), keeping_seeds():
+            order = shares.Order(self._samplers, saved, record.world_size)
+        resized = None if self._position.is_in_framework else shares.rescale_position(saved, record)
+        self._lockstep.enter(Stage.REPLAY)
+        drew = self._replay(resized or saved)
+        return resume_checks.resharding_mismatch(
+            saved, share, record, order, drew and not has_generators, resized is not None
+        )
+
+    def _needs_latest_states(self, saved: Record, problem: str, was_changed: bool) -> bool:
+        """Report whether the training loop appears to have modified the samplers during the saved iteration."""
+        if not saved.latest_states:
+            return False
+        if not problem:
+            return sampler_states.differ(self._samplers, saved)
+        if saved.share != self.record.share:
+            return False
+        may_have_next_epoch = saved.over and self._samplers.epoch_sampler is not None
+        if was_changed or may_have_next_epoch:
+            return True
+        # If the states match but even the first batch does not, the cause is a different seed or sampler.
+        return saved.first_checksum == self.record.first_checksum
 
     def _replay_from_states(self, saved: Record, stage: Stage) -> None:
         """Replay with the samplers' states from before the saved iteration."""
         self._indices = iter(())
         self._lockstep.enter(stage)
-        if saved.latest_states:  # a count that the states lack must not include replays
+        if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.first_checksum not in (
-            None,
-            self.record.first_checksum,
-        ):  # they may have had a position in the epoch before, which is now used up
+        if saved.first_checksum not in (None, self.record.first_checksum):
+            # The states may have contained a position in the previous epoch. The replay has consumed it, so try again.
             self._replay(saved)
 
-    def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
-        """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
+    def _continue_from_latest(self, saved: Record, problem: str, skips_rest: bool) -> str:
+        """Continue from the samplers' latest states (see sampler_trial.py). Return an error message, or ""."""
         samplers, record = self._samplers, self.record
-        replayed = (
-            iter(()) if saved.first is None else self._indices
-        )  # starting it would be a call that other ranks don't make
+        # If the saved run had not started its iterator, starting it here would be a call that other ranks do not make.
+        replayed = iter(()) if saved.first is None else self._indices
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
@@ -219,19 +255,22 @@ class MapIteration:
         elif samplers.epoch_sampler is None and saved.over:
             resume_checks.warn_of_sampler(saved, record)
         if not is_exact:
+            # The replay produced different indices, so the prefetched batches must come from the saved record.
             wanted = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
             is_unchecked = saved.first_checksum != record.first_checksum and not saved.over
-            if not saved.recent.keys() >= set(wanted) or (is_unchecked and not trial.has_position):
-                return problem or resume_checks.of_sampler(saved, record, False)
+            has_saved_indices = all(number in saved.recent for number in wanted)
+            is_position_unknown = is_unchecked and not trial.has_position
+            if not has_saved_indices or is_position_unknown:
+                return problem or resume_checks.sampler_mismatch(saved, record, False)
             if is_unchecked:
                 warn(sampler_trial.UNCHECKED)
             self._take_saved_draws(saved, wanted)
-        self._indices = trial.go_on(self._indices, is_exact, leaves)
+        self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
         record.length = saved.length
         return ""
 
     def _take_saved_draws(self, saved: Record, wanted: list[int]) -> None:
-        """Replace what a replay has drawn by what the saved iteration had. wanted are the batches that the loop hasn't got."""
+        """Replace the replayed batches with the saved ones. `wanted` lists the numbers of the undelivered batches."""
         record = self.record
         record.key = saved.key
         self._pending.clear()
@@ -245,31 +284,32 @@ class MapIteration:
         record.sampler_states = saved.sampler_states
 
     def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
-        """Call _replay_once. Outside the main thread, that may set only a private generator of torch.
+        """Replay the saved iteration from any thread, and report whether the sampler used an RNG.
 
-        If that gives other indices, the sampler may use another global generator. Then borrow those, and replay again.
+        Outside the main thread, the first attempt sets only a thread-private torch RNG. If the indices do not match,
+        the sampler may use Python's or numpy's global RNG, so a second attempt borrows those too.
         """
         if owns_generators():
             return self._replay_once(saved, states)
-        record, before = self.record, get_states()
+        record = self.record
+        before = get_states()
         drew = self._replay_once(saved, states)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
             return drew
         if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
-            return drew  # another rank's checksum proves nothing, but only the private generator has moved
+            return drew  # another rank's checksum is expected to differ, and no shared RNG was used
         first_checksum = record.checksum
         with borrowing_generators("sampler"):
             drew = self._replay_once(saved, states)
-            if (
-                record.checksum != first_checksum
-            ):  # the first attempt has drawn the sampler's numbers from the program's generators
+            if record.checksum != first_checksum:
+                # The first attempt consumed numbers from the program's RNGs, so undo that.
                 set_states(before)
         return drew
 
     def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
-        """Draw what the saved iteration had drawn, from the generators that it had. Report whether the sampler uses any.
+        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG.
 
-        The samplers get the states, if they are given.
+        If `states` is passed, it is loaded into the samplers first.
         """
         samplers, record = self._samplers, self.record
         self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
@@ -277,10 +317,11 @@ class MapIteration:
         record.drawn = record.checksum = 0
         record.first_checksum = None
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
-        root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
+        root = self._position.root(samplers)  # read the seed before the replay sets another rank's RNG states
         with settable_torch_generator(), keeping_seeds():
             samplers.restore(saved.start)
             if saved.sampler_states is not None and saved.sampler_states.is_loaded and record.is_own(saved):
+                # The state was converted from torchdata, and starts in the middle of the epoch.
                 sampler_states.load(samplers, saved.sampler_states.start, always=True)
                 record.sampler_states = saved.sampler_states
                 states = None
@@ -297,10 +338,11 @@ class MapIteration:
                     sampler_states.load(samplers, states.first)
                 first = self._note_first()
                 self._epoch = saved.epoch
-                self._draw_again(saved, None if saved.rank == record.rank or samplers.epoch_sampler is None else root)
+                keeps_saved_key = saved.rank == record.rank or samplers.epoch_sampler is None
+                self._draw_again(saved, None if keeps_saved_key else root)
                 drew = drew or samplers.snapshot().has_drawn_since(first)
         record.length = samplers.length(saved.start)
-        record.data = of_dataset(samplers.dataset)
+        record.data = dataset_checksum(samplers.dataset)
         return drew
 
     def _has_more(self) -> bool:
@@ -313,12 +355,12 @@ class MapIteration:
         return task is not None
 
     def _draw_again(self, saved: Record, root: int | None) -> None:
-        """Draw the batches that the saved iteration had drawn, and keep those that the loop hadn't got.
+        """Draw the saved iteration's batches again, and queue those that had not been delivered.
 
-        root is this rank's ROOT of the seeds if the state is another rank's, or None to keep the saved key.
+        `root` is None to keep the saved seeds. For another rank's state, it is this rank's ROOT seed (map_reader.py).
         """
         record = self.record
-        for number in range(saved.drawn + saved.exhausted):
+        for number in range(saved.drawn + saved.exhausted):  # one extra call if the saved run reached StopIteration
             self._samplers.set_epoch(saved.epochs.get(number))
             indices = self._next_indices()
             if indices is _END:
@@ -327,9 +369,8 @@ class MapIteration:
                 record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
             task = self._task(indices)
             if number >= record.progress.given and number not in record.progress.early:
-                self._pending.append(
-                    task._replace(indices=copy_row(indices))
-                )  # the sampler may fill the same list again
+                # Copy the indices, since the sampler may reuse its list.
+                self._pending.append(task._replace(indices=copy_row(indices)))
 
     def _draw(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
@@ -337,7 +378,10 @@ class MapIteration:
         if record.first is None:
             self._note_first()
             self._epoch = record.epoch
-        while (self._asks_after_end or not record.exhausted) and (indices := self._next_indices()) is not _END:
+        while self._asks_after_end or not record.exhausted:
+            indices = self._next_indices()
+            if indices is _END:
+                break
             task = self._task(indices)
             if task.number == 0:
                 self._position.history.add(record, task.checksum)
@@ -346,23 +390,23 @@ class MapIteration:
         return None
 
     def _note_first(self) -> Snapshot:
-        """Note the generators and the samplers' states before the first batch is drawn. The program may have set an epoch since iter."""
+        """Record the generator and sampler states before the first batch. They may have changed since iter(sampler)."""
         record = self.record
         record.first = self._samplers.snapshot()
-        if (
-            record.sampler_states is not None
-            and (states := sampler_states.take(self._samplers)) != record.sampler_states.start
-        ):
-            record.sampler_states = record.sampler_states._replace(first=states)
+        if record.sampler_states is not None:
+            states = sampler_states.take(self._samplers)
+            if states != record.sampler_states.start:
+                record.sampler_states = record.sampler_states._replace(first=states)
         return record.first
 
     def _next_indices(self) -> Index:
+        """Return the sampler's next batch of indices, or _END. Record any change of epoch since the last batch."""
         epoch = self._samplers.epoch()
         is_new_epoch = epoch != self._epoch and not self.record.exhausted
         if epoch is not None and is_new_epoch:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
         began = perf_counter()
-        if self._is_large:  # otherwise the context would slow small batches down
+        if self._is_large:  # for small datasets, the memory saved is not worth the context's overhead
             with compact_orders():
                 indices = next(self._indices, _END)
         else:
@@ -377,14 +421,16 @@ class MapIteration:
         return indices
 
     def _task(self, indices: Index) -> BatchTask:
+        """Create the task for a batch of indices, and count the batch as drawn."""
         record = self.record
         if record.key is None:
             record.key = self._new_key(indices)
         root, epoch, repeat = record.key
-        later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
-        task = BatchTask(
-            record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}"
+        extra_epochs, number = (
+            divmod(record.drawn, self._batches_per_epoch) if self._batches_per_epoch else (0, record.drawn)
         )
+        key = f"{root} {epoch + extra_epochs} {repeat} {self._shard} {number}"
+        task = BatchTask(record.drawn, indices, fingerprint(indices), key)
         if task.number == 0:
             record.first_checksum = task.checksum
         if record.sampler_states is not None and task.number >= record.given:
@@ -394,7 +440,7 @@ class MapIteration:
         return task
 
     def _new_key(self, first_indices: Index) -> tuple[int, int, int]:
-        """Return ROOT, EPOCH and REPEAT of the seeds. If the sampler has set_epoch, they don't depend on earlier epochs."""
+        """Return the key's ROOT, EPOCH and REPEAT. If the sampler has set_epoch, earlier epochs do not affect them."""
         if self._samplers.epoch_sampler is None:
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
@@ -405,10 +451,11 @@ class MapIteration:
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
-def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:
-    """If a newly loaded state is from an epoch's end, bring samplers with states there at once.
+def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:
+    """If a newly loaded state is from the end of an epoch, advance stateful samplers to that point immediately.
 
-    The program may change them before its next iteration, and that must apply to what they have learned.
+    The program may modify the samplers before the next iteration, and those changes must apply on top of the restored
+    state.
     """
     saved = position.loaded
     if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
@@ -417,7 +464,7 @@ def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Positio
     record = replace(
         saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={}
     )
-    # Even saved.over may differ between ranks, if their epochs have different lengths. So all other ranks pad.
+    # Even saved.over may differ between ranks with different epoch lengths, so ranks that do not replay must pad.
     can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
     if can_finish and position.history.may_finish(saved, samplers):
         with keeping_seeds():
@@ -440,10 +487,13 @@ def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
 
 
 def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str:
-    """Return SHARD of the seeds, which names this rank's data. Ranks with the same data get the same seeds, as tensor parallelism needs."""
+    """Return the key's SHARD, which identifies this rank's data.
+
+    Ranks with the same data get the same seeds, as tensor parallelism requires.
+    """
     rank = samplers.rank()
-    if rank is None:  # programs use worker_init_fn to give their ranks other seeds
+    if rank is None:  # programs use worker_init_fn to seed each rank differently
         rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
-    if isinstance(loader.dataset, Subset):  # each rank may have its own
+    if isinstance(loader.dataset, Subset):  # each rank may have a different Subset
         return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"
     return str(rank)

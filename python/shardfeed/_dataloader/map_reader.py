@@ -1,24 +1,29 @@
-"""Read the batches of a map-style Dataset, each with its seed.
+"""Read the batches of a map-style Dataset, seeding the random number generators for each batch.
 
-The seeds are a stored format. They are the 24-byte BLAKE2b hash of one of these texts:
+A batch's seed depends only on its place in the run, so it is the same in any worker and after resuming. The derivation
+is a stored format. A seed is the 24-byte BLAKE2b hash of one of these strings:
 
     ROOT EPOCH REPEAT SHARD BATCH batch CHECKSUM
     ROOT EPOCH REPEAT SHARD BATCH POSITION ROW
 
-The first seeds a batch. For an ImageFolder, also within a Subset or ConcatDataset, the second seeds each sample, and the
-first the collator. In little-endian order, the hash has 64 bits for random, 64 for torch of which the highest is cleared,
-32 for numpy, and 32 for sample_seed() and albumentations.
+Normally, the first string seeds the whole batch. For an ImageFolder, even inside a Subset or ConcatDataset, the second
+string seeds each sample, and the first seeds only collate_fn. In little-endian order, the hash provides 64 bits for
+random, 64 for torch (with the highest cleared), 32 for numpy, and 32 for sample_seed() and albumentations.
 
-  - ROOT: if a sampler has set_epoch, initial_seed() of the loader's generator, or of torch. Otherwise, the base seed that
-    PyTorch draws.
-  - EPOCH: if a sampler has set_epoch, its attribute epoch, or without that the checksum of the first batch. Otherwise, the
-    earlier iterations of the same persistent workers.
-  - REPEAT: if a sampler has set_epoch, how many iterations in a row had that epoch before. Otherwise, 0.
+If a sampler has set_epoch:
+
+  - ROOT is initial_seed() of the loader's generator, or else of torch.
+  - EPOCH is the sampler's `epoch` attribute, or else the checksum of the first batch.
+  - REPEAT is the number of immediately preceding iterations with the same epoch.
+
+Otherwise, ROOT is the base seed that PyTorch draws, EPOCH is the number of earlier iterations of the same persistent
+workers, and REPEAT is 0. In both cases:
+
   - SHARD is a sampler's process_index or rank. Failing that, it is the global rank if there are workers and a
     worker_init_fn, or else 0. For a Subset, "/" and the checksum of its first four indices follow.
   - BATCH counts from 0 in the epoch. If a subclass has its own __len__, batches beyond that length carry into EPOCH.
   - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
-  - POSITION counts from 0 in the batch, and ROW is the index that the sampler gave.
+  - POSITION counts from 0 in the batch, and ROW is the index that the sampler yielded.
 """
 
 from __future__ import annotations
@@ -60,16 +65,16 @@ from .sampler_stack import TorchLoader
 from .seed_warnings import FirstBatchFinder
 from .tensor_dataset import gather
 
-_TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
+_TORCH_MASK = 2**63 - 1  # keeps seeds within int64, since programs store torch.initial_seed() in tensors
 
 
 class BatchTask(NamedTuple):
     """The task of making one batch."""
 
-    number: int  # in the iteration
-    indices: Index  # as the sampler has yielded them
-    checksum: int  # of the indices
-    key: str  # ROOT EPOCH REPEAT SHARD BATCH of the seeds
+    number: int  # the batch's number in the iteration, from 0
+    indices: Index  # the indices that the sampler yielded
+    checksum: int  # the checksum of the indices
+    key: str  # "ROOT EPOCH REPEAT SHARD BATCH", from which the seeds are derived
 
     def describe(self) -> str:
         """Name the batch, for an error."""
@@ -77,45 +82,51 @@ class BatchTask(NamedTuple):
 
 
 class MapReader:
-    """Does BatchTasks. The module's docstring has the rule for its seeds, on which resumed runs rely.
+    """Runs BatchTasks, in a worker or in the main process.
 
-    It reads a batch in the first of these ways that applies. All give the batch that PyTorch's fetcher would with these seeds.
+    It uses the first of these methods that applies. All return the same batch as PyTorch would with the same seeds.
 
-     1. A TensorDataset is gathered with one call for each tensor (tensor_dataset.py).
+     1. A TensorDataset is indexed once per tensor (tensor_dataset.py).
      2. Go transforms the images of torchvision's Datasets (image_arrays.py and image_folder.py).
-     3. A worker reads row by row, so that an error or a hang can name its row, and large arrays move into the batch at once.
+     3. A worker reads row by row, so that an error or timeout can report the row, and so that large arrays can be
+        copied into the batch immediately.
      4. PyTorch's fetcher reads the batch.
     """
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
-        self._spec, self._context, self._generators = spec, context, generators
+        self._spec = spec
+        self._context = context
+        self._generators = generators  # detects generators that we do not seed
         is_default = spec.batched and _is_default(spec.collate_fn)
         self.runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self.runner)
-        self._collate = self._recorder.collator(
-            torch_collator(stacking(context) if context.workers else _stack) if is_default else spec.collate_fn
-        )
+        collate_fn = spec.collate_fn
+        if is_default:
+            collate_fn = torch_collator(stacking(context) if context.workers else _stack)
+        self._collate = self._recorder.collator(collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
         by_row = spec.batched and _reads_by_row(spec.dataset)
         self._seeds_samples = by_row and has_image_folder(spec.dataset)
         self._by_row = self._seeds_samples or (by_row and context.workers > 0)
         self._stacks_early = self._by_row and context.workers > 0 and is_default
         self._may_draw = may_draw(spec)
-        self._stacks = is_default and _has_only_stock_collators()
-        self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle
-        # Go needs a seed for each file, and PyTorch's seeds give none. Such an ImageFolder gets deferred images instead.
+        self._stacks = is_default and _has_only_stock_collators()  # whether a fast path may bypass collate_fn
+        self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle  # whether to try method 1
+        # ImageFolderReader requires a seed per sample, which PyTorch's seeding does not provide. In that mode, the
+        # Recorder moves image operations to Go instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
+        # When the Dataset replaces a bad row, the Holdout keeps it from choosing a row outside this loader's split.
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
-        self._last_number: int | None = None  # of a task
+        self._last_number: int | None = None  # the number of the previous task
+        # The finder watches for the first batch that uses random numbers (see seed_warnings.py).
         self._finder: FirstBatchFinder | None = None
-        self._needs_finder = (
-            spec.compares and self._may_draw
-        )  # until one is done, or the first task has gone by without one
-        self._keeping: Callable[[], AbstractContextManager[None]] | None = None
-        if self._may_draw and not context.workers:  # the generators are the loop's
-            self._keeping = keeping_sample_seed if spec.torch_seeds else keeping_seeds
+        self._needs_finder = spec.compares and self._may_draw
+        # Without workers, the generators are shared with the training loop. This context restores them after a batch.
+        self._restoring_seeds: Callable[[], AbstractContextManager[None]] | None = None
+        if self._may_draw and not context.workers:
+            self._restoring_seeds = keeping_sample_seed if spec.torch_seeds else keeping_seeds
 
     def __call__(self, task: BatchTask) -> Result:
         if self._gathers:
@@ -123,15 +134,17 @@ class MapReader:
             batch = gather(self._spec.dataset, task.indices, self._context)
             if batch is not None:
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
-        if self._keeping is None:
-            return self._answer(task)
-        with self._keeping():
-            return self._answer(task)
+        if self._restoring_seeds is None:
+            return self._run_task(task)
+        with self._restoring_seeds():
+            return self._run_task(task)
 
-    def _answer(self, task: BatchTask) -> Result:
-        began, context, generators = perf_counter(), self._context, self._generators
+    def _run_task(self, task: BatchTask) -> Result:
+        began = perf_counter()
+        context, generators = self._context, self._generators
         epoch = task.key.rpartition(" ")[0]  # the key ends in the batch's number
-        if self.runner.note_batch(epoch, task.number) and self._images is not None:
+        is_new_iteration = self.runner.note_batch(epoch, task.number)
+        if is_new_iteration and self._images is not None:
             self._images.begin_iteration()
         if self._needs_finder:
             self._finder = self._finder_for(task)
@@ -142,10 +155,10 @@ class MapReader:
             if generators is not None:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
-                self._seed(_text_of_batch(task))
+                self._seed(_batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
                 batch = self._read(task)
-            first = None if finder is None else finder.end_batch(task.checksum, _text_of_batch(task), batch)
+            first = None if finder is None else finder.end_batch(task.checksum, _batch_seed_text(task), batch)
         except Exception as error:
             where = task.describe() if context.status[CURRENT_ROW] == NO_ROW else f"row {context.status[CURRENT_ROW]}"
             return Result(failure=Failure(error, where), native=self._recorder.report())
@@ -160,8 +173,12 @@ class MapReader:
         return Result(batch, None, perf_counter() - began, unseeded, None, self._recorder.report(), first, read_ahead)
 
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
-        """Return the FirstBatchFinder that watches a task, or None. Only a new reader's generators are as PyTorch would have them."""
-        last, self._last_number = self._last_number, task.number
+        """Return the FirstBatchFinder that should watch a task, or None.
+
+        A finder is created only for a reader's first task, while the generators still have PyTorch's seeds.
+        """
+        last = self._last_number
+        self._last_number = task.number
         if not owns_generators():
             return None
         if last is None:
@@ -180,17 +197,15 @@ class MapReader:
                     return batch[0]
             elif not self._spec.batched:
                 folder_samples = self._read_folder(
-                    [task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK)
+                    [task.indices], lambda _: torch_seed(_batch_seed_text(task), _TORCH_MASK)
                 )
-                return (
-                    self._collate(folder_samples.sample(0))
-                    if folder_samples.native.has(0)
-                    else self._fetcher.fetch(task.indices)
-                )
+                if folder_samples.native.has(0):
+                    return self._collate(folder_samples.sample(0))
+                return self._fetcher.fetch(task.indices)
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Collated] | None:
-        """Return the batch in a tuple, since it may be any value. Return None if it must be read as usual."""
+        """Return (batch,), or None if Go cannot read the batch. The tuple is needed because a batch may be None."""
         batched = self._spec.batched
         rows = _rows_of(task, batched)
 
@@ -208,8 +223,10 @@ class MapReader:
     def _read_folder(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         assert self._images is not None
         folder_samples = self._images.read(rows, seed_of)
-        if self._finder is not None and rows and folder_samples.native.has(0) and folder_samples.native.drawn(0):
-            self._finder.add_torch()
+        if self._finder is not None and rows:
+            go_used_rng = folder_samples.native.has(0) and folder_samples.native.drawn(0)
+            if go_used_rng:
+                self._finder.add_torch()
         return folder_samples
 
     def _read_by_row(self, task: BatchTask) -> Collated:
@@ -217,30 +234,31 @@ class MapReader:
         folder_samples = None
         if self._images is not None and self._seeds_samples:
             folder_samples = self._read_folder(
-                rows, lambda offset: torch_seed(_text_of_sample(task, offset, rows[offset]), _TORCH_MASK)
+                rows, lambda offset: torch_seed(_sample_seed_text(task, offset, rows[offset]), _TORCH_MASK)
             )
             if self._stacks and folder_samples.native.is_stacked:
                 return self._collate_stacked(task, rows, folder_samples)
-        stacker, samples, stacks_early = self._context.stacker, [], self._stacks_early
+        stacker = self._context.stacker
+        stacks_early = self._stacks_early
+        samples = []
         for offset, row in enumerate(rows):
             self._begin_sample(task, offset, row)
-            sample = (
-                folder_samples.sample(offset)
-                if folder_samples is not None and folder_samples.native.has(offset)
-                else self._item(row)
-            )
+            if folder_samples is not None and folder_samples.native.has(offset):
+                sample = folder_samples.sample(offset)
+            else:
+                sample = self._item(row)
             if stacks_early:
                 sample = stacker.stack_early(sample, offset, len(rows))
-                stacks_early = bool(stacker.partial_stacks)
+                stacks_early = bool(stacker.partial_stacks)  # stop trying if the sample had no large arrays
             samples.append(sample)
         self._end_samples(task)
         return self._collate(samples)
 
     def _collate_stacked(self, task: BatchTask, rows: list[Index], folder_samples: FolderSamples) -> Collated:
-        """Return default_collate's batch, with the images that Go has stacked. Python reads the rows that Go has left out."""
+        """Build default_collate's result from the images that Go has stacked. Python reads any rows that Go skipped."""
         native = folder_samples.native
         targets = []
-        misfits = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
+        unstackable = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
 
         def begin(offset: int) -> None:
             self._begin_sample(task, offset, rows[offset])
@@ -255,18 +273,18 @@ class MapReader:
             fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
             targets.append(sample[1] if fits else None)
             if not fits:
-                misfits[offset] = sample
+                unstackable[offset] = sample
         self._end_samples(task)
-        if misfits:  # the collator converts them, or raises its error
+        if unstackable:  # the collator converts them, or raises its error
             return self._collate(
-                [misfits.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))]
+                [unstackable.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))]
             )
         return [native.stacked, self._collate(tuple(targets))]
 
     def _item(self, row: Index) -> Sample:
         dataset = self._spec.dataset
-        together = getattr(dataset, "__getitems__", None)  # a Subset has it, and PyTorch then doesn't call __getitem__
-        return together([row])[0] if together else dataset[row]
+        getitems = getattr(dataset, "__getitems__", None)  # PyTorch prefers this method, which Subset defines
+        return getitems([row])[0] if getitems else dataset[row]
 
     def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
         status = self._context.status
@@ -274,12 +292,12 @@ class MapReader:
             raise SystemExit
         status[CURRENT_ROW] = row_in_status(row)
         if self._seeds_samples:
-            self._seed(_text_of_sample(task, offset, row))
+            self._seed(_sample_seed_text(task, offset, row))
 
     def _end_samples(self, task: BatchTask) -> None:
         self._context.status[CURRENT_ROW] = NO_ROW
         if self._seeds_samples:
-            self._seed(_text_of_batch(task))
+            self._seed(_batch_seed_text(task))
 
     def _seed(self, text: bytes) -> None:
         if self._spec.torch_seeds:
@@ -295,7 +313,7 @@ class MapReader:
 
 
 def may_draw(spec: ReaderSpec) -> bool:
-    """Report whether a batch may draw random numbers, which is so if any code of the user's runs for it."""
+    """Report whether reading a batch may use random numbers, which is the case if it runs any user code."""
     return not (spec.collate_fn is default_collate and _is_tensor_dataset(spec.dataset))
 
 
@@ -308,7 +326,7 @@ def sampled_rows(loader: TorchLoader) -> bytes:
 
 
 def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
-    """Return the settings for the readers."""
+    """Return the settings for image transforms in Go, and do the setup that forked workers can inherit."""
     if _is_tensor_dataset(loader.dataset):
         return tally.settings(1, 1)
     local = local_ranks()
@@ -317,12 +335,13 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
         return settings
     has_used_go = bool(settings.verdicts)
     expects_go = has_used_go or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
-    if has_used_go:  # this imports Pillow's plug-in for JPEG, so it waits until then
+    if has_used_go:  # delayed until Go is known to be used, because it imports Pillow's JPEG plugin
         all_diversions(in_worker=True)
-    if expects_go or "PIL.Image" in sys.modules:  # a worker that had to search would copy about 8 MB of shared pages
+    if expects_go or "PIL.Image" in sys.modules:
+        # Search for patched library functions now. In a forked worker, that would copy about 8 MB of shared pages.
         stock.search_before_forks()
     if expects_go:
-        importlib.import_module(".._deferred.tensors", __package__)  # or each worker would, in each iteration
+        importlib.import_module(".._deferred.tensors", __package__)  # saves an import in every new worker
         check_before_forks()
     return settings
 
@@ -332,12 +351,17 @@ def _rows_of(task: BatchTask, batched: bool) -> Index:
     return task.indices if batched else [task.indices]
 
 
-def _text_of_batch(task: BatchTask) -> bytes:
+def _batch_seed_text(task: BatchTask) -> bytes:
     return f"{task.key} batch {task.checksum}".encode()
 
 
-def _text_of_sample(task: BatchTask, offset: int, row: Index) -> bytes:
-    number = row if type(row) is int else int(row) if isinstance(row, (Integral, torch.Tensor)) else -1
+def _sample_seed_text(task: BatchTask, offset: int, row: Index) -> bytes:
+    if type(row) is int:
+        number = row
+    elif isinstance(row, (Integral, torch.Tensor)):
+        number = int(row)
+    else:
+        number = -1
     return f"{task.key} {offset} {number}".encode()
 
 
@@ -357,7 +381,7 @@ def _is_tensor_dataset(dataset: UserDataset) -> bool:
 
 
 def _is_default(collate_fn: object) -> bool:
-    """Report whether a collator is default_collate with PyTorch's functions for tensors, arrays and ints, so that torch_collator can replace it."""
+    """Report whether collate_fn is default_collate with its standard handlers, so torch_collator can replace it."""
     if torch.empty(()).device.type != "cpu":
         return False
     functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))
@@ -367,6 +391,6 @@ def _is_default(collate_fn: object) -> bool:
 
 
 def _has_only_stock_collators() -> bool:
-    """Report whether default_collate has no function of the program's, which might take a tuple or a tv_tensors.Image."""
+    """Report whether default_collate has no user-registered handlers, which might apply to tuples or images."""
     modules = {getattr(each, "__module__", None) for each in collate.default_collate_fn_map.values()}
     return modules <= {collate.__name__, stacking.__module__}

@@ -1,4 +1,8 @@
-"""num_workers="auto", and what else the Pacer and the advice need to know of a DataLoader."""
+"""Configure num_workers="auto" and the tuning advice for a DataLoader.
+
+The Pacer (_pace/pacer.py) adjusts the number of workers and prefetched batches at run time. This module derives its
+Settings from the loader's arguments and the environment, as well as the Setup from which stats() builds its advice.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +24,12 @@ from .sampler_stack import SamplerStack, TorchLoader
 
 
 class AutoWorkers(int):
-    """The num_workers of a loader with "auto": the number that it starts with. Frameworks pass it on to the loaders that they rebuild."""
+    """The value of loader.num_workers for "auto". As an int, it is the initial number of workers.
 
-    grows = True  # False if the program has set prefetch_factor
+    Frameworks copy num_workers when they rebuild a loader, so the rebuilt loader is automatic too.
+    """
+
+    grows = True  # whether the prefetch depth may grow; False if the program has set prefetch_factor
 
 
 def wants_torch_seeds() -> bool:
@@ -33,8 +40,8 @@ def wants_torch_seeds() -> bool:
     return choice == "pytorch"
 
 
-def _obstacle(loader: TorchLoader) -> str:
-    """Say why a loader needs a fixed number of workers, or return ""."""
+def _why_not_auto(loader: TorchLoader) -> str:
+    """Return why a loader needs a fixed number of workers, or return ""."""
     if isinstance(loader.dataset, IterableDataset):
         return "the batches of an IterableDataset depend on the number of workers"
     if wants_torch_seeds():
@@ -43,9 +50,9 @@ def _obstacle(loader: TorchLoader) -> str:
 
 
 def check(loader: TorchLoader) -> None:
-    """Raise ValueError if a loader has "auto", and can't."""
-    if isinstance(loader.num_workers, AutoWorkers) and (obstacle := _obstacle(loader)):
-        raise ValueError(f'Cannot use num_workers="auto" because {obstacle}. Set num_workers to an integer.')
+    """Raise ValueError if a loader has num_workers="auto" but requires a fixed number of workers."""
+    if isinstance(loader.num_workers, AutoWorkers) and (reason := _why_not_auto(loader)):
+        raise ValueError(f'Cannot use num_workers="auto" because {reason}. Set num_workers to an integer.')
 
 
 def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
@@ -58,16 +65,16 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {choice!r}.")
     if choice and not workers:
         _warn_of_no_workers()
-    if not workers or not (choice or isinstance(workers, AutoWorkers)):
+    wants_auto = bool(choice) or isinstance(workers, AutoWorkers)
+    if not workers or not wants_auto:
         return fixed
-    if obstacle := _obstacle(loader):
+    if reason := _why_not_auto(loader):
         position.warn_once(
-            f"--workers=auto is ignored for this DataLoader because {obstacle}. Using num_workers={workers}."
+            f"--workers=auto is ignored for this DataLoader because {reason}. Using num_workers={workers}."
         )
         return fixed
-    grows = (
-        workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2
-    )  # PyTorch has filled in its default
+    # PyTorch replaces an unset prefetch_factor with 2, so treat that value as unset.
+    grows = workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
     stateful = next(
         (member for member in samplers.members if callable(getattr(type(member), "state_dict", None))), None
@@ -95,13 +102,14 @@ def _warn_of_no_workers() -> None:
 
 
 def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
-    """Return what the advice depends on."""
-    for_gaps = "make epochs longer" if _obstacle(loader) else "use shardfeed.Loader with overlap_epochs=True"
+    """Return the facts and suggestions from which stats() builds its advice."""
+    # for_gaps is the advice for stalls between epochs, and for_waiting the advice for workers that are blocked on I/O.
+    for_gaps = "make epochs longer" if _why_not_auto(loader) else "use shardfeed.Loader with overlap_epochs=True"
     if not loader.persistent_workers:
         for_gaps = f"set persistent_workers=True, and if that is not enough, {for_gaps}"
     setup = Setup(_cores(), for_gaps, settings.auto)
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
-    if _obstacle(loader):
+    if _why_not_auto(loader):
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
     elif not is_of_our_class(loader):  # PyTorch's class takes only numbers
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
@@ -109,7 +117,10 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
 
 
 def _cores() -> float:
-    """Return this rank's share of the cores, as the feed's Request.cores does."""
-    local, given = local_ranks(), os.environ.get("GOMAXPROCS", "")
-    usable = len(os.sched_getaffinity(0)) if is_linux() else os.cpu_count() or 1
-    return max(1, min((int(given) if given.isdecimal() else usable) / ranks_on_my_cores(local), cpu_quota() / local))
+    """Return this rank's share of the CPU cores. Request.cores in the Go package feed uses the same formula."""
+    local = local_ranks()
+    cores = len(os.sched_getaffinity(0)) if is_linux() else os.cpu_count() or 1
+    gomaxprocs = os.environ.get("GOMAXPROCS", "")
+    if gomaxprocs.isdecimal():
+        cores = int(gomaxprocs)
+    return max(1, min(cores / ranks_on_my_cores(local), cpu_quota() / local))

@@ -1,4 +1,9 @@
-"""Keep a DataLoader's position across iterations, save it as a state, and load one."""
+"""Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
+
+An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
+delivered to the training loop, and record.key is the (ROOT, EPOCH, REPEAT) part of the batch seeds, which map_reader.py
+defines. A peek is an iteration that reads only one batch, as in next(iter(loader)).
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ from .._running.lifetime import Lifetime
 from .._running.stats import Times
 from . import sampler_states, typed_json
 from .dataset_state import SHUFFLE_BUFFER, DatasetState
-from .fingerprint import fingerprint, of_dataset
+from .fingerprint import fingerprint, dataset_checksum
 from .history import History
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state
@@ -27,10 +32,10 @@ from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
 from .torchdata_states import TorchdataState, is_of_torchdata
 
-_MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
+_GUARANTEED_REWIND = 16  # the number of next() calls that state_dict(back=...) can always undo
 _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
 
-# For each sampler, the epoch of its last iteration and that one's REPEAT. Several loaders may share a sampler.
+# The (EPOCH, REPEAT) of each sampler's last iteration. This is global because several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
 
@@ -40,13 +45,13 @@ def rank_and_world_size() -> tuple[int, int]:
     return rank, world_size
 
 
-def most_back(record: Record) -> int:
-    """Return how many calls of next a state may have to undo. Accelerate may read two batches ahead for each rank."""
-    return _MOST_BACK + 2 * record.world_size
+def max_rewind(record: Record) -> int:
+    """Return how many next() calls state_dict may have to undo. Accelerate may prefetch two batches per rank."""
+    return _GUARANTEED_REWIND + 2 * record.world_size
 
 
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Note that an iteration has this epoch, and return how many in a row had it before. That is REPEAT in the seeds."""
+    """Record an iteration with this epoch, and return REPEAT: how many iterations just before it had the same epoch."""
     last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
     repeats = repeats + 1 if last == epoch else 0
     _repeats.set(samplers.epoch_sampler, (epoch, repeats))
@@ -54,37 +59,38 @@ def count_repeat(samplers: SamplerStack, epoch: int) -> int:
 
 
 class Position:
-    """All that shardfeed keeps for one DataLoader: its records, its statistics, and the warnings that it has given.
+    """Everything that shardfeed stores for one DataLoader: its records, statistics and issued warnings.
 
     state_dict returns the loaded record while there is one, and otherwise the current record.
     """
 
     def __init__(self) -> None:
-        # From load_state_dict, until the loop gets its first batch. The next iteration turns torchdata's state into a Record.
+        # The state passed to load_state_dict, kept until the first batch is delivered. A TorchdataState is converted to
+        # a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
         self.is_in_framework = False  # whether a framework counts the steps
-        self.current: Record | None = None  # of the iteration that began, or gave a batch, last
+        self.current: Record | None = None  # the record of the most recently active iteration
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
-        self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
+        self.ahead = 0  # the number of next() calls that a framework has made to prefetch batches
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.tracking_advice = ""  # how the program can get our iterator, or "" if the last iteration used it
-        self._warnings: set[str] = set()  # that warn_once has given
+        self._warnings: set[str] = set()  # the warnings that warn_once has issued
         self.has_warned = False  # of a generator that we don't seed
         self.thread_warning = ThreadWarning()
         self.comparer = SeedComparer()
         self.shuffling = Shuffling()
         self.history = History()
-        self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
-        self._has_told_problem = False
-        self._at_end = False  # whether the last of them has ended an iteration
-        self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
-        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
-        self._roots: dict[int, int] = {}  # maps this process's seed to the resumed run's seed
-        self._first_states: dict[
-            int, int
-        ] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
+        self._rewind_log: deque[tuple[Record, Progress]] = deque()  # the progress before each recent next() call
+        self._has_reported_problem = False
+        self._at_end = False  # whether the last next() call raised StopIteration
+        # The previous iteration's (iterator, current, ahead), which are restored if the newest is only a peek.
+        self._outer: tuple[Callable[[], object], Record, int] | None = None
+        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
+        self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
+        # A checksum of the first observed state of each sampler generator, by index. It stands in for the seed.
+        self._first_states: dict[int, int] = {}
 
     @property
     def loaded(self) -> Record | None:
@@ -103,21 +109,21 @@ class Position:
             warn(message)
 
     def begin(self, record: Record, iterator: object) -> None:
-        """Note a new iteration."""
-        if self._at_end:  # a loop that reads ahead into this iteration hasn't counted that call
-            self._before.pop()
+        """Make a new iteration the current one."""
+        if self._at_end:  # a training loop that prefetches across epochs does not count the StopIteration call
+            self._rewind_log.pop()
         self._at_end = False
         self._outer = None if self.current is None else (self.iterator, self.current, self.ahead)
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
-        self._before = deque(self._before, most_back(record))
+        self._rewind_log = deque(self._rewind_log, max_rewind(record))
         resumes.note_start(self.times, record.epoch, record.given if self.loaded is not None else 0)
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
-        """Save the generators in the current record, before an iterator begins the next iteration.
+        """Save the generator and sampler states in the current record, before `iterator` starts the next iteration.
 
-        Warn if the current one was only a next(iter(loader)) that has used up a loaded state.
+        Warn if the current iteration was a peek that consumed a loaded state.
         """
         self._forget_peek()
         record = self.current
@@ -126,7 +132,9 @@ class Position:
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)
         resumed, given = self._resumed or (None, 0)
-        if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
+        stopped_after_one_batch = resumed is record and record.given == given + 1 and not record.over
+        is_abandoned = self.iterator() in (None, iterator)
+        if stopped_after_one_batch and is_abandoned:
             warn(
                 f"The position restored by load_state_dict (batch {given}) was consumed by an iterator that read only "
                 "one batch, so the epoch restarts from the beginning. If you call next(iter(loader)) to inspect a "
@@ -134,22 +142,22 @@ class Position:
             )
 
     def use_loaded(self, record: Record) -> None:
-        """Drop the loaded state, since the loop now takes the first batch of the iteration that began there."""
+        """Mark the loaded state as consumed, when the resumed iteration is about to deliver its first batch."""
         if self.loaded is not None and record.given:
             self._resumed = record, record.given
         self.pending = None
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
-        """Note a call of next. before is the progress that it started from, and at_end says that it has found no batch."""
+        """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
         if not (at_end and self._at_end):
-            self._before.append((record, before))
+            self._rewind_log.append((record, before))
         self._at_end = at_end
         if record is not self.current:
             self.current = record
             self.iterator = weakref.ref(iterator)
 
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
-        """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
+        """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
         self._forget_peek()
         if self.is_untracked and self.pending is None:
             self.warn_once(
@@ -162,25 +170,27 @@ class Position:
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
         record, progress = self.current, self.current.progress
-        back += min(self.ahead, len(self._before))
-        if back and self._before:  # else nothing can have been read ahead
-            if back > len(self._before):
+        back += min(self.ahead, len(self._rewind_log))
+        if back and self._rewind_log:  # before the first next() call, there is nothing to rewind
+            if back > len(self._rewind_log):
                 raise ValueError(
-                    f"The back argument is too large: the loader can rewind by at most {len(self._before)} batches."
+                    f"The back argument is too large: the loader can rewind by at most {len(self._rewind_log)} batches."
                 )
-            record, progress = self._before[-back]
+            record, progress = self._rewind_log[-back]
         _measure(record, samplers)
-        if record is self.current and (problem := sampler_states.note_now(samplers, record)) and record.drawn:
-            self._tell_problem(
+        problem = sampler_states.note_now(samplers, record) if record is self.current else ""
+        if problem and record.drawn:
+            self._warn_of_first_problem(
                 f"Changes that the training loop made to the sampler will be lost on resume, because {problem}."
             )
         for mark in progress.marks:
             if mark is not None and mark.problem:
                 advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
-                self._tell_problem(
+                self._warn_of_first_problem(
                     f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}"
                 )
-        # A resume that needs indices which can't be stored raises the replay's error.
+        # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
+        # error if it turns out to require them.
         ahead = {
             number: indices
             for number, indices in record.recent.items()
@@ -190,20 +200,19 @@ class Position:
         return to_state(replace(record, progress=progress, now=now, recent=ahead, origins=self.shuffling.origins))
 
     def measure(self, loader: TorchLoader) -> None:
-        """Take the length of the current iteration from a loader, before one that shares this position is asked for a state."""
+        """Record the epoch length from `loader`, before state_dict is called on another loader with this Position."""
         if self.current is not None:
             _measure(self.current, SamplerStack.of(loader))
 
-    def _tell_problem(self, problem: str) -> None:
-        if not self._has_told_problem:
-            self._has_told_problem = True
+    def _warn_of_first_problem(self, problem: str) -> None:
+        if not self._has_reported_problem:
+            self._has_reported_problem = True
             warn(problem)
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
-        """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
-        self.pending = (
-            TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank_and_world_size()[0])
-        )
+        """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
+        rank, world_size = rank_and_world_size()
+        self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank)
         resumes.positioned.add(self.times)
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
@@ -218,7 +227,7 @@ class Position:
             )
         self.current = None
         self.ahead = 0
-        self._before.clear()
+        self._rewind_log.clear()
         self._at_end = False
         if saved is None:
             return
@@ -228,15 +237,11 @@ class Position:
             samplers.set_own_states(saved.now.own)
         if saved.key is not None and samplers.epoch_sampler is not None:
             _repeats.set(samplers.epoch_sampler, saved.key[1:])
-        rank, world_size = rank_and_world_size()
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
-        if (
-            saved.rank == rank
-            and saved.key is not None
-            and samplers.epoch_sampler is not None
-            and samplers.generator is None
-        ):
+        root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
+        if root_is_global_seed and saved.rank == rank and saved.key is not None:
+            # Keep the saved ROOT, whether or not the program goes on to restore torch's global generator.
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
     def has_loaded(self) -> bool:
@@ -248,17 +253,17 @@ class Position:
         self.pending = None
 
     def end_loaded(self) -> None:
-        """Make the next iteration a new epoch, since the loop that saved the loaded state had left its iteration after a batch."""
+        """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
         if self.pending is not None and self.pending.given:
             self.pending.left = True
 
     def root(self, samplers: SamplerStack) -> int:
-        """Return ROOT of the seeds: the program's seed, or that of the saved run after this rank has loaded its own state."""
+        """Return the ROOT seed: the program's seed, or the saved run's if this rank has loaded its own state."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
     def seeds(self, samplers: SamplerStack) -> list[int]:
-        """Return a number that identifies the seed of torch's generator, and of each of the samplers'. Draws don't change it."""
+        """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
         seeds = [torch.initial_seed()]
         for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
             if isinstance(generator, torch.Generator):
@@ -268,26 +273,28 @@ class Position:
         return seeds
 
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the generators in a state apply to this rank: it is this rank's state, or the ranks share them."""
+        """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
         return (
             saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
         )
 
     def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:
-        """Report whether the loop has advanced an IterableDataset with a state_dict, in a copy that the next iteration uses too."""
+        """Report whether the next iteration will reuse a stateful IterableDataset that has already been advanced."""
         record = self.current
         if record is None or not record.iterable or not record.given:
             return False
         return (record.persistent or not record.workers) and DatasetState(samplers.outer).is_usable
 
     def _forget_peek(self) -> None:
-        """Make a running iteration the current one again, if the newest was only a next(iter(loader)) within it."""
+        """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
         if self._outer is None or self.current is None or self.iterator() is not None:
             return
         iterator, record, ahead = self._outer
-        if iterator() is not None and self.current.given <= 1 < record.given and not self.current.over:
-            if self._before and self._before[-1][0] is self.current:
-                self._before.pop()
+        was_peek = self.current.given <= 1 and not self.current.over
+        outer_is_running = iterator() is not None and record.given > 1
+        if was_peek and outer_is_running:
+            if self._rewind_log and self._rewind_log[-1][0] is self.current:
+                self._rewind_log.pop()
             self.iterator, self.current, self.ahead = iterator, record, ahead
             self._outer = None
 
@@ -297,22 +304,24 @@ class Position:
 
 
 def _measure(record: Record, samplers: SamplerStack) -> None:
-    """Give a record of a map-style Dataset the epoch's length and the Dataset's checksum, unless it has them."""
+    """Fill in the epoch length and the Dataset checksum of a map-style record, if they are missing."""
     if record.data is None and not record.iterable:
         record.length = samplers.length(record.start)
-        record.data = of_dataset(samplers.dataset)
+        record.data = dataset_checksum(samplers.dataset)
 
 
 def _epoch_after(saved: Record, epoch: int | None) -> int | None:
-    """Return the epoch that load_state_dict gives the sampler, which has epoch now.
+    """Return the epoch that load_state_dict should set on a sampler whose current epoch is `epoch`.
 
-    In mid-epoch, that is the saved one. After a finished iteration, an epoch that the program has set stays, unless it is
-    earlier than the saved one. It then becomes the following epoch if the saved run set a new one for each iteration.
+    For a mid-epoch state, this is the saved epoch. For a finished epoch, the current epoch is kept unless it is earlier
+    than the saved one. An earlier epoch becomes the saved epoch, plus one if the saved run set a new epoch for each
+    iteration.
     """
     assert saved.now is not None
     if epoch is None or saved.now.epoch is None or not saved.over:
         return saved.now.epoch
     if epoch >= saved.now.epoch:
         return epoch
-    sets_each_epoch = saved.key is not None and saved.key[2] == 0 and saved.epoch == saved.now.epoch
+    was_new_epoch = saved.key is not None and saved.key[2] == 0  # REPEAT is 0
+    sets_each_epoch = was_new_epoch and saved.epoch == saved.now.epoch
     return saved.now.epoch + 1 if sets_each_epoch else saved.now.epoch

@@ -1,4 +1,8 @@
-"""The user's code of a DataLoader, and how a worker is prepared for it."""
+"""Set up a DataLoader's readers, in worker processes or in the main process.
+
+A reader (MapReader or IterableReader) is the object that calls the user's Dataset and collate_fn. It receives tasks,
+usually requests for one batch, and returns a Result for each. A ReaderSpec contains everything required to create one.
+"""
 
 from __future__ import annotations
 
@@ -35,18 +39,18 @@ class Result(NamedTuple):
     """A reader's answer to a task."""
 
     batch: Collated = None
-    failure: Failure | None = None  # in place of the batch
-    seconds: float = 0
-    unseeded: str = ""  # GeneratorWatch.unseeded
-    mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
-    native: Report | None = None
-    first: FirstBatch | None = None  # if the batch is the first of an iteration, and has drawn from our seeds
+    failure: Failure | None = None  # the error, if the task failed
+    seconds: float = 0  # the time spent on the task
+    unseeded: str = ""  # names a random number generator that the user's code used and we do not seed
+    mark: Mark | None = None  # the position of an IterableDataset; if mark.ended is set, there is no batch
+    native: Report | None = None  # statistics of the fast paths
+    first: FirstBatch | None = None  # set for an iteration's first batch that used random numbers
     read_ahead: ReadAheadReport | None = None
-    used_new_seeds: bool = False  # InitGenerators.end_batch
+    used_new_seeds: bool = False  # whether the batch used a generator from worker_init_fn that we reseeded
 
 
 class Reader(Protocol):
-    """Does the tasks of a worker, or of the loop."""
+    """Runs tasks in a worker or in the main process."""
 
     runner: NativeRunner
     read_ahead: Scheduler
@@ -57,7 +61,7 @@ class Reader(Protocol):
 
 @dataclass
 class ReaderSpec:
-    """The user's code and the settings from which each worker makes its reader. It is pickled for workers that aren't forked."""
+    """The user's code and the settings for creating a reader. It is pickled for workers that are not forked."""
 
     reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]
     dataset: UserDataset
@@ -100,14 +104,12 @@ class ReaderSpec:
         return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
     def start_in_loop(self) -> Reader:
-        """Return a reader for the loop's own process."""
+        """Return a reader that runs in the main process."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
-        return self.reader(
-            self,
-            WorkerContext.without_pool(),
-            GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None,
-        )
+        context = WorkerContext.without_pool()
+        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
+        return self.reader(self, context, generators)
 
     def seed_datapipe(self, seed: int | None) -> None:
         """Give a DataPipe the seed that all ranks share."""
@@ -123,14 +125,17 @@ class ReaderSpec:
 
 
 def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:
-    """Do a task of a map-style Dataset."""
+    """Run a map-style task, after reseeding the generators that worker_init_fn had seeded."""
     to_reseed.begin_batch(f"{task.key} {task.checksum}")
     result = reader(task)
     return result._replace(used_new_seeds=True) if to_reseed.end_batch() else result
 
 
 def _seed_all_devices(seed: int) -> None:
-    """Call torch.manual_seed. It keeps a traceback for each kind of GPU, and those would take a tenth of a worker's start."""
+    """Call torch.manual_seed with tracebacks disabled.
+
+    It records a traceback for each type of GPU, which would take a tenth of a worker's startup time.
+    """
     settings = vars(sys)
     before = settings.get("tracebacklimit")
     settings["tracebacklimit"] = 0
@@ -146,16 +151,17 @@ def _seed_all_devices(seed: int) -> None:
 def stacking(context: WorkerContext) -> Callable[..., Collated]:
     """Return default_collate's function for tensors in a worker. It stacks them in shared memory.
 
-    Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its error.
+    Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its
+    error.
     """
 
     def stack(values: Any, collate_fn_map: Any = None) -> Any:
         first = values[0]
-        if is_pending(first):
+        if is_pending(first):  # a deferred image tensor, whose values Go has not computed yet
             return torch.stack(values).contiguous()
-        if isinstance(first, numpy.ndarray) or (
-            is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)
-        ):
+        if isinstance(first, numpy.ndarray):
+            return context.stacker.stack(values)
+        if is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values):
             return context.stacker.stack(values)
         return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)
 

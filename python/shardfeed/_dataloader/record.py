@@ -1,6 +1,10 @@
-"""What a state_dict holds. The package comment explains how it is replayed.
+"""The contents of a DataLoader's state_dict, and their serialization.
 
-The names of these classes and their fields are stored, so they must not change, and a new field needs a default.
+A Record describes one iteration (one `for batch in loader`). A loader resumes by replaying it: restoring the random
+number generators (RNGs) and running the sampler or IterableDataset up to the saved position. A Snapshot contains the
+RNG states and the sampler's epoch at one moment.
+
+These class and field names are stored in checkpoints, so they must not change, and a new field must have a default.
 """
 
 from __future__ import annotations
@@ -19,65 +23,63 @@ _VERSION = 1
 
 
 class Bookmark(NamedTuple):
-    """A point from which a worker's copy of an IterableDataset can be read again. It isn't the bookmark of a Stream."""
+    """A point from which a worker can restart reading its IterableDataset. It is unrelated to a Stream's bookmarks."""
 
-    reads: int  # batches that the copy had read before this point
-    checksum: int  # of those batches
-    opening: Snapshot  # the generators before iter(dataset), at the start of the iteration
-    reading: Snapshot | None = None  # the generators before the next batch was read
-    state: str | None = (
-        None  # the Dataset's own state_dict. With reads 0, it is from before iter(dataset), and may be stale.
-    )
-    first_reading: Snapshot | None = None  # the generators before the first batch of the iteration was read
-    end_state: str | None = (
-        None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
-    )
-    ending: States | None = None  # the global generators after its last row
-    at_end: bool = False  # nothing is left to read
+    reads: int  # the number of batches read before this point
+    checksum: int  # the checksum of those batches
+    opening: Snapshot  # the RNGs before iter(dataset), at the start of the iteration
+    reading: Snapshot | None = None  # the RNGs before the next batch was read
+    # The Dataset's state_dict. If reads is 0, it was taken before iter(dataset) and may be stale.
+    state: str | None = None
+    first_reading: Snapshot | None = None  # the RNGs before the first batch of the iteration was read
+    # The Dataset's state_dict after its last row or, if only one batch has been read, after that batch.
+    end_state: str | None = None
+    ending: States | None = None  # the global RNGs after the last row
+    at_end: bool = False  # whether nothing is left to read
 
 
 class Mark(NamedTuple):
-    """How far a worker's copy of an IterableDataset has been read: the number of batches, and a checksum of them all."""
+    """The position of a worker's IterableDataset: the number of batches read, and their checksum."""
 
     reads: int
     checksum: int
-    bookmark: Bookmark | None  # the latest. A reader sends None if it has made no new one.
+    bookmark: Bookmark | None  # the latest bookmark; a worker sends None if it is unchanged
     ended: bool = False
-    drew: bool = False  # whether the first batch drew from a generator
-    problem: str = ""  # DatasetState.problem
+    drew: bool = False  # whether the first batch used an RNG
+    problem: str = ""  # why the Dataset's state_dict cannot be used, or ""
 
 
 class Progress(NamedTuple):
-    """Which batches of an iteration the loop has got."""
+    """Which batches of an iteration the training loop has received."""
 
-    given: int = 0  # the loop has got all batches with a lower number
-    early: frozenset[int] = frozenset()  # the numbers of later batches that it has got too, with in_order=False
-    turn: int = 0  # the worker that makes the next batch, modulo their number
-    marks: tuple[Mark | None, ...] = ()  # of an IterableDataset, by worker
+    given: int = 0  # all batches with a lower number have been delivered
+    early: frozenset[int] = frozenset()  # with in_order=False, the numbers of later batches that were delivered too
+    turn: int = 0  # the worker that produces the next batch, modulo the number of workers
+    marks: tuple[Mark | None, ...] = ()  # for an IterableDataset, each worker's position
 
 
 class Share(NamedTuple):
-    """How a rank gets its batches from one order of all rows. shares.py explains it."""
+    """How a sampler shards the global sampling order for one rank. See shares.py."""
 
-    # What is dealt to the ranks in turn: "rows", "batches" or the "parts" of each batch. It is "all" if there is
-    # one rank and no sharding, and "unknown" for any other sampler.
+    # The unit that is distributed round-robin: "rows", "batches", or "parts" of each batch. The value is "all" for a
+    # single rank without sharding, and "unknown" for any other sampler.
     kind: str
-    rank: int = 0  # as the sampler counts ranks
+    rank: int = 0  # the sampler's rank, which may differ from the global rank
     ranks: int = 1
     global_batch: int = 0
-    drop_last: bool = False  # of the batch sampler
-    pads: bool = True  # whether rows are repeated so that all ranks have as many
+    drop_last: bool = False  # the batch sampler's drop_last
+    pads: bool = True  # whether rows are repeated so that all ranks have the same number
 
 
 class SamplerStates(NamedTuple):
-    """The samplers' own states, as sampler_states.take returns them, at the moments of a Record's snapshots."""
+    """The serialized state_dicts of the stateful samplers. Each list has one entry per sampler."""
 
-    start: list[str | None]
-    origin: int  # a checksum of those before the run's first iteration; it identifies a new process
-    first: list[str | None] | None = None  # None if they equal start
-    now: int | None = None  # a checksum of latest
-    is_loaded: bool = False  # whether start is torchdata's, from within an epoch, so that each replay must load it
-    latest: list[str | None] | None = None  # at the moment of the snapshot now. A state of v0.5.0 lacks them.
+    start: list[str | None]  # the states before iter(sampler)
+    origin: int  # the checksum of the states before the run's first iteration, used to recognize fresh samplers
+    first: list[str | None] | None = None  # the states before the first next(), or None if they equal `start`
+    now: int | None = None  # the checksum of `latest`
+    is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
+    latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
 
 
 @dataclass
@@ -89,60 +91,54 @@ class Record:
     world_size: int
     workers: int
     persistent: bool
-    seeds: list[int]  # from Position.seeds. They tell whether two ranks have the same generators.
-    base_seed: int  # which PyTorch draws for the workers
-    shared_seed: int | None  # which PyTorch draws for DataPipes, and all ranks share
+    seeds: list[int]  # the result of Position.seeds, which shows whether two ranks are seeded identically
+    base_seed: int  # the seed from which PyTorch derives the workers' seeds
+    shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
     passes: int  # the number of earlier iterations of the same persistent workers
-    start: Snapshot  # before the last iter(sampler)
+    start: Snapshot  # taken before the last iter(sampler)
     progress: Progress = Progress()
-    drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given
-    now: Snapshot | None = None  # when the state was saved, or the next iteration began
-    origins: dict[str, list[int]] | None = None  # Shuffling.origins
-    left: bool = False  # whether the loop has left the iteration before its end
-    framework_epoch: int | None = (
-        None  # what Accelerate or Fabric has passed to set_epoch, if the sampler doesn't show it
-    )
+    drawn: int = 0  # the number of batches taken from the sampler or IterableDataset, which may exceed `given`
+    now: Snapshot | None = None  # taken when the state was saved, or when the next iteration began
+    origins: dict[str, list[int]] | None = None  # checksums of the global RNGs at the start of the run (shuffling.py)
+    left: bool = False  # whether the training loop broke out of the iteration early
+    # The epoch that Accelerate or Fabric passed to set_epoch, if the sampler has no `epoch` attribute.
+    framework_epoch: int | None = None
 
-    # Of a map-style Dataset.
-    length: int | None = (
-        None  # of the epoch, in batches. It is computed only for a state, since len(sampler) may be slow.
-    )
-    data: int | None = None  # a checksum of the Dataset, also computed only for a state
-    first: Snapshot | None = None  # before the first next on the sampler's iterator
-    epochs: dict[int, int] = field(
-        default_factory=dict
-    )  # the sampler's epochs that were set during the iteration, by the number of the next batch
-    checksum: int = 0  # of the indices of all drawn batches
+    # The following fields are for a map-style Dataset.
+    length: int | None = None  # batches per epoch; computed only when saving, since len(sampler) may be slow
+    data: int | None = None  # a checksum of the Dataset, also computed only when saving
+    first: Snapshot | None = None  # taken before the first next() on the sampler's iterator
+    # Epochs that were set on the sampler during the iteration, keyed by the number of the next batch.
+    epochs: dict[int, int] = field(default_factory=dict)
+    checksum: int = 0  # the checksum of the indices of all drawn batches
     exhausted: bool = False  # whether the sampler's iterator has ended
-    drew: bool = False  # whether the sampler drew from a generator for its first batch
-    key: tuple[int, int, int] | None = None  # ROOT, EPOCH and REPEAT of the batches' seeds, as in map_reader.py
+    drew: bool = False  # whether the sampler used an RNG for its first batch
+    key: tuple[int, int, int] | None = None  # the ROOT, EPOCH and REPEAT parts of the batch seeds (map_reader.py)
     share: Share | None = None
-    in_order: bool = True  # whether the loader gives its batches in the sampler's order
+    in_order: bool = True  # whether the loader yields its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
     first_checksum: int | None = None  # a checksum of the first batch
-    recent: dict[int, Any] = field(
-        default_factory=dict
-    )  # with sampler_states, the indices of the latest batches, by number
-    openings: tuple[
-        int, ...
-    ] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
+    # For stateful samplers, the indices of the most recent batches, keyed by batch number.
+    recent: dict[int, Any] = field(default_factory=dict)
+    # The first_checksum of each of the run's first few iterations, used to detect repeated epochs (history.py).
+    openings: tuple[int, ...] = ()
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
     previous: tuple[Mark | None, ...] = ()
 
     @property
     def given(self) -> int:
-        """The number of batches that the loop has got."""
+        """The number of batches that the training loop has received."""
         return self.progress.given
 
     @property
     def epoch(self) -> int | None:
-        """The epoch of the sampler or IterableDataset in this iteration, if it shows one."""
+        """The `epoch` attribute of the sampler or IterableDataset in this iteration, if it has one."""
         return (self.first or self.start).epoch
 
     @property
     def next_epoch(self) -> int | None:
-        """The epoch in which a resumed loop goes on, if it sets a new epoch for each iteration."""
+        """The epoch at which a resumed training loop continues, if it sets a new epoch for each iteration."""
         return self.epoch + 1 if self.epoch is not None and self.over else self.epoch
 
     @property
@@ -157,7 +153,7 @@ class Record:
         return latest if latest and any(latest) else []
 
     def is_own(self, saved: Record) -> bool:
-        """Report whether a saved record is that of the same rank, among as many ranks."""
+        """Report whether a record was saved by the same rank, with the same world size."""
         same_share = (
             saved.share is None
             or self.share is None
@@ -167,7 +163,7 @@ class Record:
 
     @property
     def ended(self) -> bool:
-        """Whether the data has ended and the loop has got all batches, or the loop has left the iteration."""
+        """Whether the data is exhausted and all batches were delivered, or the training loop broke out early."""
         if self.left:
             return True
         if self.iterable:
@@ -176,7 +172,7 @@ class Record:
 
     @property
     def over(self) -> bool:
-        """Whether the iteration has ended, or the loop has got len(loader) batches without asking for another."""
+        """Like `ended`, but also true once len(loader) batches were delivered, before StopIteration is raised."""
         return self.ended or self.given == self.length
 
 
@@ -184,13 +180,16 @@ _CLASSES = Bookmark, Mark, Progress, Record, SamplerStates, Share, Snapshot, Sta
 
 
 def to_state(record: Record | None) -> dict[str, Any]:
-    """Return a state_dict. The record is one value, since torch.distributed.checkpoint may take each key from another rank."""
+    """Encode a record as a state_dict.
+
+    The record is a single value, because torch.distributed.checkpoint may take each key from a different rank.
+    """
     text = typed_json.dumps(record, _CLASSES)
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
 
 def batches_to_compare(state: Mapping[str, Any]) -> int | None:
-    """Return the number of batches that all ranks must have got if one has this state, or None if they may differ."""
+    """Return the state's count of delivered batches, which must be equal on all ranks, or None if ranks may differ."""
     record = from_state(state)
     if record is None:
         return 0
@@ -198,8 +197,14 @@ def batches_to_compare(state: Mapping[str, Any]) -> int | None:
 
 
 def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:
-    """Return one state for those of some ranks, each with its batches_to_compare. Its position is "0:record 1:record …"."""
-    ranks = {batches: rank for rank, (_, batches) in reversed(list(states.items())) if batches is not None}
+    """Merge the states of several ranks into one, whose position has the form "0:record 1:record ...".
+
+    `states` maps each rank to its state and the result of batches_to_compare.
+    """
+    ranks: dict[int, int] = {}  # the first rank with each batch count
+    for rank, (_, batches) in states.items():
+        if batches is not None:
+            ranks.setdefault(batches, rank)
     if len(ranks) > 1:
         least, most = min(ranks), max(ranks)
         raise ValueError(
@@ -213,7 +218,7 @@ def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> 
 
 
 def _of_rank(position: str, rank: int) -> str:
-    """Undo of_all_ranks for one rank. A rank that the saved run didn't have gets the first record."""
+    """Extract one rank's record from a merged position. A rank that was not in the saved run gets the first record."""
     if not isinstance(position, str) or ":" not in position:
         return position
     records = dict(word.split(":") for word in position.split())
@@ -221,7 +226,7 @@ def _of_rank(position: str, rank: int) -> str:
 
 
 def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
-    """Return the record that a rank loads from a state_dict, or None for that of a loader that hasn't begun."""
+    """Decode a rank's record from a state_dict. Return None if the state was saved before the first iteration."""
     if not isinstance(state, Mapping):
         raise TypeError(f"Expected a dict returned by state_dict(), but got {type(state).__name__}.")
     if "version" not in state or "position" not in state:
@@ -234,10 +239,10 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
             f"{_VERSION}. Upgrade shardfeed."
         )
     try:
-        record = typed_json.loads(
-            zlib.decompress(base64.b64decode(_of_rank(state["position"], rank))).decode(), _CLASSES
-        )
-        if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
+        compressed = base64.b64decode(_of_rank(state["position"], rank))
+        record = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
+        is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
+        if record is not None and not is_complete:
             raise ValueError("the 'position' field does not contain a valid iteration record")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
         raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None

@@ -1,4 +1,9 @@
-"""Check that an iteration may resume from a saved one. These functions word the errors, and warn of rows that are lost or repeated."""
+"""Check that a loader can resume from a saved state, and warn if rows will be skipped or repeated.
+
+Most functions compare two Records (record.py). `saved` comes from the checkpoint. `record` describes the new iteration,
+and is called `replayed` once the sampler or Dataset has been run again up to the saved position. Functions named
+*_mismatch return an error message, or "" if there is no problem, so that the caller can try another way to resume.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,7 @@ from .._base.warning import warn
 from .._workers.generators import is_own
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint
-from .history import hides_its_epoch
+from .history import counts_epochs_internally
 from .record import Record, Share
 from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE
 from .sampler_stack import SamplerStack
@@ -15,14 +20,14 @@ from .sampler_states import checksum
 from .shares import Order
 
 _OWN_STATE = "Save and load a separate state for each rank, for example with AllRanks(loader)."
-_OTHER_DATA = (
+_DATASET_CHANGED = (
     "The Dataset has changed since the state was saved: its length, the datasets in a ConcatDataset or the indices "
     "of a Subset are different. Use the same data, sort any list of files, and seed random_split."
 )
 
 
 def check_kind(saved: Record, iterable: bool) -> None:
-    """Refuse the state of another kind of Dataset."""
+    """Raise ValueError if the state is for a map-style Dataset and the loader's is iterable, or the reverse."""
     kinds = "a map-style Dataset", "an IterableDataset"
     if saved.iterable != iterable:
         raise ValueError(
@@ -36,12 +41,12 @@ def _epochs(saved: Record) -> list[int]:
 
 
 def is_later(saved: Record, epoch: int | None) -> bool:
-    """Report whether an epoch comes after that of a state."""
+    """Report whether `epoch` is later than the saved epoch."""
     return epoch is not None and epoch > max(_epochs(saved), default=epoch)
 
 
-def has_moved_on(saved: Record, epoch: int | None) -> bool:
-    """Report whether the program has set a later epoch than the state's. Refuse an earlier one."""
+def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
+    """Report whether the program has set a later epoch than the saved one. Raise ValueError for an earlier epoch."""
     epochs = _epochs(saved)
     if epoch is None or not epochs:
         return False
@@ -61,13 +66,10 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
 
 def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
     """Warn if the iteration after a finished one is going to repeat earlier rows."""
-    if (
-        saved.key is not None
-        and saved.key[2] == 0
-        and saved.epoch is not None
-        and samplers.epoch() == saved.epoch
-        and not saved.left
-    ):
+    was_new_epoch = saved.key is not None and saved.key[2] == 0  # the saved run was not repeating an epoch on purpose
+    should_advance = was_new_epoch and saved.epoch is not None and not saved.left
+    if should_advance and samplers.epoch() == saved.epoch:
+        assert saved.epoch is not None
         warn(
             f"The state was saved at the end of epoch {saved.epoch}, but the sampler is still set to that epoch, so "
             f"the epoch will be repeated. Start the training loop at epoch {saved.epoch + 1}, and call set_epoch "
@@ -79,12 +81,8 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             f"the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size must change, use a sampler "
             "with set_epoch, such as DistributedSampler."
         )
-    if (
-        saved.iterable
-        and saved.rank != record.rank
-        and (saved.persistent or not saved.workers)
-        and carries_state(samplers.outer)
-    ):
+    reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
+    if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
         warn(
             f"The state was saved by rank {saved.rank}, so the IterableDataset on rank {record.rank} restarts from "
             f"its first epoch. {OWN_STATE_ADVICE}"
@@ -92,21 +90,18 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 
 
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
-    """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
-    if (saved.rank, saved.world_size, saved.length, saved.data) == (
-        replayed.rank,
-        replayed.world_size,
-        replayed.length,
-        replayed.data,
-    ):
+    """Warn that the sampler did not reproduce a finished epoch, unless a change of rank or data explains it."""
+    same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
+    same_data = saved.length == replayed.length and saved.data == replayed.data
+    if same_rank and same_data:
         warn(
             "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
-            f"ones.{_of_release(saved)} {EPOCH_ADVICE}"
+            f"ones.{_old_release_note(saved)} {EPOCH_ADVICE}"
         )
 
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
-    """Warn that a replay has left the samplers with other states than the saved ones, which this rank can't load."""
+    """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
     advice = OWN_STATE_ADVICE
     if replayed.is_own(saved):
         advice = (
@@ -119,54 +114,60 @@ def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     )
 
 
-def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> str:
-    """Say why the replay of a sampler differs from the saved iteration, or return "".
+def _replay_matches(saved: Record, replayed: Record) -> bool:
+    same_indices = saved.drawn == replayed.drawn and saved.checksum == replayed.checksum
+    same_data = saved.length == replayed.length and saved.data == replayed.data
+    return same_indices and same_data
 
-    with_other_generators says that the sampler draws, and that the saved generators aren't this rank's.
+
+def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: bool) -> str:
+    """Return why the replay of a sampler differs from the saved iteration, or return "".
+
+    `with_other_generators` means that the sampler uses random numbers, and that the saved generator states belong to a
+    differently seeded rank.
     """
-    if (
-        saved.rank != replayed.rank
-    ):  # most checkpoints have only one rank's state, and that rank checks the indices for all
+    if saved.rank != replayed.rank:
+        # Most checkpoints contain only one rank's state. That rank verifies the indices on behalf of all ranks.
         if saved.world_size != replayed.world_size:
-            return _other_world(saved, replayed)
+            return _world_size_message(saved, replayed)
         if with_other_generators:
-            return _other_seeds(saved, replayed)
-        return _of_other_states(saved, replayed)
-    if (saved.drawn, saved.checksum, saved.length, saved.data) == (
-        replayed.drawn,
-        replayed.checksum,
-        replayed.length,
-        replayed.data,
-    ):
+            return _different_seeds_message(saved, replayed)
+        return _sampler_state_mismatch(saved, replayed)
+    if _replay_matches(saved, replayed):
         return ""
     if saved.world_size != replayed.world_size:
-        return _other_world(saved, replayed)
+        return _world_size_message(saved, replayed)
     if saved.length != replayed.length:
         return (
             f"The state was saved with {saved.length} batches per epoch, but the loader now has {replayed.length}. "
             "Resume with the same dataset, batch size and world size."
         )
     if saved.data != replayed.data:
-        return _OTHER_DATA
+        return _DATASET_CHANGED
     return (
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
         f"number generator with the training loop. {_OWN_STATE} A sampler that counts epochs internally must "
-        f"implement state_dict and load_state_dict using built-in types.{_of_release(saved)}"
+        f"implement state_dict and load_state_dict using built-in types.{_old_release_note(saved)}"
     )
 
 
-def _of_release(saved: Record) -> str:
+def _old_release_note(saved: Record) -> str:
     is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
     if not is_old:
         return ""
     return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
 
 
-def _of_other_states(saved: Record, replayed: Record) -> str:
-    """Compare the samplers' own states with another rank's. That rank may load its states, so its check no longer holds for all."""
-    then, now = saved.sampler_states, replayed.sampler_states
-    if then is None or now is None or then.start == now.start or saved.checksum == replayed.checksum:
+def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
+    """Compare this rank's sampler states with those that another rank saved.
+
+    The other rank can load its sampler states and this rank cannot, so a successful replay there proves nothing here.
+    """
+    old, new = saved.sampler_states, replayed.sampler_states
+    if old is None or new is None:
+        return ""
+    if old.start == new.start or saved.checksum == replayed.checksum:
         return ""
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
@@ -174,62 +175,60 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
         f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
         f"{replayed.rank}"
     )
-    if checksum(now.start) == then.origin and hides_its_epoch(saved):
+    is_fresh_sampler = checksum(new.start) == old.origin
+    if is_fresh_sampler and counts_epochs_internally(saved):
         return f"{problem}. {_OWN_STATE}"
-    if (
-        saved.epoch is None or checksum(now.start) != then.origin
-    ):  # else they differ only in what an earlier epoch has left
+    # A fresh sampler with an `epoch` attribute differs only by leftovers from an earlier epoch, which are harmless.
+    if saved.epoch is None or not is_fresh_sampler:
         warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
     return ""
 
 
-def of_other_ranks(
-    saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool, is_resized: bool
+def resharding_mismatch(
+    saved: Record, old: Share, replayed: Record, order: Order, with_other_generators: bool, is_resized: bool
 ) -> str:
-    """Say why an iteration that had the share then can't go on with the present ranks, or return "". See shares.py."""
-    now = replayed.share
-    assert now is not None
-    if (saved.drawn, saved.checksum, saved.length, saved.data) == (
-        replayed.drawn,
-        replayed.checksum,
-        replayed.length,
-        replayed.data,
-    ) and now.ranks == 1:
+    """Return why the saved iteration cannot continue with the new world size, or "". See shares.py.
+
+    `old` is the saved rank's sharding. `is_resized` means that the position was converted to a new global batch size.
+    """
+    new = replayed.share
+    assert new is not None
+    if _replay_matches(saved, replayed) and new.ranks == 1:
         return ""  # each rank reads all rows
-    ranks = f"Cannot resume mid-epoch after the world size changed from {then.ranks} to {now.ranks}"
-    if not is_resized and (then.global_batch != now.global_batch or now.global_batch % then.ranks):
-        size = "" if saved.share is None else f" of {then.global_batch}"
+    ranks = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
+    if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks):
+        size = "" if saved.share is None else f" of {old.global_batch}"
         return (
-            f"{ranks}: the global batch size is now {now.global_batch}. Set batch_size to keep the saved global batch "
+            f"{ranks}: the global batch size is now {new.global_batch}. Set batch_size to keep the saved global batch "
             f"size{size}, or resume from the end of an epoch."
         )
     in_order = replayed.in_order if saved.share is None else saved.in_order
-    if saved.progress.early or (not in_order and then.ranks > 1):
+    if saved.progress.early or (not in_order and old.ranks > 1):
         return (
             f"{ranks}: with in_order=False, the ranks may have consumed batches from different steps. Resume with the "
             "same world size, or from the end of an epoch."
         )
     if saved.data != replayed.data:
-        return _OTHER_DATA
+        return _DATASET_CHANGED
     if with_other_generators:
-        return _other_seeds(saved, replayed)
-    if not order.gives(then, saved) or not order.gives(now, replayed):
+        return _different_seeds_message(saved, replayed)
+    if not order.reproduces(old, saved) or not order.reproduces(new, replayed):
         return (
             f"{ranks}: the sampling order does not match the saved run. Use the same sampler, seed and global batch "
             "size, or resume from the end of an epoch."
         )
     if is_resized:
         warn(
-            f"The state was saved with a world size of {then.ranks} and a global batch size of {then.global_batch}, "
-            f"but now these are {now.ranks} and {now.global_batch}. An epoch now has {replayed.length} steps instead "
+            f"The state was saved with a world size of {old.ranks} and a global batch size of {old.global_batch}, "
+            f"but now these are {new.ranks} and {new.global_batch}. An epoch now has {replayed.length} steps instead "
             f"of {saved.length}, and this one resumes after step {replayed.given}. To keep the steps unchanged, set "
-            f"batch_size so that the global batch size is {then.global_batch}. Otherwise, adjust gradient "
+            f"batch_size so that the global batch size is {old.global_batch}. Otherwise, adjust gradient "
             "accumulation and everything that counts steps, such as the learning rate schedule."
         )
     return ""
 
 
-def _other_seeds(saved: Record, replayed: Record) -> str:
+def _different_seeds_message(saved: Record, replayed: Record) -> str:
     return (
         f"The state was saved by rank {saved.rank}, whose sampler is seeded differently from the sampler on rank "
         f"{replayed.rank}. {_OWN_STATE}"
@@ -237,9 +236,9 @@ def _other_seeds(saved: Record, replayed: Record) -> str:
 
 
 def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
-    """Raise ValueError if a state doesn't fit the ranks and workers that read an IterableDataset now."""
+    """Raise ValueError if an IterableDataset cannot resume with the current rank, world size and number of workers."""
     if saved.world_size != record.world_size:
-        raise ValueError(_other_world(saved, record))
+        raise ValueError(_world_size_message(saved, record))
     if saved.workers != record.workers:
         raise ValueError(
             f"The state was saved with num_workers={saved.workers}, but the loader has num_workers={record.workers}. "
@@ -249,23 +248,27 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         return
     has_new_workers = saved.workers > 0 and saved.passes == 0
     draws = any(mark is not None and mark.drew for mark in saved.progress.marks)
-    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (
-        carries_state(dataset) and not has_new_workers
-    ):
+    # Another rank's state is usable only if this rank can reproduce its own batches from scratch.
+    can_reproduce_rng = has_new_workers and saved.seeds == record.seeds
+    needs_own_rng_state = draws and not can_reproduce_rng
+    needs_own_dataset_state = not has_new_workers and carries_state(dataset)
+    if needs_own_rng_state or needs_own_dataset_state:
         raise ValueError(
             f"The state was saved by rank {saved.rank}, and cannot restore the position of the IterableDataset on "
             f"rank {record.rank}. {_OWN_STATE}"
         )
 
 
-def of_marks(saved: Record, replayed: Record) -> str:
-    """Say why the replay of an IterableDataset differs from the saved iteration, or return ""."""
-    for worker, (then, now) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
-        if then is not None and (now is None or (then.reads, then.checksum) != (now.reads, now.checksum)):
+def iterable_mismatch(saved: Record, replayed: Record) -> str:
+    """Return why the replay of an IterableDataset differs from the saved iteration, or return ""."""
+    for worker, (old, new) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
+        if old is None:
+            continue
+        if new is None or (old.reads, old.checksum) != (new.reads, new.checksum):
             where = f" in worker {worker}" if saved.workers else ""
             advice = "" if saved.workers else " If the training loop also uses random numbers, set num_workers > 0."
             return (
-                f"The IterableDataset's first {then.reads} batches{where} do not match the saved run. Use the same "
+                f"The IterableDataset's first {old.reads} batches{where} do not match the saved run. Use the same "
                 "data and batch size, and either seed all of the Dataset's random number generators or implement "
                 f"state_dict and load_state_dict.{advice}"
             )
@@ -273,25 +276,25 @@ def of_marks(saved: Record, replayed: Record) -> str:
 
 
 def carries_state(dataset: UserDataset) -> bool:
-    """Report whether only its own state tells an IterableDataset which epoch it is in."""
+    """Report whether an IterableDataset has a state_dict but no set_epoch, so that only its state tracks the epoch."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
 
 
 def order_of(record: Record, samplers: SamplerStack) -> int | None:
-    """Return a checksum that identifies the shuffle of an iteration that has begun, or None if nothing suggests that it shuffles."""
-    if record.iterable:  # its batches are in the workers, so go by what it may shuffle with
+    """Return a checksum that identifies a running iteration's shuffle order, or None if it appears not to shuffle."""
+    if record.iterable:  # there are no indices, so use the value that would seed the shuffle
         return fingerprint([record.base_seed if record.epoch is None else record.epoch])
     shuffles_by_epoch = samplers.epoch_sampler is not None and getattr(samplers.epoch_sampler, "shuffle", True)
     signs_of_shuffling = [
         record.drew,
         shuffles_by_epoch,
-        any(is_own(value) for value in samplers.attribute_values()),
+        any(is_own(value) for value in samplers.attribute_values()),  # a sampler has its own generator
         samplers.epoch_sampler is None and record.sampler_states is not None,  # its state may count the epochs
     ]
     return record.first_checksum if any(signs_of_shuffling) else None
 
 
-def _other_world(saved: Record, record: Record) -> str:
+def _world_size_message(saved: Record, record: Record) -> str:
     return (
         f"The state was saved with a world size of {saved.world_size}, but the world size is now {record.world_size}. "
         "Resume with the same world size, or from the end of an epoch. Changing the world size mid-epoch requires a "

@@ -1,8 +1,9 @@
-"""The decision table of a resume: whether a rank replays the saved iteration, and how often all ranks call iter(sampler).
+"""The rules for resuming: whether a rank replays the saved iteration, and how often all ranks call iter(sampler).
 
-Within an epoch, the saved iteration is always replayed, and the replay shows whether the sampler is right. At the end of an
-epoch, it doesn't. A sampler that gives different rows may be a new one, which needs its saved state, or the program may have
-set its next epoch already. RULES tells these cases apart by the sampler's own states.
+To replay is to run the sampler through the saved iteration again. A mid-epoch state is always replayed, and comparing
+the indices verifies the sampler. At the end of an epoch, different indices are ambiguous: the sampler may be newly
+created and require its saved state, or the program may already have set the next epoch. RULES distinguishes these cases
+using the sampler's state_dict.
 """
 
 from __future__ import annotations
@@ -49,9 +50,9 @@ class Facts(NamedTuple):
     changed_in_epoch: bool = False  # the state changed during the saved iteration
 
     # About the sampler in this process.
-    has_saved_state: bool = False
-    has_initial_state: bool = False
-    had_saved_state_at_load: bool = False
+    has_saved_state: bool = False  # its current state equals the saved state
+    has_initial_state: bool = False  # its current state equals a new run's state
+    had_saved_state_at_load: bool = False  # its state equaled the saved state when load_state_dict was called
     changed_since_load: bool = False  # the program has changed the state since load_state_dict
     finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
     untouched_since_load: bool = False  # neither the state nor any attribute has changed since then
@@ -80,7 +81,8 @@ RULES = [
     Rule("mid-epoch", dict(is_over=False), Action.REPLAY),
     Rule("no states", dict(has_states=False), Action.REPLAY_UNLESS_ENDED),
     Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
-    # The program may have loaded the state itself, with a position in the epoch that only a replay uses up.
+    # The program may have loaded the sampler's state itself. That state may include an end-of-epoch position, which the
+    # replay must consume before the next epoch can start.
     Rule(
         "loaded by the program",
         dict(has_saved_state=True, has_latest_state=True, is_own=True, saved_initial_state=False),
@@ -99,10 +101,10 @@ RULES = [
         Action.REPLAY_UNLESS_ENDED,
         _OTHER_RANK,
     ),
-    # The replay shows whether this rank has lost what the sampler had learned.
+    # The replay reveals whether this rank has lost changes that the training loop made to the sampler.
     Rule("another rank's, with its latest state", dict(is_own=False, has_latest_state=True), Action.REPLAY),
     Rule("another rank's", dict(is_own=False), Action.REPLAY_UNLESS_ENDED),
-    # An epoch that the program has set outlasts the replay, since the sampler shows it.
+    # The sampler has an `epoch` attribute, so an epoch set by the program can be restored after the replay.
     Rule("shows its epoch", dict(changed_since_load=False, shows_epoch=True), Action.REPLAY),
     Rule("new sampler", dict(changed_since_load=False, has_initial_state=True), Action.REPLAY),
     Rule(
@@ -124,16 +126,16 @@ class Stage(Enum):
 
     ORDER = 1  # compute the order of all ranks, after a change of the world size (shares.py)
     REPLAY = 2  # replay with the samplers as the program has made them
-    REPLAY_FROM_STATES = 3  # replay from their states before the saved iteration; again if those held an old position
-    TRIAL = 4  # find out what their latest states hold (sampler_trial.py)
-    REPLAY_AFTER_TRIAL = 5  # as REPLAY_FROM_STATES
+    REPLAY_FROM_STATES = 3  # replay from their states at the start of the saved iteration, up to twice
+    TRIAL = 4  # find out whether their latest states include a position (sampler_trial.py)
+    REPLAY_AFTER_TRIAL = 5  # repeat REPLAY_FROM_STATES, since the trial has advanced the samplers
     CONTINUE = 6  # make the iterator that continues from the latest states
 
 
 def calls_of_each_stage(
     has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool
 ) -> dict[Stage, int]:
-    """Return the most calls of iter(sampler) that a rank may need in each stage. All ranks pass the same facts."""
+    """Return the maximum number of iter(sampler) calls in each stage. The arguments are the same on all ranks."""
     calls = {Stage.ORDER: int(shares_differ), Stage.REPLAY: 1}
     if has_states and same_world_size:  # otherwise no rank may load the saved states
         calls[Stage.REPLAY_FROM_STATES] = 2

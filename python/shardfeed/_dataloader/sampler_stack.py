@@ -1,4 +1,8 @@
-"""Find what decides the order of an iteration: the nested samplers, their epoch, their rank and their generators."""
+"""Find and control what determines a loader's order: its nested samplers, and their epoch, rank and generators.
+
+"Generator" means a random number generator. The global generators are those of random, numpy and torch. "Own"
+generators are the separate ones that the loader or a sampler has as attributes.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +25,15 @@ from .._running.samplers import nested_samplers
 from .._workers.generators import is_own
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
-_GeneratorState = Any  # as the generator's own methods give and take it
+_GeneratorState = Any  # the format depends on the type of generator
 _Item = TypeVar("_Item")
 
 
 class Snapshot(NamedTuple):
-    """The generators and the epoch at one moment. A replay restores them. The names of the class and its fields are stored."""
+    """The generator states and the epoch at one moment. The class and field names are stored in checkpoints."""
 
-    states: States  # of the global generators
-    own: list[tuple[str, _GeneratorState]]  # the kind and state of each of SamplerStack.generators
+    states: States  # the states of the global generators
+    own: list[tuple[str, _GeneratorState]]  # the type name and state of each generator in SamplerStack.generators()
     epoch: int | None
 
     def has_drawn_since(self, earlier: Snapshot) -> bool:
@@ -38,10 +42,10 @@ class Snapshot(NamedTuple):
 
 
 class SamplerStack:
-    """A sampler or an IterableDataset, with the samplers that it wraps. All these are its members.
+    """A sampler or IterableDataset (`outer`) and all samplers nested in it, which together are its members.
 
-    A BatchSampler around a DistributedSampler has two members, for example, and the inner one has the epoch and the rank.
-    generator and dataset are the loader's.
+    For example, a BatchSampler around a DistributedSampler has two members, and the inner one has the epoch and the
+    rank. `generator` and `dataset` are the loader's attributes of the same names.
     """
 
     def __init__(self, outer: Any, generator: torch.Generator | None = None, dataset: UserDataset = None) -> None:
@@ -54,11 +58,10 @@ class SamplerStack:
         self.generator = generator
         self.members = nested_samplers(outer, _wrapped_samplers)
         settable = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
-        # The member that has set_epoch, or None. It may lack an attribute epoch.
-        self.epoch_sampler: Any = next(
-            (member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None
-        )
-        self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
+        with_epoch = (member for member in settable if _integer(member, "epoch") is not None)
+        # The member that has set_epoch, or None. One that also has an `epoch` attribute is preferred.
+        self.epoch_sampler: Any = next(with_epoch, settable[0] if settable else None)
+        self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
     def of(loader: TorchLoader) -> SamplerStack:
@@ -71,17 +74,17 @@ class SamplerStack:
 
     def epoch(self) -> int | None:
         """Return the epoch that was set, or None if no member has an attribute for it."""
-        return int(self.epoch_sampler.epoch) if self._shows_epoch else None
+        return int(self.epoch_sampler.epoch) if self._has_epoch_attribute else None
 
     def set_epoch(self, epoch: int | None) -> None:
         """Set the epoch, unless it is None, or is set already, or can't be read back."""
-        if self._shows_epoch and epoch not in (None, self.epoch()):
+        if self._has_epoch_attribute and epoch not in (None, self.epoch()):
             self.epoch_sampler.set_epoch(epoch)
 
     def length(self, start: Snapshot, sized: Sized | None = None) -> int | None:
-        """Return the length of the sampler, or of sized, or None if it has none.
+        """Return len(sized), by default the length of the outer sampler, or None if it has no length.
 
-        Some samplers shuffle to find their length, so this runs with the generators of start, and undoes its draws.
+        Some samplers shuffle to compute their length, so the generators are temporarily set to the snapshot `start`.
         """
         with self.undoing_draws(), suppress(Exception):
             self.restore(start._replace(epoch=None))
@@ -94,7 +97,7 @@ class SamplerStack:
         return next((rank for rank in ranks if rank is not None), None)
 
     def is_synchronized(self) -> bool:
-        """Report whether Accelerate shards the batches. It then gives the samplers of all ranks the generator of rank 0."""
+        """Report whether Accelerate shards the batches, in which case it copies rank 0's generator to all ranks."""
         return any(_integer(member, "process_index") is not None for member in self.members)
 
     def attribute_values(self) -> list[Any]:
@@ -111,7 +114,10 @@ class SamplerStack:
         return [(_kind(generator), generator_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
-        """Set the generators, as far as they exist and have the saved kinds. Some samplers make theirs only when they start."""
+        """Restore the own generators that exist and have the saved type.
+
+        Some samplers create theirs only in __iter__.
+        """
         for generator, (kind, state) in zip(self.generators(), states):
             if _kind(generator) == kind:
                 set_generator_state(generator, state)
@@ -128,7 +134,7 @@ class SamplerStack:
 
     @contextmanager
     def undoing_draws(self) -> Iterator[None]:
-        """Undo what the code in this context draws, and an epoch that it sets."""
+        """Return a context that restores all generators and the epoch on exit."""
         with settable_torch_generator():
             snapshot = self.snapshot()
             try:
@@ -138,7 +144,7 @@ class SamplerStack:
 
 
 def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
-    """Wrap a sampler's iterator so that only its __next__ is called. Its __iter__ may be missing, or may restart the sampler."""
+    """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
     return map(next, repeat(iterator))
 
 
@@ -148,9 +154,8 @@ def _wrapped_samplers(member: object) -> list[object]:
     inner = [
         value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)
     ]
-    inner.append(
-        _attributes(attributes.get("dataset")).get("_sampler")
-    )  # Lightning shards a sampler as if it were a Dataset
+    # To shard a custom sampler, Lightning wraps it in a Dataset.
+    inner.append(_attributes(attributes.get("dataset")).get("_sampler"))
     return inner
 
 
@@ -159,7 +164,7 @@ def _attributes(value: object) -> dict[str, Any]:
 
 
 def _attribute(member: object, name: str) -> object:
-    with suppress(Exception):  # a __getattr__ of the user's may raise anything
+    with suppress(Exception):  # a custom __getattr__ may raise anything
         return getattr(member, name)
     return None
 

@@ -1,13 +1,17 @@
-"""Use the state_dict and load_state_dict of samplers, where a replay alone gives other rows or another state.
+"""Save and load the state_dicts of stateful samplers.
 
-A sampler may hide what decides its order, such as a count of its iterations. So a Record has the samplers' states from
-before its iteration. They are loaded only after a replay has failed, because many hold a position too: before its second
-epoch, the state of torchdata's sampler says that all rows have been yielded, and loading it would give an empty epoch.
+A loader normally resumes by replaying: running the sampler through the saved iteration again. That fails if the order
+depends on internal state, such as an epoch counter. So the saved Record also contains the samplers' states from the
+start of the iteration.
 
-The loop may also change a sampler, as when it reports scores to a curriculum. No replay repeats that, so a Record has
-the latest states too. sampler_trial.py explains how an iteration goes on from those.
+These states are loaded only after a plain replay has failed, because many also include a position. For example, before
+its second epoch, the state of torchdata's sampler says that all rows have been yielded. Loading it would produce an
+empty epoch.
 
-A rank never loads another rank's states, since they may hold that rank's rows.
+The training loop may also modify a sampler, for example by reporting losses to a curriculum. A replay cannot repeat
+that, so the Record contains the latest states too. sampler_trial.py continues from those.
+
+A rank never loads another rank's states, since they may contain that rank's indices.
 """
 
 from __future__ import annotations
@@ -22,29 +26,29 @@ from .sampler_stack import SamplerStack
 
 
 def take(samplers: SamplerStack) -> list[str | None]:
-    """Return the state of each sampler that has the two methods, or None for one that can't be stored."""
+    """Return the serialized state of each stateful sampler, with None for a state that cannot be serialized."""
     return [DatasetState(sampler).take_opening() for sampler in stateful(samplers)]
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
-    """Load the states that differ from the present ones, or all with always. Say why a sampler has refused its state, or return ""."""
-    refusal = ""
+    """Load the states that differ from the current ones, or all if `always` is set. Return an error message, or ""."""
+    problem = ""
     for sampler, state in zip(stateful(samplers), states):
         if state is not None and (always or state != DatasetState(sampler).take_opening()):
             try:
                 sampler.load_state_dict(typed_json.loads(state))
             except Exception as error:
-                refusal = f"{type(sampler).__name__}.load_state_dict raised {error!r}"
-    return refusal
+                problem = f"{type(sampler).__name__}.load_state_dict raised {error!r}"
+    return problem
 
 
 def checksum(states: list[str | None]) -> int:
-    """Return a checksum of a result of take. Records store it."""
+    """Return a checksum of the states returned by take(). It is stored in checkpoints."""
     return crc32(repr(states).encode())
 
 
 def note_now(samplers: SamplerStack, record: Record) -> str:
-    """Put the present states into a record. Say why one can't be stored, or return ""."""
+    """Store the current states in a record. Return the reason if one cannot be serialized, or else ""."""
     if record.sampler_states is None:
         return ""
     owners = [DatasetState(sampler) for sampler in stateful(samplers)]
@@ -54,7 +58,7 @@ def note_now(samplers: SamplerStack, record: Record) -> str:
 
 
 def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
-    """Return the checksum of the present states, with the epoch that the sampler showed when a record was saved."""
+    """Return the checksum of the current states, taken with the sampler temporarily set to the saved epoch."""
     if saved.sampler_states is None or saved.now is None:
         return None
     with samplers.undoing_draws():
@@ -63,38 +67,46 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
 
 
 def differ(samplers: SamplerStack, saved: Record) -> bool:
-    """Report whether the samplers have other states than when a record was saved."""
+    """Report whether the samplers' current states differ from their states when the record was saved."""
     states = saved.sampler_states
-    return states is not None and saved.has_sampler_states and states.now not in (None, checksum_in(samplers, saved))
+    if states is None or not saved.has_sampler_states:
+        return False
+    return states.now not in (None, checksum_in(samplers, saved))
 
 
 def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> bool:
-    """Report whether a replay began with other scores than the saved iteration. Its first batches may be right all the same."""
-    then, now = saved.sampler_states, replayed.sampler_states
-    if then is None or now is None or not saved.latest_states or then.start == now.start:
+    """Report whether a replay started from the wrong sampler states, so that matching batches may be a coincidence.
+
+    `was_changed` means that the states also differed from the saved ones after the replay.
+    """
+    expected, actual = saved.sampler_states, replayed.sampler_states
+    if expected is None or actual is None:
         return False
-    return was_changed or checksum(now.start) != then.origin
+    if not saved.latest_states or expected.start == actual.start:
+        return False
+    is_fresh_sampler = checksum(actual.start) == expected.origin
+    return was_changed or not is_fresh_sampler
 
 
 class Attributes:
-    """A shallow copy of the samplers' attributes. They may have more than the states, such as a count of iterations."""
+    """A shallow copy of the samplers' attributes, which may include values that state_dict omits, such as counters."""
 
     def __init__(self, samplers: SamplerStack) -> None:
         self._pairs = [(vars(each), dict(vars(each))) for each in stateful(samplers) if hasattr(each, "__dict__")]
 
     def restore(self) -> None:
-        """Set the attributes back."""
+        """Restore the copied attributes."""
         for present, copy in self._pairs:
             present.clear()
             present.update(copy)
 
     def are_untouched(self) -> bool:
-        """Report whether no attribute has got another value."""
+        """Report whether every attribute still refers to the same object."""
         return all(list(map(id, present.values())) == list(map(id, copy.values())) for present, copy in self._pairs)
 
 
 def stateful(samplers: SamplerStack) -> list[Any]:
     """Return the samplers that have state_dict and load_state_dict."""
-    if samplers.outer is samplers.dataset:  # an IterableDataset has its own way: see iterable_reader.py
+    if samplers.outer is samplers.dataset:  # iterable_reader.py handles the state of an IterableDataset
         return []
     return [member for member in samplers.members if has_state(type(member))]

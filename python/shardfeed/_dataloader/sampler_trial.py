@@ -1,17 +1,18 @@
-"""Go on from the latest states of samplers that the loop had changed.
+"""Resume a stateful sampler that the training loop had modified, for example by updating sample weights.
 
-Once those states are loaded, there are two iterators to go on with: the one that the replay has left, and a new one.
-Which is right depends on what the states hold, so a SamplerTrial draws the rest of the epoch from both, and compares them.
+The loader first replays the sampler (runs it again up to the saved position), and then loads its latest state_dict. It
+can now continue with either the replayed iterator or a new one from iter(sampler). The right choice depends on what the
+state contains. SamplerTrial finds out by running both iterators to the end of the epoch:
 
-  - If the states have no position, as with only a weight for each row, the new iterator gives a whole epoch. The replayed
-    one is right, as long as the replay gave the saved rows. Otherwise nothing can check it, and the user is warned.
-  - If they have a position, both give as many batches. The new iterator is then used, as torchdata does. That also
-    serves a sampler that adapts to each batch, whose replay gives other rows.
-  - If they have a position but no order, the new iterator sorts or shuffles by the latest scores, and not by those of the
-    epoch's start. The replay gave the saved rows, so its iterator is right.
+ 1. The state has no position, for example only weights. The new iterator then yields a whole epoch, so we use the
+    replayed one. If the replay did not reproduce the saved indices, we warn.
+ 2. The state has a position. Both iterators then yield the same number of batches, and we use the new one, as torchdata
+    does. This also works for a sampler that adapts after every batch, and so cannot be replayed.
+ 3. The state has a position, but not the epoch's order. The new iterator then computes a different order from the
+    latest weights. We use the replayed iterator, which reproduced the saved indices.
 
-Many samplers keep a loaded position until their next iter. In the last case, such a sampler would begin its next epoch in
-the middle. So a new iterator runs along, only to use that position up.
+Many samplers keep a loaded position until the next iter(sampler). In case 3, such a sampler would start its next epoch
+in the middle. So we also advance a new iterator, only to consume that position.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ from .record import Record
 from .resume_rules import Stage
 from .sampler_stack import SamplerStack, remaining_items
 
-_ENDLESS = 1 << 24  # batches. An endless sampler may claim any length.
-_BEYOND = 1000  # batches to draw beyond the length, or without one
+_INFINITE_LENGTH = 1 << 24  # a sampler that reports at least this many batches is treated as infinite
+_EXTRA_BATCHES = 1000  # how many batches a trial may draw beyond the sampler's length
 
 UNCHECKED = (
     "The sampler was restored from its state_dict, but its position could not be verified, so rows may be repeated "
@@ -40,65 +41,74 @@ UNCHECKED = (
 
 
 def load_latest(samplers: SamplerStack, saved: Record) -> None:
-    """Give the samplers the epoch and the states that they had when a record was saved."""
+    """Restore the epoch and the states that the samplers had when the record was saved."""
     assert saved.now is not None
     samplers.set_epoch(saved.now.epoch)
-    if refusal := sampler_states.load(samplers, saved.latest_states, always=True):
+    if problem := sampler_states.load(samplers, saved.latest_states, always=True):
         raise ValueError(
-            f"Failed to restore the sampler: {refusal}. Its load_state_dict must accept the value returned by its "
+            f"Failed to restore the sampler: {problem}. Its load_state_dict must accept the value returned by its "
             "state_dict."
         )
 
 
 class SamplerTrial:
-    """Finds out what the latest states of a record hold. That uses up the replayed iterator, and moves the samplers."""
+    """Determines which of the three cases applies. Creating it exhausts `replayed` and advances the samplers."""
 
     def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index], lockstep: Lockstep) -> None:
-        self._samplers, self._saved, self._lockstep = samplers, saved, lockstep
+        self._samplers = samplers
+        self._saved = saved
+        self._lockstep = lockstep
         lockstep.enter(Stage.TRIAL)
         length = saved.length or 0
-        self._most = _BEYOND + (length if length < _ENDLESS else 0)
+        self._max_batches = _EXTRA_BATCHES + (length if length < _INFINITE_LENGTH else 0)
         with samplers.undoing_draws():
+            # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
             self._load()
-            self._loads_at_once = sampler_states.take(samplers) == saved.latest_states
-            self._rest = self._draw(replayed)
-            ending = sampler_states.take(samplers)
-            following = len(self._draw(lockstep.new_iterator()))
+            self._loads_immediately = sampler_states.take(samplers) == saved.latest_states
+            self._replayed_batches = self._draw(replayed)
+            final_states = sampler_states.take(samplers)
+            next_epoch_length = len(self._draw(lockstep.new_iterator()))
+            # Finish the epoch again, with a new iterator.
             self._load()
-            new = self._draw(lockstep.new_iterator())
-            self._end_alike = ending == sampler_states.take(samplers)
-        self._agree = list(map(fingerprint, new)) == list(map(fingerprint, self._rest))
-        self._keeps_position = following == len(new) < self._most
-        self.has_position = saved.drawn > 0 and len(new) in (len(self._rest), length - saved.drawn)
+            new_batches = self._draw(lockstep.new_iterator())
+            self._same_final_states = final_states == sampler_states.take(samplers)
+        self._same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, self._replayed_batches))
+        # Whether a loaded position stays in effect until the next iter(sampler).
+        self._keeps_position = next_epoch_length == len(new_batches) and len(new_batches) < self._max_batches
+        yields_only_remainder = len(new_batches) in (len(self._replayed_batches), length - saved.drawn)
+        self.has_position = saved.drawn > 0 and yields_only_remainder
 
-    def go_on(self, replayed: Iterator[Index], is_exact: bool, leaves: bool) -> Iterator[Index]:
-        """Load the states after another replay, and return the iterator for the rest of the epoch.
+    def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_rest: bool) -> Iterator[Index]:
+        """Load the latest states, and return the iterator for the rest of the epoch.
 
-        is_exact says that the replay gave the saved rows, and leaves that the loop doesn't want the rest.
+        `replayed` must come from a fresh replay, and `is_exact` means that this replay reproduced the saved indices.
+        `skips_rest` means that the training loop will skip the rest of the epoch.
         """
         samplers, saved = self._samplers, self._saved
         load_latest(samplers, saved)
-        if not self.has_position:
-            if not is_exact and self._rest and not leaves:
+        if not self.has_position:  # case 1
+            if not is_exact and self._replayed_batches and not skips_rest:
                 warn(UNCHECKED)
             return replayed
-        is_doubtful = self._loads_at_once and not (self._agree and self._end_alike)  # the new iterator
-        if is_doubtful and is_exact and not self._keeps_position:
+        iterators_agree = self._same_batches and self._same_final_states
+        distrusts_new = self._loads_immediately and not iterators_agree
+        prefers_replayed = distrusts_new and is_exact
+        if prefers_replayed and not self._keeps_position:  # case 3, with no position to consume
             return replayed
-        lacks_order = is_doubtful and is_exact and not self._agree
-        if is_doubtful and not (lacks_order and self._end_alike):
+        lacks_order = prefers_replayed and not self._same_batches  # case 3 if true, otherwise case 2
+        only_order_differs = lacks_order and self._same_final_states
+        if distrusts_new and not only_order_differs:
             warn(UNCHECKED)
         self._lockstep.enter(Stage.CONTINUE)
         with samplers.undoing_draws():
             new = self._lockstep.new_iterator()
-            if saved.exhausted or (
-                leaves and self._keeps_position
-            ):  # a generator takes its position only in its first next
+            must_consume_position = saved.exhausted or (skips_rest and self._keeps_position)
+            if must_consume_position:  # a generator function reads its position only at the first next()
                 next(new, None)
-            elif leaves and self._lockstep.is_active:  # other ranks may start theirs now
-                with self._lockstep.without_trace():
+            elif skips_rest and self._lockstep.is_active:  # match the next() call that other ranks may make above
+                with self._lockstep.temporarily_reset():
                     next(new, None)
-        return self._rest_beside(new) if lacks_order else new
+        return self._replay_while_advancing(new) if lacks_order else new
 
     def _load(self) -> None:
         assert self._saved.now is not None
@@ -106,10 +116,11 @@ class SamplerTrial:
         self._samplers.restore(self._saved.now)
 
     def _draw(self, batches: Iterator[Index]) -> list[Index]:
-        return [copy_row(indices) for indices in islice(remaining_items(batches), self._most)]
+        return [copy_row(indices) for indices in islice(remaining_items(batches), self._max_batches)]
 
-    def _rest_beside(self, new: Iterator[Index]) -> Iterator[Index]:
-        for indices in self._rest:
+    def _replay_while_advancing(self, new: Iterator[Index]) -> Iterator[Index]:
+        """Yield the replayed batches, while advancing `new` to consume the sampler's loaded position."""
+        for indices in self._replayed_batches:
             with self._samplers.undoing_draws():
                 next(new, None)
             yield indices

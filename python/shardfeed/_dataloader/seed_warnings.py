@@ -1,11 +1,11 @@
-"""Warn if the default seeds change what a program means.
+"""Warn if shardfeed's per-batch seeding changes the meaning of a program.
 
-To most programs, one sequence of random numbers is as good as another. But some need two batches to have the same numbers,
-such as those of two evaluations, and some need different numbers, such as two views of an image.
+For most programs, any sequence of random numbers will do. But some rely on two batches getting the same numbers, as in
+evaluations with fixed noise. Others rely on different numbers, as for two augmented views of an image.
 
-So in each iteration, a reader describes the first batch that draws: which generators its code drew from, our seed, and the
-state that PyTorch would have given each generator. The loop compares that FirstBatch with those of earlier iterations, and
-of other ranks. Two batches with the same rows get a warning if our seeds make them alike and PyTorch's don't, or the reverse.
+So in each iteration, the code that reads the Dataset describes the first batch that uses random numbers, as a
+FirstBatch. The main process compares it with those of earlier iterations and other ranks. It warns if two batches with
+the same rows get identical random numbers from shardfeed but would not from PyTorch, or the reverse.
 """
 
 from __future__ import annotations
@@ -30,62 +30,61 @@ from .._data.holdout import innermost
 from .._random.states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
-from .fingerprint import fingerprint, of_dataset
+from .fingerprint import fingerprint, dataset_checksum
 from .record import Record
 from .sampler_stack import SamplerStack, TorchLoader
 
-_MOST_SEEN = 16  # iterations to remember
-_MOST_BATCHES = 8  # in which a reader looks for draws
-_MOST_AHEAD = 1  # batches. If a loop reads two loaders together, one may be this far ahead.
-_CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
+_MAX_SEEN = 16  # the number of iterations to remember
+_MAX_BATCHES = 8  # the number of batches to watch for the use of random numbers
+_MAX_AHEAD = 1  # how many batches one loader may be ahead of another that is read together with it
+_ADVICE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
 _EQUAL_VIEWS = (
     "This DataLoader uses the same random numbers for the same rows as another DataLoader, so two augmented views of "
-    f"a sample will be identical. In PyTorch they would differ. {_CURE}, or pass each loader a differently seeded "
+    f"a sample will be identical. In PyTorch they would differ. {_ADVICE}, or pass each loader a differently seeded "
     "generator."
 )
 _NEW_NOISE = (
     "The program sets the same seed for each iteration over this dataset (for example, to evaluate with fixed "
     "noise), but shardfeed seeds each batch itself, so this iteration uses different random numbers than the "
-    f"previous one. {_CURE}."
+    f"previous one. {_ADVICE}."
 )
 _EQUAL_RANKS = (
     "Rank %d uses the same random numbers for the same rows as rank %d, because shardfeed derives its seeds only "
-    f"from torch's seed. In PyTorch they would differ. {_CURE}, or call torch.manual_seed with a different seed on "
+    f"from torch's seed. In PyTorch they would differ. {_ADVICE}, or call torch.manual_seed with a different seed on "
     "each rank."
 )
 
 
 class FirstBatch(NamedTuple):
-    """The random numbers of the first batch of an iteration that draws any."""
+    """Describes the first batch of an iteration that used random numbers."""
 
     rows: int  # a checksum of the indices
-    seed: str  # ours
-    origins: dict[
-        str, int
-    ]  # for each generator that the code drew from, a checksum of the state that PyTorch would have given it
+    seed: str  # the string from which shardfeed derived the batch's seeds
+    # For each generator that the batch used, a checksum of the state that it would have had in PyTorch.
+    origins: dict[str, int]
     content: int  # a checksum of the batch
 
     def shared_origins(self, other: FirstBatch) -> list[bool]:
-        """Report for each generator that both drew from whether PyTorch would have given them the same numbers."""
+        """For each generator that both batches used, report whether PyTorch would have produced the same numbers."""
         return [origin == other.origins[name] for name, origin in self.origins.items() if name in other.origins]
 
 
 class FirstBatchFinder:
-    """Watches the first batches of a reader, until one draws. Create it while the generators are as PyTorch would have them."""
+    """Watches batches until one uses random numbers. Create it while the generators still have PyTorch's seeds."""
 
     def __init__(self) -> None:
         self.is_done = False
         self._origin = get_states()
         self._seeded: States | None = None
-        self._names: set[str] = set()  # of the generators that the code has drawn from
+        self._names: set[str] = set()  # the names of the generators that were used
         self._batches = 0
 
     def seeded(self) -> None:
-        """Note that the generators have got our seeds."""
+        """Remember the generator states just after shardfeed has seeded them."""
         self._seeded = get_states()
 
     def look(self) -> None:
-        """Note which generators have been drawn from since the last call of seeded."""
+        """Record which generators have been used since the last call to seeded()."""
         if self._seeded is not None:
             self._names.update(drawn_from(self._seeded, but=self._names))
             self._seeded = None
@@ -93,14 +92,14 @@ class FirstBatchFinder:
             self.add_torch()
 
     def add_torch(self) -> None:
-        """Count a draw for torch's generator, though it hasn't moved: Go or albumentations has drawn in its place."""
+        """Count torch's generator as used, because Go or albumentations generated random numbers in its place."""
         self._names.add("torch")
 
     def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:
-        """Describe a batch if it has drawn."""
+        """Return a description of the batch if it used random numbers, or else None."""
         self.look()
         self._batches += 1
-        self.is_done = bool(self._names) or self._batches == _MOST_BATCHES
+        self.is_done = bool(self._names) or self._batches == _MAX_BATCHES
         if not self._names:
             return None
         origins = checksums(self._origin)
@@ -116,37 +115,38 @@ def _is_leaf(value: object) -> bool:
 
 
 def _alias(value: object) -> object:
-    """Return another tensor with the same memory. A checksum calls numpy() on it, which would stop the loop from resizing the original."""
+    """Return a new tensor that shares the memory. Checksums call numpy(), which would make the original unresizable."""
     return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]
 
 
 def root_of(dataset: UserDataset) -> str | None:
-    """Return the folder of a Dataset, if it names one as those of torchvision do."""
+    """Return the Dataset's `root` directory, if it has one, as torchvision's Datasets do."""
     root = inspect.getattr_static(dataset, "root", None)
     return os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
 
 
 class LoaderSetup:
-    """What tells whether two loaders were made by the same part of a program. It keeps no Dataset alive."""
+    """Identifies loaders that were probably created by the same code. It does not keep the Dataset alive."""
 
     def __init__(self, loader: TorchLoader, samplers: SamplerStack) -> None:
         self.is_sharded = samplers.rank() is not None
-        init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
+        init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # unwrap a functools.partial
         self._init = getattr(init, "__code__", None)
         dataset = innermost(loader.dataset)
         root = root_of(dataset)
-        split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # as torchvision's have
+        split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # torchvision's attributes
         self._files = None if root is None else (root, str(split))
         self._dataset: Callable[[], object] = lambda: None
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
     def is_like(self, other: LoaderSetup) -> bool:
-        """Report whether the two share their Dataset, its files, or their worker_init_fn, as the loaders that one function makes do."""
-        pairs = (self._dataset(), other._dataset()), (self._init, other._init)
-        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (
-            self._files is not None and self._files == other._files
-        )
+        """Report whether two loaders have the same Dataset, worker_init_fn or files."""
+        dataset = self._dataset()
+        same_dataset = dataset is not None and dataset is other._dataset()
+        same_init = self._init is not None and self._init is other._init
+        same_files = self._files is not None and self._files == other._files
+        return same_dataset or same_init or same_files
 
 
 class _SeenIteration:
@@ -162,34 +162,31 @@ class _SeenIteration:
         is_first: bool,
     ) -> None:
         self.batch = batch
-        self.is_first = is_first  # of its loader
+        self.is_first = is_first  # whether this is its loader's first iteration
         self.in_loop = not record.workers
         self.base_seed = record.base_seed
-        self.data = of_dataset(iterator._dataset)
-        self.comparer = weakref.ref(comparer)
+        self.data = dataset_checksum(iterator._dataset)
+        self.comparer = weakref.ref(comparer)  # identifies the loader; returns None once the loader is gone
         self._setup = setup
         self._given = record.given
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
 
     def is_beginning(self) -> bool:
-        """Report whether the loop is still at the start of this iteration, as it is if it reads two loaders together."""
+        """Report whether this iteration is still at its start, as when the program reads two loaders together."""
         record = self._record()
-        return (
-            self._iterator() is not None
-            and record is not None
-            and record.given <= self._given + _MOST_AHEAD
-            and not record.ended
-        )
+        if self._iterator() is None or record is None:
+            return False
+        return record.given <= self._given + _MAX_AHEAD and not record.ended
 
     def is_like(self, earlier: _SeenIteration) -> bool:
-        """Report whether an earlier iteration began with the same rows, and its loader still exists or was set up alike."""
+        """Report whether an earlier iteration started with the same rows, in a live or similarly configured loader."""
         if earlier.comparer() is None and not self._setup.is_like(earlier._setup):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
 
 
-_seen: list[_SeenIteration] = []  # the latest of each loader, in this process
+_seen: list[_SeenIteration] = []  # the latest iteration of each loader in this process
 
 
 class SeedComparer:
@@ -201,16 +198,19 @@ class SeedComparer:
     def add(
         self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, is_first: bool
     ) -> None:
-        """Take the first batch of an iteration. is_first says that the loader has had no other iteration."""
+        """Check an iteration's FirstBatch, and warn if necessary.
+
+        `is_first` is set for the loader's first iteration.
+        """
         this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)
         if warning:
-            gc.collect()  # loaders and iterators that only a cycle keeps are no longer the program's
+            gc.collect()  # check again without the loaders and iterators that only reference cycles keep alive
             warning = _difference_from_earlier(this)
         if is_first and record.world_size > 1 and not setup.is_sharded:
             warning = _difference_between_ranks(batch, record.rank, this.data) or warning
         of_others = [earlier for earlier in _seen if earlier.comparer() is not self]
-        _seen[:] = [*of_others[-_MOST_SEEN:], this]
+        _seen[:] = [*of_others[-_MAX_SEEN:], this]
         if warning:
             self.has_warned = True
             warn(warning)
@@ -220,9 +220,8 @@ def _difference_from_earlier(this: _SeenIteration) -> str:
     """Return the warning for an iteration and any earlier one, or ""."""
     alike = [earlier for earlier in _seen if this.is_like(earlier)]
     if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
-        alike = [
-            earlier for earlier in alike if earlier.comparer() is not None
-        ]  # the program has seeded and begun again
+        # The program has reseeded and started over, so ignore the loaders that it has discarded.
+        alike = [earlier for earlier in alike if earlier.comparer() is not None]
     warnings = (_difference(this, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
@@ -232,8 +231,10 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     shared = this.batch.shared_origins(earlier.batch)
     if not shared:
         return ""
+    # Work out whether PyTorch would have used the same random numbers (fixed noise) or different ones.
     if this.in_loop:
-        # We set the generators back after each batch, so equal states prove nothing. But each iteration draws its base seed.
+        # Without workers, we restore the generators after each batch, so equal states prove nothing. Each iteration
+        # draws a base seed, however, and equal base seeds show that the program has reseeded.
         is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
         has_fixed_noise = is_seeded_again and any(shared)
         has_other_noise = not is_seeded_again
@@ -242,20 +243,22 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
         has_other_noise = not all(shared)
     has_same_loader = earlier.comparer() is this.comparer()
     if this.batch.seed != earlier.batch.seed:
-        is_run_again = (
-            not has_same_loader and this.base_seed == earlier.base_seed
-        )  # as a notebook does, perhaps from another epoch
-        return (
-            _NEW_NOISE if has_fixed_noise and not is_run_again and this.batch.content != earlier.batch.content else ""
-        )
-    if has_same_loader or not (earlier.is_first or earlier.is_beginning()):
+        # A notebook cell that is run again creates a new loader with the same seed, perhaps at a different epoch.
+        is_run_again = not has_same_loader and this.base_seed == earlier.base_seed
+        batches_differ = this.batch.content != earlier.batch.content
+        return _NEW_NOISE if has_fixed_noise and batches_differ and not is_run_again else ""
+    may_be_second_view = not has_same_loader and (earlier.is_first or earlier.is_beginning())
+    if not may_be_second_view:
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
     return _EQUAL_VIEWS if has_other_noise else ""
 
 
 def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:
-    """Compare a batch with that of the first rank that had its seed. This waits for no rank, since the others may not read the loader."""
-    with suppress(AttributeError, RuntimeError, ValueError):  # the store is private to torch, and may have ended
+    """Compare a batch with the first rank that reported the same seed, and return a warning or "".
+
+    This never waits for other ranks, since they may not iterate over this loader.
+    """
+    with suppress(AttributeError, RuntimeError, ValueError):  # the store is a private API, and may have shut down
         store = torch.distributed.distributed_c10d._get_default_store()
         first = store.compare_set(f"shardfeed/seed/{batch.seed}/{data}", "", json.dumps([rank, batch.origins]))
         other_rank, origins = json.loads(first)

@@ -1,17 +1,19 @@
-"""Decide whether a saved iteration can go on with other ranks.
+"""Decide whether a saved iteration can resume with a different world size.
 
-Some samplers put all rows into one order that doesn't depend on the ranks, and deal it out. With a global batch of 6,
-step 0 has the first six rows of that order, however many ranks there are:
+Some samplers put all rows into one global order that is independent of the world size, and deal it out to the ranks
+like cards. A Share describes the part that one rank gets. With a global batch size of 6, step 0 consists of the first
+six rows, however many ranks there are:
 
     order      a b c d e f | g h i j k l
     2 ranks    ace   bdf   | gik   hjl
     3 ranks    ad  be  cf  | gj  hk  il
 
-So each new rank only has to leave out as many batches as the saved rank had got. To prove that the order is still the saved
-one, it deals the order as the saved rank did, and compares the checksum. With another global batch, a DistributedSampler can
-go on too, if the rows so far fill whole steps: one step of 6 rows is two steps of 3.
+So each new rank only has to skip as many batches as the saved rank had consumed. To verify that the order is unchanged,
+it recomputes the saved rank's share and compares the checksum. A DistributedSampler can also resume with a different
+global batch size, if the consumed rows fill a whole number of new steps: one step of 6 rows is two steps of 3.
 
-Only known implementations of __iter__ count. A subclass that gives each rank one block of the order has other rows in each step.
+This works only for known implementations of __iter__. For example, a subclass that assigns each rank a contiguous block
+would put different rows in each step.
 """
 
 from __future__ import annotations
@@ -30,16 +32,16 @@ from .fingerprint import extend, fingerprint
 from .record import Progress, Record, Share
 from .sampler_stack import SamplerStack
 
-# The implementations of __iter__, as the package and the class that define them.
+# Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
-_DEALING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
-_NUMBERING = {
+_SHARDING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+_YIELDING_INTEGERS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
     "torch.RandomSampler",
     "accelerate.SeedableRandomSampler",
 }
-_DEALING_ROWS = {
+_SHARDING_ROWS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
     "lightning.DistributedSamplerWrapper",
@@ -48,99 +50,105 @@ _DEALING_ROWS = {
 
 
 def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
-    """Return how the samplers deal their order to this rank, and the sampler of single rows if that is known."""
+    """Return this rank's Share, and the underlying sampler of single rows (None if the sharding is unknown)."""
     outer = samplers.outer
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
         if iterates_as(outer, BATCHING):
-            rows, size = outer.sampler, int(outer.batch_size)
-            if iterates_as(rows, _DEALING_ROWS):
-                ranks = int(rows.num_replicas)
-                return Share(
-                    "rows", int(rows.rank), ranks, size * ranks, bool(outer.drop_last), not rows.drop_last
-                ), rows
+            sampler = outer.sampler
+            size = int(outer.batch_size)
+            if iterates_as(sampler, _SHARDING_ROWS):
+                ranks = int(sampler.num_replicas)
+                pads = not sampler.drop_last
+                return Share("rows", int(sampler.rank), ranks, size * ranks, bool(outer.drop_last), pads), sampler
             if world_size == 1 and samplers.rank() is None:
-                return Share("all", 0, 1, size, bool(outer.drop_last)), rows
-        elif iterates_as(outer, _DEALING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
+                return Share("all", 0, 1, size, bool(outer.drop_last)), sampler
+        elif iterates_as(outer, _SHARDING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
             ranks = int(outer.num_processes)
-            kind, size = ("parts", outer.batch_size) if outer.split_batches else ("batches", outer.batch_size * ranks)
-            return Share(
-                kind, int(outer.process_index), ranks, int(size), bool(outer.drop_last), bool(outer.even_batches)
-            ), outer.batch_sampler.sampler
+            share = Share(
+                kind="parts" if outer.split_batches else "batches",
+                rank=int(outer.process_index),
+                ranks=ranks,
+                global_batch=int(outer.batch_size if outer.split_batches else outer.batch_size * ranks),
+                drop_last=bool(outer.drop_last),
+                pads=bool(outer.even_batches),
+            )
+            return share, outer.batch_sampler.sampler
     return Share("unknown"), None
 
 
 def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
-    """Report whether only the samplers of PyTorch, torchdata and Accelerate make the order. None of them communicates."""
-    return iterates_as(share_of(samplers, world_size)[1], _NUMBERING | {"torch.SequentialSampler"})
+    """Report whether all samplers come from PyTorch, torchdata or Accelerate, and so make no collective calls."""
+    return iterates_as(share_of(samplers, world_size)[1], _YIELDING_INTEGERS | {"torch.SequentialSampler"})
 
 
 def iterates_as(sampler: object, known: set[str]) -> bool:
-    """Report whether each __iter__ that a sampler's classes have is a known one."""
+    """Report whether every __iter__ in a sampler's class hierarchy is listed in `known`."""
     methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]
-    names = {
-        f"{getattr(method, '__module__', '').partition('.')[0]}.{method.__qualname__.partition('.')[0]}"
-        for method in methods
-    } - {"torch.Sampler"}
+    names = set()
+    for method in methods:
+        package = getattr(method, "__module__", "").partition(".")[0]
+        class_name = method.__qualname__.partition(".")[0]
+        names.add(f"{package}.{class_name}")
+    names.discard("torch.Sampler")
     return bool(names) and names <= known
 
 
 def saved_share(saved: Record, record: Record) -> Share | None:
-    """Return the saved rank's share if it belongs to other ranks than this record, and both deal out one order. Else return None."""
-    then, now = saved.share, record.share
-    assert now is not None
-    if (
-        then is None and saved.world_size != record.world_size
-    ):  # a state of v0.4.0 or earlier, so the checksum must confirm this
-        then = now._replace(rank=saved.rank, ranks=saved.world_size)
-    if then is None or "unknown" in (then.kind, now.kind) or then.kind == now.kind == "all":
+    """Return the saved rank's Share if the world size has changed and both shardings are known, or else None."""
+    old, new = saved.share, record.share
+    assert new is not None
+    if old is None and saved.world_size != record.world_size:
+        # v0.4.0 and earlier did not save the share. Assume the same kind of sharding; the checksum will verify it.
+        old = new._replace(rank=saved.rank, ranks=saved.world_size)
+    if old is None or "unknown" in (old.kind, new.kind) or old.kind == new.kind == "all":
         return None
-    return None if (saved.world_size, then.ranks) == (record.world_size, now.ranks) else then
+    return None if (saved.world_size, old.ranks) == (record.world_size, new.ranks) else old
 
 
-def in_new_steps(saved: Record, record: Record) -> Record | None:
-    """Return a saved iteration of a DistributedSampler as it would be with this record's other global batch, or None if it can't be."""
-    then, now = saved.share, record.share
-    if (
-        then is None
-        or now is None
-        or saved.over
-        or then.global_batch == now.global_batch
-        or not then.kind == now.kind == "rows"
-    ):
+def rescale_position(saved: Record, record: Record) -> Record | None:
+    """Convert a DistributedSampler's saved position to a new global batch size.
+
+    Return None if the size is unchanged, or if the position cannot be converted.
+    """
+    old, new = saved.share, record.share
+    if old is None or new is None or saved.over:
         return None
-    steps, rest = divmod(saved.given * then.global_batch, now.global_batch)
+    both_shard_rows = old.kind == "rows" and new.kind == "rows"
+    if not both_shard_rows or old.global_batch == new.global_batch:
+        return None
+    steps, rest = divmod(saved.given * old.global_batch, new.global_batch)
     return None if rest else replace(saved, progress=Progress(steps), drawn=steps, exhausted=False, epochs={})
 
 
 class Order:
-    """The order of a saved iteration, as far as it had drawn. Making it sets the samplers' epoch and generators to the saved ones."""
+    """The global order of a saved iteration, up to the last batch that was taken from the sampler.
+
+    Creating an Order sets the samplers' epoch and random number generators to their saved values.
+    """
 
     def __init__(self, samplers: SamplerStack, saved: Record, world_size: int) -> None:
         share, sampler = share_of(samplers, world_size)
         samplers.restore(saved.start)
         samplers.set_epoch(saved.epoch)
-        sampler = copy.copy(sampler)  # so that one that counts its iterations doesn't count this one
-        if share.kind == "rows":
+        sampler = copy.copy(sampler)  # use a copy, since the sampler may count its iterations
+        if share.kind == "rows":  # turn off sharding, to get the rows of all ranks
             sampler.rank = 0
             sampler.num_replicas = 1
             sampler.num_samples = sampler.total_size = len(sampler.dataset)
         self._size = samplers.length(saved.start, sampler)
-        batching = copy.copy(
-            getattr(samplers.outer, "batch_sampler", samplers.outer)
-        )  # it decides when the sampler starts
+        # Iterate through the batch sampler, because it determines when iter(sampler) is called.
+        batching = copy.copy(getattr(samplers.outer, "batch_sampler", samplers.outer))
         batching.sampler = sampler
         batching.drop_last = False
         batches = iter(batching)
         samplers.restore(saved.first or saved.start)
-        rows = islice(
-            chain.from_iterable(batches),
-            (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch),
-        )
-        has_numbers = iterates_as(sampler, _NUMBERING) and (self._size or 0) < 2**31
-        self._rows = array("i", rows) if has_numbers else list(rows)
+        global_batch = max(share.global_batch, (saved.share or share).global_batch)
+        rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
+        fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._size or 0) < 2**31
+        self._rows = array("i", rows) if fits_int32 else list(rows)
 
-    def gives(self, share: Share, record: Record) -> bool:
-        """Report whether a share of the order has the batches that a record has drawn, and its length."""
+    def reproduces(self, share: Share, record: Record) -> bool:
+        """Report whether a share of this order reproduces a record's batches and epoch length."""
         checksum = 0
         for positions in islice(_deal(len(self._rows), share), record.drawn):
             checksum = extend(checksum, fingerprint([self._rows[position] for position in positions]))
@@ -148,7 +156,7 @@ class Order:
 
 
 def _deal(size: int, share: Share) -> Any:
-    """Return a batch sampler that yields a share's positions in an order of so many rows."""
+    """Return a batch sampler that yields a share's positions in a global order of `size` rows."""
     positions: Any = range(size)
     batch_size = share.global_batch // share.ranks
     if share.kind in ("rows", "all"):

@@ -1,6 +1,6 @@
-"""The class StatefulDataLoader, and samplers that draw the same numbers at the same calls as those of torchdata 0.11.
+"""StatefulDataLoader, and samplers that use random numbers exactly as torchdata 0.11's samplers do.
 
-torchdata_states.py loads torchdata's states. Pickles name the classes of this module.
+torchdata_states.py loads torchdata's states. Pickles refer to these classes by name, so do not move or rename them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _SNAPSHOTS = inspect.Parameter("snapshot_every_n_steps", inspect.Parameter.KEYWO
 
 
 class EagerRandomSampler(Sampler[int]):
-    """Shuffles in iter, with a generator that it keeps. PyTorch's sampler shuffles in the first next, and again after the last."""
+    """A random sampler that shuffles in __iter__, using a generator that it keeps across epochs.
+
+    In contrast, PyTorch's RandomSampler shuffles at the first next(), and again after the last.
+    """
 
     def __init__(self, data_source: Sized, generator: torch.Generator | None = None) -> None:
         if generator is None:
@@ -41,7 +44,7 @@ class EagerRandomSampler(Sampler[int]):
 
 
 class EagerBatchSampler(BatchSampler):
-    """Calls iter(sampler) in its own iter. PyTorch's class waits for the first next."""
+    """A BatchSampler that calls iter(sampler) immediately in __iter__, rather than at the first next()."""
 
     def __iter__(self) -> Iterator[list[int]]:
         rows = remaining_items(iter(self.sampler))
@@ -49,12 +52,13 @@ class EagerBatchSampler(BatchSampler):
 
 
 class StatefulDataLoader(DataLoader[_T_co]):
-    """A DataLoader with the arguments and the shuffles of torchdata 0.11's StatefulDataLoader. It needs no torchdata.
+    """A replacement for torchdata 0.11's StatefulDataLoader, with the same arguments and shuffle order.
 
-    load_state_dict also takes torchdata's states of a map-style Dataset. state_dict returns that of DataLoader, which
-    is exact after each batch, so snapshot_every_n_steps has no effect.
+    It does not require torchdata. load_state_dict also accepts states that torchdata saved for a map-style Dataset.
+    state_dict uses shardfeed.DataLoader's format, which is exact after every batch, so snapshot_every_n_steps has no
+    effect.
 
-    It doesn't save the own state of a map-style Dataset, and warns of a Dataset that has one.
+    Unlike torchdata, this class does not save the state_dict of a map-style Dataset, and warns if the Dataset has one.
     """
 
     __module__ = "shardfeed"
@@ -65,7 +69,7 @@ class StatefulDataLoader(DataLoader[_T_co]):
         dataset: Any = self.dataset
         if isinstance(dataset, IterableDataset):
             return
-        # PyTorch's __setattr__ refuses new samplers.
+        # Assign through vars(), because PyTorch's __setattr__ does not allow replacing the samplers.
         if _SIGNATURE.bind(self, *args, **kwargs).arguments.get("shuffle"):
             vars(self)["sampler"] = EagerRandomSampler(dataset, self.generator)
         if self.batch_size is not None:
@@ -78,14 +82,15 @@ class StatefulDataLoader(DataLoader[_T_co]):
                 "loader."
             )
 
-    # Frameworks read the parameters to build a loader again.
+    # Frameworks inspect the signature to rebuild a loader.
     __init__.__signature__ = _SIGNATURE.replace(parameters=[*_SIGNATURE.parameters.values(), _SNAPSHOTS])  # type: ignore[attr-defined]
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
-        """Start the next iteration at a position that this class or torchdata's has saved. An empty dict is ignored, as in torchdata.
+        """Make the next iteration resume from a state saved by this class or by torchdata.
 
-        torchdata's state has no epoch, so call the sampler's set_epoch before you iterate. If the state doesn't determine
-        the remaining rows, this method or iter raises ValueError.
+        torchdata's state does not include the epoch, so call the sampler's set_epoch before you iterate. An empty dict
+        is ignored, as in torchdata. If the state does not determine the remaining rows, this method or iter(loader)
+        raises ValueError.
         """
         if state_dict != {}:
             super().load_state_dict(state_dict)

@@ -1,7 +1,8 @@
-"""Respect what a program or framework has changed in PyTorch's iterators.
+"""Detect monkey patches to PyTorch's DataLoader iterators, and fall back to PyTorch's iterator when necessary.
 
-Our iterator is a subclass of _BaseDataLoaderIter, and calls its methods as PyTorch's two iterators do, so patches of that
-class apply. Patches of those two iterators, and of their workers' code, can't apply, because we don't run that code.
+Our iterator subclasses _BaseDataLoaderIter and calls its methods as PyTorch does, so patches to that class work.
+Patches to PyTorch's single-process and multiprocessing iterators, or to their worker code, have no effect because we do
+not run that code.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ TorchIterator = dataloader._BaseDataLoaderIter
 
 
 def indices_of(owner: TorchIterator) -> Iterator[Index]:
-    """Return an iterator that calls the owner's _next_index. It doesn't keep the owner, and so its workers, alive."""
+    """Return an iterator that calls owner._next_index, without keeping the owner and its workers alive."""
     return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(owner)))
 
 
@@ -36,7 +37,7 @@ def is_patched(function: object, module: ModuleType = dataloader) -> bool:
 
 
 def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIterator | None:
-    """Return PyTorch's own iterator, with a warning, if ours can't do what the program asks for. Otherwise return None."""
+    """Warn and return PyTorch's iterator if ours cannot support this loader. Otherwise, return None."""
     if _has_threads_as_workers(loader):
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
@@ -80,17 +81,13 @@ def _has_threads_as_workers(loader: TorchLoader) -> bool:
 
 
 def _find_patch(loader: TorchLoader) -> str:
-    """Name a class or function that PyTorch would run for this loader and that has been replaced, or return ""."""
+    """Return the name of a patched class or function that PyTorch would run for this loader, or ""."""
     if loader.num_workers and is_patched(worker._worker_loop, worker):
         return "_worker_loop"
+    is_iterable = loader._dataset_kind == dataloader._DatasetKind.Iterable
     classes = [
         (dataloader, "_MultiProcessingDataLoaderIter" if loader.num_workers else "_SingleProcessDataLoaderIter"),
-        (
-            fetch,
-            "_IterableDatasetFetcher"
-            if loader._dataset_kind == dataloader._DatasetKind.Iterable
-            else "_MapDatasetFetcher",
-        ),
+        (fetch, "_IterableDatasetFetcher" if is_iterable else "_MapDatasetFetcher"),
     ]
     for module, class_name in classes:
         cls = getattr(module, class_name)

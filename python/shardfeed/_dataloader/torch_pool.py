@@ -1,4 +1,8 @@
-"""Run tasks in PyTorch's workers, on Windows."""
+"""Run tasks in PyTorch's worker processes on Windows, where shardfeed's worker pool is not available.
+
+A task is a request for one batch, and its ticket is the number that identifies it. TorchPool drives an inner PyTorch
+DataLoader whose sampler yields tasks in place of indices, and whose Dataset runs them.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,11 @@ if TYPE_CHECKING:
 
 
 class TorchPool:
-    """Stands in for Pool. PyTorch's iterator deals tasks to its workers in turn, so submit adds empty tasks to reach the right one."""
+    """Implements the interface of _workers.pool.Pool on top of PyTorch's multiprocessing iterator."""
 
     def __init__(self, loader: TorchLoader, spec: ReaderSpec, pacer: Pacer) -> None:
         self._pacer = pacer
-        self._count = loader.num_workers
+        self._num_workers = loader.num_workers
         self._tasks = _TaskSampler()
         self._tickets = itertools.count()
         self._pending = 0
@@ -40,7 +44,7 @@ class TorchPool:
             collate_fn=_unchanged,
             timeout=loader.timeout,
             multiprocessing_context=loader.multiprocessing_context,
-            generator=torch.Generator(),  # or it would draw from the loop's
+            generator=torch.Generator(),  # avoids consuming numbers from the global generator
             prefetch_factor=(pacer.settings.factor + 2) * loader.num_workers,  # room for the empty tasks
         )
         self._iterator = dataloader._MultiProcessingDataLoaderIter(inner)
@@ -49,9 +53,13 @@ class TorchPool:
         return list(self._iterator._workers)
 
     def submit(self, task: ReaderTask, number: int) -> int:
+        """Send a task to worker `number`, and return its ticket.
+
+        PyTorch assigns tasks round-robin, so empty tasks are sent until it is that worker's turn.
+        """
         while True:
             ticket = next(self._tickets)
-            is_turn = ticket % self._count == number
+            is_turn = ticket % self._num_workers == number
             self._tasks.waiting.append((ticket, task if is_turn else None))
             self._iterator._try_put_index()
             self._pending += 1
@@ -61,13 +69,14 @@ class TorchPool:
     def wait(self, tickets: Collection[int]) -> bool:
         while tickets and self._results.keys().isdisjoint(tickets):
             self._receive()
-        return True  # at the timeout, PyTorch raises
+        return True  # on a timeout, PyTorch raises an error instead
 
     def hanging(self, ticket: int) -> str:
-        return f"worker {ticket % self._count} is not responding"
+        return f"worker {ticket % self._num_workers} is not responding"
 
     def deliver(self, ticket: int) -> int:
-        return ticket % self._count
+        """Return the worker that ran a task."""
+        return ticket % self._num_workers
 
     def return_loans(self) -> None:
         """Do nothing: PyTorch frees the memory of each batch."""
@@ -86,7 +95,7 @@ class TorchPool:
     abort = close
 
     def wake(self) -> None:
-        """Do nothing: PyTorch's wait ends with its batch."""
+        """Do nothing, since a wait inside PyTorch cannot be interrupted."""
 
     def _receive(self) -> None:
         began = perf_counter()
@@ -118,15 +127,15 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
 
     def __init__(self, spec: ReaderSpec) -> None:
         self._spec = spec
-        self._do: Callable[[ReaderTask], Result] | None = None
+        self._reader: Callable[[ReaderTask], Result] | None = None
 
     def __getitem__(self, numbered: tuple[int, ReaderTask]) -> tuple[int, Result | None, Cost]:
         ticket, task = numbered
-        if self._do is None:
-            self._do = self._start()
+        if self._reader is None:
+            self._reader = self._start()
         stopwatch = Stopwatch()
         stopwatch.start()
-        answer = None if task is None else self._do(task)
+        answer = None if task is None else self._reader(task)
         return ticket, answer, stopwatch.stop()
 
     def _start(self) -> Callable[[ReaderTask], Result]:

@@ -1,11 +1,12 @@
-"""Turn a state of torchdata's StatefulDataLoader, version 0.10 or 0.11, into a Record.
+"""Convert a state saved by torchdata's StatefulDataLoader (0.10 or 0.11) to a Record, shardfeed's saved position.
 
-Such a state counts batches, and has neither an epoch nor a checksum. The program sets the epoch after load_state_dict, so
-the Record is made only when the next iteration begins. It is then replayed like any other. The order comes from:
+torchdata's state counts batches, but has no epoch or checksum. The program sets the epoch after load_state_dict, so the
+conversion waits until the next iteration starts. The Record is then resumed like any other. The sampling order is
+recovered in one of three ways:
 
-  - the generator's state before the shuffle, for shuffle=True and torchdata's RandomSampler;
-  - the sampler's own state, which is from within the epoch. The Record then describes only the rest of that epoch;
-  - or the sampler alone, if it gives the same order twice, as DistributedSampler does.
+ 1. From the random number generator's state before the shuffle, for shuffle=True and torchdata's RandomSampler.
+ 2. From the sampler's mid-epoch state_dict. The Record then describes only the rest of that epoch.
+ 3. From the sampler alone, if it is deterministic, as DistributedSampler is.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ from .._base.warning import warn
 from .._random.seeds import keeping_seeds
 from .._random.threads import settable_torch_generator
 from . import sampler_states, typed_json
-from .fingerprint import extend, fingerprint, of_dataset
+from .fingerprint import extend, fingerprint, dataset_checksum
 from .record import Progress, Record
 from .sampler_stack import SamplerStack
 from .shares import BATCHING, iterates_as
 
 _SHUFFLING = {"shardfeed.EagerRandomSampler", "torchdata.RandomSampler"}
-_COMPARED = 32  # further batches to draw, so that two shuffles don't agree by chance
-_MOST_COUNTED = 100_000  # batches. An endless sampler may claim any length.
+_EXTRA_COMPARED = 32  # extra batches to compare, so that two shuffles do not match by chance
+_MAX_COUNTED = 100_000  # the limit when counting a sampler's batches, since it may be infinite
 _AT_THE_END = "Finish the epoch with torchdata, then switch to shardfeed"
 _WITHOUT_STATE = f"{_AT_THE_END} without loading the loader's state"
 _SAME_LOADER = (
@@ -53,7 +54,10 @@ def _load_error(problem: str, advice: str) -> ValueError:
 
 
 class TorchdataState:
-    """A loaded state that no iteration has used yet. With workers, it is a snapshot and a number of later batches."""
+    """A loaded torchdata state that has not been converted yet.
+
+    With workers, torchdata saves a periodic snapshot and the number of batches delivered since that snapshot.
+    """
 
     def __init__(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         self.state = state = copy.deepcopy(dict(state))
@@ -61,11 +65,12 @@ class TorchdataState:
             main = state["_snapshot"]["_main_snapshot"] if "_snapshot" in state else state
             readers = list(state["_snapshot"]["_worker_snapshots"].values()) if "_snapshot" in state else [state]
             self._at_snapshot = int(main["_sampler_iter_yielded"])
+            # The number of batches that the training loop had received.
             self.given = self._at_snapshot + (state["_steps_since_snapshot"] if "_snapshot" in state else 0)
-            self.left = bool(state["_iterator_finished"])  # as in Record
-            self._base_seed = main.get("_base_seed")  # only with workers
-            self._of_sampler = main["_index_sampler_state"]
-            self._of_iterator = main["_sampler_iter_state"]
+            self.left = bool(state["_iterator_finished"])  # whether the saved iteration had finished
+            self._base_seed = main.get("_base_seed")  # saved only by a loader with workers
+            self._sampler_state = main["_index_sampler_state"]
+            self._iterator_state = main["_sampler_iter_state"]
         except (KeyError, TypeError, AttributeError) as error:
             raise _load_error(
                 f"The state is corrupt, or was not saved by torchdata 0.10 or 0.11 ({error!r}).", _WITHOUT_STATE
@@ -80,53 +85,55 @@ class TorchdataState:
                 "The saved state includes the Dataset's state_dict, which shardfeed does not load.",
                 f"Save the Dataset's state yourself. {_WITHOUT_STATE}",
             )
-        # torchdata's BatchSampler wraps the states of its sampler. Version 0.11 has moved its state to its iterator.
-        self._rows: int | None = None
-        self._is_old = self._of_iterator is None
-        of_batches = self._of_sampler if self._is_old else self._of_iterator
-        may_wrap = not self._is_old or iterates_as(samplers.outer, BATCHING)
-        if may_wrap and isinstance(of_batches, Mapping) and "samples_yielded" in of_batches:
-            if not self._is_old and self._of_sampler is not None:
+        # torchdata's BatchSampler nests its sampler's states inside its own, so unwrap them. In version 0.10 that state
+        # belongs to the batch sampler, and in 0.11 to its iterator.
+        self._rows: int | None = None  # the number of rows that the BatchSampler had yielded
+        self._is_v0_10 = self._iterator_state is None
+        batch_state = self._sampler_state if self._is_v0_10 else self._iterator_state
+        may_wrap = not self._is_v0_10 or iterates_as(samplers.outer, BATCHING)
+        if may_wrap and isinstance(batch_state, Mapping) and "samples_yielded" in batch_state:
+            if not self._is_v0_10 and self._sampler_state is not None:
                 raise _load_error(
                     "Restoring the states of both a batch sampler and its iterator is not supported.", _WITHOUT_STATE
                 )
-            self._rows = of_batches["samples_yielded"]
-            self._of_sampler = of_batches.get("sampler_state")
-            self._of_iterator = of_batches.get("sampler_iter_state")
-        self._sampler(samplers)
+            self._rows = batch_state["samples_yielded"]
+            self._sampler_state = batch_state.get("sampler_state")
+            self._iterator_state = batch_state.get("sampler_iter_state")
+        self._sampler(samplers)  # fail early if the sampler does not match
 
     def advance_epoch(self, samplers: SamplerStack) -> None:
-        """Give the sampler the saved epoch, unless it has a later one. Newer versions of torchdata save a distributed sampler's."""
+        """Advance the sampler to the saved epoch, which newer versions of torchdata store for distributed samplers."""
         saved, present = self._saved_epoch(samplers), samplers.epoch()
         if saved is not None and present is not None:
             samplers.set_epoch(max(saved, present))
 
     def _saved_epoch(self, samplers: SamplerStack) -> int | None:
-        has_epoch = isinstance(self._of_sampler, Mapping) and "epoch" in self._of_sampler
-        return int(self._of_sampler["epoch"]) if has_epoch and _is_distributed(self._sampler(samplers)) else None
+        has_epoch = isinstance(self._sampler_state, Mapping) and "epoch" in self._sampler_state
+        return int(self._sampler_state["epoch"]) if has_epoch and _is_distributed(self._sampler(samplers)) else None
 
     def fill(self, record: Record, samplers: SamplerStack) -> None:
-        """Give a new Record this position, or raise ValueError if the state doesn't determine the remaining rows."""
+        """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
         sampler = self._sampler(samplers)
         self.advance_epoch(samplers)  # again, since a framework may have set its own count, which starts at 0
-        of_program, saved_epoch = samplers.epoch(), self._saved_epoch(samplers)
+        program_epoch = samplers.epoch()
+        saved_epoch = self._saved_epoch(samplers)
         if saved_epoch is not None:
             samplers.set_epoch(saved_epoch)
             record.start = samplers.snapshot()
-        if record.sampler_states is not None:  # they are this process's, so no replay may load them
+        if record.sampler_states is not None:  # these states are not from the checkpoint, so they must never be loaded
             record.sampler_states = record.sampler_states._replace(start=[])
         record.length = samplers.length(record.start)
-        record.data = of_dataset(samplers.dataset)
+        record.data = dataset_checksum(samplers.dataset)
         record.base_seed = torch.initial_seed() >> 1 if self._base_seed is None else self._base_seed
         if not self.left:
             self._check_counts(record, samplers)
         with settable_torch_generator(), keeping_seeds():
-            if self._of_iterator is not None:
-                sampler.generator.set_state(self._of_iterator["generator"].cpu())
+            if self._iterator_state is not None:  # case 1
+                sampler.generator.set_state(self._iterator_state["generator"].cpu())
                 self._draw(record, samplers, self.given, 0)
-            elif self._of_sampler is not None and not _is_distributed(sampler):
+            elif self._sampler_state is not None and not _is_distributed(sampler):  # case 2
                 self._load_sampler(record, samplers, sampler)
-            elif not self.left:
+            elif not self.left:  # case 3
                 self._draw_twice(record, samplers, sampler)
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
                 warn(
@@ -137,20 +144,23 @@ class TorchdataState:
         record.left = self.left
         record.now = samplers.snapshot()
         if saved_epoch is not None:
-            samplers.set_epoch(of_program)
+            samplers.set_epoch(program_epoch)
 
     def _sampler(self, samplers: SamplerStack) -> Any:
         """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
         sampler: Any = samplers.outer if self._rows is None else getattr(samplers.outer, "sampler", None)
-        has_shuffle = isinstance(self._of_iterator, Mapping) and set(self._of_iterator) == {"generator", "yielded"}
-        if self._of_iterator is not None and (not has_shuffle or self._of_sampler is not None):
+        has_shuffle = isinstance(self._iterator_state, Mapping) and set(self._iterator_state) == {
+            "generator",
+            "yielded",
+        }
+        if self._iterator_state is not None and (not has_shuffle or self._sampler_state is not None):
             raise _load_error("Restoring the state of a custom sampler iterator is not supported.", _WITHOUT_STATE)
-        lacks_method = self._of_sampler is not None and not any(
+        lacks_method = self._sampler_state is not None and not any(
             sampler is each for each in sampler_states.stateful(samplers)
         )
         if sampler is None or lacks_method or has_shuffle != iterates_as(sampler, _SHUFFLING):
             raise _load_error("The state was saved with a different type of sampler.", _SAME_LOADER)
-        if has_shuffle and self._is_old and sampler.generator is samplers.generator:
+        if has_shuffle and self._is_v0_10 and sampler.generator is samplers.generator:
             raise _load_error(
                 "The state was saved by torchdata 0.10, which shuffles differently when the generator argument is set.",
                 _WITHOUT_STATE,
@@ -180,21 +190,22 @@ class TorchdataState:
         """Run the samplers as the saved iteration did, for given + ahead batches, and note that in the record."""
         record.start = samplers.snapshot()
         batches = iter(samplers.outer)
-        if self._base_seed is None:  # without workers, it is drawn after the shuffle, and maybe from the same generator
+        if self._base_seed is None:
+            # Without workers, torchdata draws the base seed after the shuffle, possibly from the same generator.
             record.base_seed = int(torch.empty((), dtype=torch.int64).random_(generator=samplers.generator))
         record.first = samplers.snapshot()
         record.progress = Progress(given)
         record.drawn = record.checksum = 0
-        for indices in islice(batches, given + ahead + self.left):
+        for indices in islice(batches, given + ahead + self.left):  # a finished iteration also reached StopIteration
             record.drawn += 1
             record.checksum = extend(record.checksum, fingerprint(indices))
 
     def _draw_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
-        """Draw from a sampler that has no state, and refuse it if each iteration has another order."""
-        self._draw(record, samplers, self.given, _COMPARED if self.given else 0)
+        """Run a stateless sampler twice, and raise ValueError if the two orders differ."""
+        self._draw(record, samplers, self.given, _EXTRA_COMPARED if self.given else 0)
         checksum = record.checksum
         if samplers.epoch() is not None:
-            samplers.epoch_sampler.set_epoch(record.epoch)  # which may seed its generator
+            samplers.epoch_sampler.set_epoch(record.epoch)  # set_epoch may reseed the sampler's generator
         with samplers.undoing_draws():
             again = copy.copy(record)
             self._draw(again, samplers, record.drawn, 0)
@@ -205,28 +216,30 @@ class TorchdataState:
             )
 
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
-        """Go on from a sampler's own state."""
+        """Restore the position by loading the sampler's state_dict."""
         try:
-            text = typed_json.dumps(self._of_sampler)
+            text = typed_json.dumps(self._sampler_state)
         except (TypeError, ValueError) as error:
             raise _load_error(f"The sampler's state cannot be serialized ({error}).", _WITHOUT_STATE) from None
         epoch = samplers.epoch()
         sampler.load_state_dict(typed_json.loads(text))
-        # A state may have no position, or may already point into the next epoch. Both give more batches than are left.
-        most = min(record.length or _MOST_COUNTED, _MOST_COUNTED) + 1
+        # Count the batches that the sampler now yields. If there are more than the epoch had left, it has started over:
+        # its state either has no position, or already points to the next epoch.
+        limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
         before = samplers.snapshot()
-        rest = sum(1 for _ in islice(samplers.outer, most))
+        rest = sum(1 for _ in islice(samplers.outer, limit))
         length = self.given if self.left else record.length
-        starts_again = length is not None and self._at_snapshot > 0 and length - self._at_snapshot < rest < most
+        yields_too_many = length is not None and length - self._at_snapshot < rest < limit
+        starts_again = self._at_snapshot > 0 and yields_too_many
         if starts_again and self.given != length:
             raise _load_error(
                 f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
                 _AT_THE_END,
             )
         self.left = self.left or starts_again
-        if (
-            not self.left or rest != self.given - self._at_snapshot
-        ):  # else the count has brought the sampler to the epoch's end
+        # Counting has advanced the sampler. Undo that, unless it has reached the saved position at the epoch's end.
+        is_at_saved_end = self.left and rest == self.given - self._at_snapshot
+        if not is_at_saved_end:
             samplers.restore(before)
             sampler.load_state_dict(typed_json.loads(text))
         if not self.left:

@@ -1,4 +1,4 @@
-"""Write values as JSON, and read them back with their types. Unlike pickle, reading runs no code from a checkpoint."""
+"""Serialize values as JSON while preserving their types. Unlike pickle, loading runs no code from a checkpoint."""
 
 from __future__ import annotations
 
@@ -17,18 +17,17 @@ _SCALARS = frozenset({type(None), bool, int, float, str})
 _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict, Counter)}
 _PATHS = {type(path).__name__: type(path) for path in (Path(), PurePath())}
-_FACTORIES = {
-    repr(kind): kind for kind in (None, bool, int, float, str, list, dict, set, deque, Counter)
-}  # of a defaultdict
+# The supported values of defaultdict.default_factory.
+_FACTORIES = {repr(kind): kind for kind in (None, bool, int, float, str, list, dict, set, deque, Counter)}
 
 
 def dumps(value: object, classes: Sequence[type] = ()) -> str:
-    """Return JSON. classes are the named tuples and dataclasses that may occur. Other objects raise TypeError."""
+    """Serialize a value. `classes` lists the allowed named tuples and dataclasses; other objects raise TypeError."""
     return json.dumps(_encode(value, classes), separators=(",", ":"))
 
 
 def can_store(value: object) -> bool:
-    """Report whether dumps takes a value."""
+    """Report whether dumps can serialize a value."""
     try:
         _encode(value, ())
     except TypeError:
@@ -37,7 +36,7 @@ def can_store(value: object) -> bool:
 
 
 def loads(text: str, classes: Sequence[type] = ()) -> Any:
-    """Return the value that dumps was given."""
+    """Deserialize a string returned by dumps."""
     by_name = {kind.__name__: kind for kind in classes}
     return json.loads(text, object_hook=lambda tagged: _decode(tagged, by_name))
 

@@ -28,7 +28,8 @@ from .protocols import Adapter, LoaderLike, Record
 from .wrapping import Function, around
 
 _offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
-# By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
+# By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has
+# prepared.
 _kept: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
 
 
@@ -89,9 +90,12 @@ def _first_file(folder: str) -> Path:
 
 
 def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
-    """Load the states of DataLoaders that save_states has written. Report whether there are any from another number of ranks.
+    """Load the states of DataLoaders that save_states has written.
 
-    All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its own ranks' files.
+    Report whether there are any from another number of ranks.
+
+    All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its
+    own ranks' files.
     """
     saved = _read(_first_file(folder))
     other_ranks = saved.get("world_size") != _world_size()
@@ -199,7 +203,7 @@ def loading(
 
 
 def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
-    """Report whether a checkpoint has torchdata's states from between epochs, and warn if they are from the middle of one.
+    """Report whether a checkpoint has torchdata states saved between epochs. Warn if they were saved mid-epoch.
 
     The states aren't loaded, since Accelerate changes their counts on several ranks.
     """
@@ -221,7 +225,10 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
 
 
 def _is_from_the_end_of_an_epoch(file: Path) -> bool:
-    """Report whether a state of torchdata has _iterator_finished set. This only scans the pickle's opcodes, and unpickles nothing."""
+    """Report whether a state of torchdata has _iterator_finished set.
+
+    This only scans the pickle's opcodes, and unpickles nothing.
+    """
     try:
         with zipfile.ZipFile(file) as archive:
             name = next(name for name in archive.namelist() if name.endswith("/data.pkl"))
@@ -243,7 +250,10 @@ def _shuffles_with_default_generator(adapter: Adapter) -> bool:
 
 
 def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
-    """Report whether a Loader accumulates another number of batches than in a checkpoint. It then begins an optimizer step."""
+    """Report whether a Loader accumulates another number of batches than in a checkpoint.
+
+    It then begins an optimizer step.
+    """
     accumulating = [(index, loader) for index, loader in _still_open(loaders) if loader._reader.accumulation() > 1]
     records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
     saved = [(loader, _record_of(loader, records, index)) for index, loader in accumulating]
@@ -251,7 +261,10 @@ def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
 
 
 def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
-    """Set the epoch and the generators of a state. If its iteration hadn't ended, keep the rest for skip_first_batches."""
+    """Set the epoch and the generators of a state.
+
+    If its iteration hadn't ended, keep the rest for skip_first_batches.
+    """
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     _offered.pop(adapter, None)
@@ -260,7 +273,8 @@ def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
         return
     torch = sys.modules["torch"]
     if other_ranks and loaded.seeds[0] == torch.initial_seed():
-        # New ranks have no file of generators. Ranks with one seed must stay in step, since their samplers may shuffle with this one.
+        # New ranks have no file of generators. Ranks with one seed must stay in step, since their samplers may shuffle
+        # with this one.
         assert loaded.now is not None and loaded.now.states.torch is not None  # every saved state has them
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
@@ -292,7 +306,9 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
 
 
 def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> bool:
-    """Report whether other ranks skip the saved rows in another number of batches, as with another gradient accumulation.
+    """Report whether a new world size skips the saved rows in a different number of batches.
+
+    This happens, for example, when the number of gradient accumulation steps changes too.
 
     The state doesn't fit those batches, but a sampler with an epoch gives the right rows without it.
     """
@@ -318,9 +334,8 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     if _skips_the_saved_rows(adapter, loaded, skipped):
         position.drop_loaded()
         return
-    if (
-        loaded.epoch is None and next_epoch(loaded) is not None
-    ):  # load_state_dict sets only an epoch that the sampler shows
+    # load_state_dict sets the epoch only if the sampler has an `epoch` attribute.
+    if loaded.epoch is None and next_epoch(loaded) is not None:
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
         position.pending = replace(

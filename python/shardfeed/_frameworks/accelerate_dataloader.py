@@ -71,7 +71,10 @@ def _base(loader: Any) -> Any:
 
 
 def _keep_iterator(source: Any, built: Any) -> bool:
-    """Give a loader that Accelerate has built the iterator and position of its source. Report whether that is our iterator."""
+    """Give a loader that Accelerate has built the iterator and position of its source.
+
+    Report whether that is our iterator.
+    """
     old, new = _base(source), _base(built)
     # A subclass may have extended _get_iterator.
     marks = [getattr(vars(cls).get("_get_iterator"), "_shardfeed", None) for cls in type(old).__mro__]
@@ -125,7 +128,7 @@ def loading(original: Function, self: Adapter, state_dict: object, *args: object
 
 
 def prefer_own_state(adapter: object, of_first_rank: object, of_this_rank: object) -> None:
-    """Let an adapter load this rank's state in place of the first rank's, which is all that Accelerate keeps of a registered one."""
+    """Make an adapter load this rank's state. For a registered object, Accelerate saves only the first rank's."""
     _notes[adapter].of_first_rank = of_first_rank
     _notes[adapter].of_this_rank = of_this_rank
 

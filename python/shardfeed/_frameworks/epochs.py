@@ -1,4 +1,7 @@
-"""Keep the count of iterations that Accelerate and Fabric pass to set_epoch. In a new process, it would start at 0 again."""
+"""Keep the count of iterations that Accelerate and Fabric pass to set_epoch.
+
+In a new process, it would start at 0 again.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from .protocols import Record
 
 
 def note_epoch(record: Record | None, epoch: int | None) -> None:
-    """Put the epoch that a framework has set before the first batch into an iteration's record, if the sampler doesn't show it."""
+    """Record the epoch that a framework set before the first batch, if the sampler has no `epoch` attribute."""
     if record is not None and record.epoch is None and record.framework_epoch is None and epoch is not None:
         record.framework_epoch = int(epoch)
 

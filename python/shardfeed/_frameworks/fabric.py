@@ -25,7 +25,8 @@ def rebuilding(original: Function, dataloader: object, *args: object, **kwargs: 
 
 @around
 def with_methods(original: Function, self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
-    # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program saves what it always did.
+    # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program
+    # saves what it always did.
     original(self, dataloader, *args, **kwargs)
     if is_of_our_class(dataloader):
         self.state_dict = dataloader.state_dict

@@ -15,7 +15,10 @@ _applied: dict[tuple[str, str], list[object]] = {}
 
 
 def install() -> None:
-    """Patch the frameworks that are imported, for Loaders. A Loader calls this often, since a framework may be imported at any time."""
+    """Patch the frameworks that are imported, for Loaders.
+
+    A Loader calls this often, since a framework may be imported at any time.
+    """
     for feature in FOR_LOADER:
         for package in feature.packages:
             if is_imported(feature.module or package):

@@ -12,9 +12,8 @@ from .lightning_gathering import joined, needs_gathering, of_ranks
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
-_used: WeakKeyDictionary[object, list[object]] = (
-    WeakKeyDictionary()
-)  # by fit loop, the states that were loaded between epochs
+# The states that were loaded between epochs, by fit loop.
+_used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()
 
 
 @around
@@ -90,9 +89,9 @@ def _as_list(state: object) -> list[Any]:
 
 
 def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) -> None:
-    """Load a state at the start of Lightning's next epoch: with limit_train_batches, it is from the middle of the one before.
+    """Load a state, moving its position to the start of Lightning's next epoch.
 
-    An endless Stream goes on where it was.
+    With limit_train_batches, the state is from the middle of the previous epoch. An endless Stream keeps its position.
     """
     start = {} if loader._endless else {"epoch": first_epoch(loop, loader, states[0]), "batch": 0}
     try:
@@ -114,7 +113,10 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
 
 
 def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
-    """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps. The next epoch lacks the rest."""
+    """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps.
+
+    The next epoch lacks the rest.
+    """
     if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
         return
     limits = loop._combined_loader.limits
@@ -140,9 +142,8 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
         loop.batch_progress.increment_completed()
     original(loop, *args, **kwargs)
     _follow_position(loop, loaders)
-    if (
-        lags and loop.batch_progress.is_last_batch
-    ):  # Lightning enters the epoch again to end it, and would train on one more batch
+    if lags and loop.batch_progress.is_last_batch:
+        # Lightning re-enters the epoch to finish it, and would train on one more batch.
         loop.trainer.fit_loop._data_fetcher.done = True
 
 
@@ -169,7 +170,10 @@ def _follow_position(loop: Any, loaders: list[object]) -> None:
 
 
 def _align_count(loop: Any, loader: LoaderLike) -> None:
-    """Make Lightning's optimizer steps those of an endless Stream. It finds them by its count of batches, which is from the old shape."""
+    """Make Lightning's optimizer steps those of an endless Stream.
+
+    It finds them by its count of batches, which is from the old shape.
+    """
     accumulation = loader._reader.accumulation()
     if accumulation == 1 or not loader._position.changed:
         return

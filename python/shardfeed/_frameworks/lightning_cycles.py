@@ -1,8 +1,8 @@
 """Number the epochs of a training Loader under Lightning.
 
-With several training loaders, Lightning starts a short one again until the longest has ended. Each such cycle is an epoch of
-the Loader. If it takes 3 cycles, Lightning's epoch 0 has the Loader's epochs 0 to 2, and epoch 1 has 3 to 5. Beside a
-loader without a length, the number of cycles isn't known, so the Loader counts on by itself.
+With several training loaders, Lightning starts a short one again until the longest has ended. Each such cycle is an
+epoch of the Loader. If it takes 3 cycles, Lightning's epoch 0 has the Loader's epochs 0 to 2, and epoch 1 has 3 to 5.
+Beside a loader without a length, the number of cycles isn't known, so the Loader counts on by itself.
 """
 
 from __future__ import annotations
@@ -73,13 +73,15 @@ def setting_training_epoch(original: Function, dataloader: object, epoch: int, *
         epoch = first
     setting_epoch(original)(dataloader, epoch, *args, **kwargs)
     if goes_on and loop._combined_loader._mode == "max_size" and not position.epoch_and_batch()[1]:
-        position.move_to(
-            epoch, len(dataloader), dataloader._reader
-        )  # it had ended, and gives nothing more in this epoch
+        # The loader was exhausted, and yields nothing more in this epoch.
+        position.move_to(epoch, len(dataloader), dataloader._reader)
 
 
 def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
-    """Warn if a loaded state has had fewer cycles than the run's batches take. v0.5.0 went back to Lightning's epoch each time."""
+    """Warn if a loaded state has had fewer cycles than the run's batches take.
+
+    v0.5.0 went back to Lightning's epoch each time.
+    """
     cycles = _cycles(loop, loader)
     if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:
         return

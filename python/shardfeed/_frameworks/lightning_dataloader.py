@@ -61,9 +61,10 @@ def rebuilding(
 def link(original: object, rebuilt: object, with_state: bool) -> None:
     """Count the iterations of a rebuilt loader in the stats of the original.
 
-    with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a loaded state.
-    Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one position: only
-    the copy's sampler can say what a state holds, and taking a batch from the original must not move the copy.
+    with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a
+    loaded state. Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one
+    position: only the copy's sampler can say what a state holds, and taking a batch from the original must not move the
+    copy.
     """
     if not is_dataloader(original) or not is_dataloader(rebuilt):
         return
@@ -72,9 +73,8 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
     rebuilt._position().times = position.times
     if not with_state:
         return
-    running: DataLoaderLike = (
-        original if position.rebuilt is None else position.rebuilt
-    )  # a loader may be rebuilt many times
+    # A loader may be rebuilt many times.
+    running: DataLoaderLike = original if position.rebuilt is None else position.rebuilt
     if running._position().has_loaded():
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().drop_loaded()
@@ -106,7 +106,7 @@ def _others(combined: Any) -> Any:
 
 
 def _switched(loaders: list[object], states: list[object]) -> dict[int, DataLoaderLike]:
-    """Return our loaders that have replaced torchdata's since Lightning saved these states, by the index of their state."""
+    """Return our loaders that have replaced torchdata's since these states were saved, keyed by state index."""
     stateful = [loader for loader in loaders if hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict")]
     if len(stateful) != len(states):  # of ours, only a StatefulDataLoader can then have a state
         stateful = [loader for loader in stateful if not is_ours(loader) or hasattr(loader, "snapshot_every_n_steps")]
@@ -151,9 +151,8 @@ def _collect(trainer: Any, loaders: list[DataLoaderLike], back: int) -> dict[str
     """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
     states = [class_of(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
-    if any(
-        _is_iterable(loader) or _has_sampler_states(loader) for loader in loaders
-    ):  # otherwise rank 0's state suits all
+    # For other kinds of loader, rank 0's state is valid on all ranks.
+    if any(_is_iterable(loader) or _has_sampler_states(loader) for loader in loaders):
         ranks = list((of_ranks(trainer, states) or {0: states}).values())
     # On one rank, Lightning adds no DistributedSampler, so later epochs are shuffled by torch's generator.
     generator = _generator_to_save(trainer.fit_loop) if trainer.world_size == 1 else None
@@ -180,7 +179,7 @@ def _generator_to_save(fit_loop: Any) -> object:
 
 
 def _skipped_seeds(fit_loop: Any) -> int:
-    """Count the seeds that loaders draw in the validation after this on_train_batch_end, but not in a run that resumes here."""
+    """Count the seeds drawn by the validation after this on_train_batch_end, which a resumed run does not draw."""
     import torch
 
     loop = fit_loop.epoch_loop
@@ -201,9 +200,8 @@ def _skipped_seeds(fit_loop: Any) -> int:
         shuffles = type(loader.sampler) is torch.utils.data.RandomSampler and loader.sampler.generator is None
         if loader.generator is None and loader._iterator is None and not is_begun:  # persistent workers keep their seed
             seeds += 1
-        if shuffles and not (
-            is_begun and loader.num_workers
-        ):  # without workers, only the first batch starts the sampler
+        # Without workers, the sampler does not start until the first batch.
+        if shuffles and not (is_begun and loader.num_workers):
             seeds += 1
     return seeds
 
@@ -211,7 +209,8 @@ def _skipped_seeds(fit_loop: Any) -> int:
 def _sees_due_validation(fit_loop: Any) -> bool:
     """Report whether a run that resumes from an epoch's last batch finds out correctly whether a validation was due.
 
-    Lightning decides that by the next epoch's numbers. It skips the validation, but begins an iteration of its first loader.
+    Lightning decides that by the next epoch's numbers. It skips the validation, but begins an iteration of its first
+    loader.
     """
     epochs, batches = fit_loop.trainer.check_val_every_n_epoch, fit_loop.trainer.val_check_batch
     if batches in (None, math.inf):
@@ -246,7 +245,8 @@ def catching_up(original: Function, self: Any, *args: object, **kwargs: object) 
 def _has_dropped_checkpoint(loop: Any) -> bool:
     """Report whether Lightning has restored a fit loop from a checkpoint, and no longer holds that.
 
-    Lightning holds none before it loads one either, or after it has refused one. Only the restored loop tells these apart.
+    Lightning holds none before it loads one either, or after it has refused one. Only the restored loop tells these
+    apart.
     """
     trainer = loop.trainer
     return bool(
@@ -271,20 +271,22 @@ def _read_again(loop: Any) -> None:
 
 
 def _load_without_code(trainer: Any) -> Any:
-    """Load the trainer's checkpoint with weights_only=True. Lightning doesn't keep the value that the program has passed."""
+    """Load the trainer's checkpoint with weights_only=True.
+
+    Lightning doesn't keep the value that the program has passed.
+    """
     load = trainer.strategy.checkpoint_io.load_checkpoint
     if "weights_only" in inspect.signature(load).parameters:
         return load(trainer.ckpt_path, weights_only=True)
-    with importlib.import_module("fsspec").open(
-        str(trainer.ckpt_path), "rb"
-    ) as file:  # Lightning opens its paths with fsspec too
+    # Lightning opens its paths with fsspec too.
+    with importlib.import_module("fsspec").open(str(trainer.ckpt_path), "rb") as file:
         return sys.modules["torch"].load(file, map_location="cpu", weights_only=True)
 
 
 @around
 def reloading(original: Function, self: Any, *args: object, **kwargs: object) -> None:
-    # Ask for new loaders in the same epochs as an unbroken run. The states belong to the old ones, and the new ones draw
-    # from the generator at once, so load both first.
+    # Ask for new loaders in the same epochs as an unbroken run. The states belong to the old ones, and the new ones
+    # draw from the generator at once, so load both first.
     pending = _pending.get(self)
     interval = self.trainer.reload_dataloaders_every_n_epochs
     loaders = list(filter(is_ours, _loaders(self)))
@@ -316,8 +318,9 @@ def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: 
 def lags_by_a_batch(epoch_loop: Any) -> bool:
     """Report whether Lightning is about to count a batch again that the loaders' states have behind them.
 
-    A checkpoint from on_train_batch_end has that batch as processed, but not as completed. Before 2.5, the count goes back to the
-    completed ones. With limit_train_batches, the epoch would then get a batch more, and gradient accumulation would be off by one.
+    A checkpoint from on_train_batch_end has that batch as processed, but not as completed. Before 2.5, the count goes
+    back to the completed ones. With limit_train_batches, the epoch would then get a batch more, and gradient
+    accumulation would be off by one.
     """
     count = epoch_loop.batch_progress.current
     return bool(
@@ -380,7 +383,10 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
 
 
 def _skip_validation_first(loop: Any, fetcher: Any) -> None:
-    """If Lightning is about to skip a validation, do that now. It draws a seed, which an unbroken run drew before that of the epoch."""
+    """If Lightning is about to skip a validation, do that now.
+
+    It draws a seed, which an unbroken run drew before that of the epoch.
+    """
     import torch
 
     if getattr(loop, "restarted_on_train_batch_end", False) and loop._should_check_val_fx(fetcher):
@@ -390,7 +396,10 @@ def _skip_validation_first(loop: Any, fetcher: Any) -> None:
 
 
 def _try_states(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> str:
-    """Start the iteration, and return why any rank refuses its state, or "". If only some went on, they would end the epoch apart."""
+    """Start the iteration, and return why any rank refuses its state, or "".
+
+    If only some went on, they would end the epoch apart.
+    """
     refusal = ""
     try:
         iter(fetcher)
@@ -443,7 +452,8 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
         # With max_steps, or data without a length, Lightning still counts the batches of the epoch before.
         epoch_loop.batch_progress.reset_on_run()
     elif after_last_batch:
-        # Lightning enters the epoch again to end it, and would train on one more batch. The states are for the next epoch.
+        # Lightning enters the epoch again to end it, and would train on one more batch. The states are for the next
+        # epoch.
         fetcher.batches = []
         fetcher.done = True
         _pending[fit_loop] = checkpoint
@@ -451,9 +461,8 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     if has_ours and (checkpoint.ours is not None or _switched(loaders, checkpoint.others)):
         return checkpoint
     if epoch_loop.batch_progress.current.ready == 0:
-        return (
-            checkpoint if epoch > 0 else None
-        )  # without a state, it is enough to start the iteration after the epoch is set
+        # Without a state, it is enough to start the iteration after the epoch is set.
+        return checkpoint if epoch > 0 else None
     if has_ours:
         _warn_of_repeats(_NO_STATE)
     return None
@@ -488,7 +497,10 @@ def _load_state(loader: DataLoaderLike, state: object, trained: int) -> None:
 
 
 def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> None:
-    """Load a state that Lightning has saved for torchdata's loader. The user can't leave it out, so a refusal is a warning."""
+    """Load a state that Lightning has saved for torchdata's loader.
+
+    The user can't leave it out, so a refusal is a warning.
+    """
     try:
         _load_state(loader, state, trained)
     except ValueError as error:
@@ -503,7 +515,10 @@ def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> N
 
 
 def _start_validation_workers(trainer: Any) -> None:
-    """Start the persistent workers that the saved run had for validation. Later, their seed would move the restored generator."""
+    """Start the persistent workers that the saved run had for validation.
+
+    Later, their seed would move the restored generator.
+    """
     import torch
 
     loop = trainer.fit_loop.epoch_loop.val_loop

@@ -31,7 +31,7 @@ def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
     except RuntimeError:
         if not trainer.interrupted:
             raise
-    _warn_of_one_state("an exception interrupted this rank, and the other ranks are not saving a checkpoint")
+    _warn_of_one_state("An exception interrupted this rank, and the other ranks are not saving a checkpoint.")
     return None
 
 
@@ -67,7 +67,7 @@ def _state_in_fabric(loader: LoaderLike) -> dict[str, Any]:
 
 def _warn_of_one_state(reason: str) -> None:
     warn(
-        f"The checkpoint contains the loader's state for only one rank ({reason}). Resuming from it may be slow or "
-        "produce different rows. To avoid this, resume from a checkpoint that all ranks saved after the same batch, "
-        "such as one from ModelCheckpoint."
+        "The checkpoint contains the loader's state for only one rank. Resuming from it may be slow or produce "
+        "different rows. To avoid this, resume from a checkpoint that all ranks saved after the same batch, such as "
+        f"one from ModelCheckpoint. Cause: {reason}"
     )

@@ -1,8 +1,11 @@
-"""The table of all functions of other libraries that shardfeed patches permanently. The package's docstring explains its use.
+"""The table of all functions of other libraries that shardfeed patches permanently.
+
+The package's docstring explains its use.
 
 If several patches wrap one function, the later one is called first. python -m shardfeed applies its patch itself, since
-it runs before this table can be imported. _deferred diverts functions too, but only during a batch. Its handlers.py lists those of
-Pillow and torchvision. Those of transformers are declared here, so that a version that doesn't fit gets a warning.
+it runs before this table can be imported. _deferred diverts functions too, but only during a batch. Its handlers.py
+lists those of Pillow and torchvision. Those of transformers are declared here, so that a version that doesn't fit gets
+a warning.
 """
 
 from __future__ import annotations

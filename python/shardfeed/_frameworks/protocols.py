@@ -1,8 +1,8 @@
 """Declare what the wrappers use of Loader and DataLoader, including their private members.
 
 The packages of those classes import this one, so it can't import them. python/check_protocols.py makes mypy verify that
-the real classes satisfy these protocols. Their docstrings explain the members. A member that the wrappers only read is a
-property here, since mypy then accepts a more specific type. Any stands for a value that the wrappers only hand back.
+the real classes satisfy these protocols. Their docstrings explain the members. A member that the wrappers only read is
+a property here, since mypy then accepts a more specific type. Any stands for a value that the wrappers only hand back.
 """
 
 from __future__ import annotations

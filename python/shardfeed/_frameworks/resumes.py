@@ -1,15 +1,15 @@
 """Warn if a framework has resumed a run, and a loader begins in the wrong place.
 
-The hooks restore the loaders that a framework knows. But a program may hide one in a wrapper, make it after the checkpoint
-was loaded, or resume from a checkpoint that lacks its state. So the check doesn't look for loaders: they report here when
-they get a position, and when an iteration begins and ends. A framework's hook calls expect at a resume, and check at the
-first training step. That warns if a loader without a position has given batches in between.
+The hooks restore the loaders that a framework knows. But a program may hide one in a wrapper, make it after the
+checkpoint was loaded, or resume from a checkpoint that lacks its state. So the check doesn't look for loaders: they
+report here when they get a position, and when an iteration begins and ends. A framework's hook calls expect at a
+resume, and check at the first training step. That warns if a loader without a position has given batches in between.
 
-Such a resume can still be exact: between epochs, or if the program skips the trained batches itself. To recognize these cases,
-the hooks store a Progress in each checkpoint, if the framework lets them.
+Such a resume can still be exact: between epochs, or if the program skips the trained batches itself. To recognize these
+cases, the hooks store a Progress in each checkpoint, if the framework lets them.
 
-A run that only evaluates has no training step, and one that only loads weights doesn't call expect. Loaders are known by their
-Times, which a loader shares with the copies that frameworks make of it.
+A run that only evaluates has no training step, and one that only loads weights doesn't call expect. Loaders are known
+by their Times, which a loader shares with the copies that frameworks make of it.
 """
 
 from __future__ import annotations
@@ -84,9 +84,8 @@ class _Resume(NamedTuple):
 
 _resume: _Resume | None = None
 _iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # in the order of their starts
-_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = (
-    WeakKeyDictionary()
-)  # the iterations since expect that have skipped batches
+# The iterations that have skipped batches since expect was called.
+_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
 _trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and Progress.batches
 _first_orders: list[int] = []
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
@@ -110,7 +109,7 @@ def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) 
 
 
 def note_read_ahead(times: LoaderTimes, batches: int) -> None:
-    """Note how many batches of a loader's latest iteration a framework holds, which the training loop hasn't got yet."""
+    """Record how many batches of a loader's latest iteration a framework has prefetched but not yet delivered."""
     if times in _iterations:
         _iterations[times].ahead = batches
 
@@ -140,7 +139,9 @@ def _rank_and_world_size() -> tuple[int, int]:
 def expect(
     advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False
 ) -> None:
-    """Note that a framework resumes. stored is the checkpoint's result of progress, which this rank or another has saved.
+    """Note that a framework resumes.
+
+    stored is the checkpoint's result of progress, which this rank or another has saved.
 
     Only the first call counts, because Trainer calls Accelerate afterwards.
     """
@@ -162,7 +163,10 @@ def expect(
 
 
 def warn_unless_loop_skips(message: str) -> None:
-    """Warn of a loader that begins before its saved batch. If the training loop may skip to that batch, wait for the check."""
+    """Warn of a loader that begins before its saved batch.
+
+    If the training loop may skip to that batch, wait for the check.
+    """
     if _resume is None or _resume.saved is None:
         warn(message)
     else:
@@ -170,7 +174,10 @@ def warn_unless_loop_skips(message: str) -> None:
 
 
 def check(only_last: bool = False) -> None:
-    """Warn of a loader that is in the wrong place. only_last ignores all but the one that began last, since others may have evaluated."""
+    """Warn of a loader that is in the wrong place.
+
+    only_last ignores all but the one that began last, since others may have evaluated.
+    """
     global _resume
     resume, _resume = _resume, None
     if resume is None:
@@ -187,7 +194,7 @@ def check(only_last: bool = False) -> None:
 
 
 def _has_skipped_itself(resume: _Resume, times: LoaderTimes) -> bool:
-    """Report whether the training loop has passed over exactly the trained batches, in the order that they had in the saved run."""
+    """Report whether the training loop has skipped exactly the batches already trained on, in their saved order."""
     iteration, saved = _iterations[times], resume.saved
     if saved is None:
         return False
@@ -217,15 +224,14 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
 
 
 def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
-    """Say so if the training loop seems to have skipped the batches that the loader had left out already, or return ""."""
+    """Return a warning if the training loop appears to skip batches although the loader already did, or else ""."""
     resumed = _resumed_at.get(times)
     if resumed is None or not resume.has_own_loop:
         return ""
     taken = _taken_since(resumed, times)
     # A loop that skips more batches than are left has its first training step in a later iteration.
-    untrained = (
-        _iterations[times].batches_before - resumed.batches_before
-    )  # the batches of the iterations before that one
+    # Count the batches of the iterations before that one.
+    untrained = _iterations[times].batches_before - resumed.batches_before
     was_only_a_peek = untrained == 1 and not resumed.is_finished  # next(iter(loader))
     has_run_out = untrained > 0 and not was_only_a_peek
     if taken <= resumed.skipped and not has_run_out:
@@ -272,7 +278,8 @@ def _has_optimizer(state: dict[str, object] | None) -> bool:
 def saving_in_fabric(
     original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object
 ) -> object:
-    # A state with a loader needs no check. One without an optimizer may be a model's weights, which must not gain a key.
+    # A state with a loader needs no check. One without an optimizer may be a model's weights, which must not gain a
+    # key.
     has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
     if _has_optimizer(state) and not has_loader and (stored := progress()) is not None:
         state = {**state, _FABRIC_KEY: stored}

@@ -25,9 +25,8 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
     if prepared not in _longest:
         _longest[prepared] = max(_settings(scheduler), default=(0, ""))
     steps, name = _longest[prepared]
-    epochs = {batches, batches // accumulation, -(-batches // accumulation)} - {
-        0
-    }  # how programs count an epoch's steps
+    # The ways in which programs count the steps in an epoch.
+    epochs = {batches, batches // accumulation, -(-batches // accumulation)} - {0}
     fitting = [epoch for epoch in epochs if steps % epoch == 0]
     if steps <= 0 or not fitting:
         return

@@ -1,7 +1,7 @@
 """Keep the state of the training loader in the checkpoints of the Trainer of transformers.
 
-Trainer resumes by setting the epoch and skipping batches. That fails for a sampler without set_epoch, as for group_by_length,
-and for a Loader whose mixture or ranks have changed.
+Trainer resumes by setting the epoch and skipping batches. That fails for a sampler without set_epoch, as for
+group_by_length, and for a Loader whose mixture or ranks have changed.
 """
 
 from __future__ import annotations
@@ -19,9 +19,8 @@ LOSS = (
     "Loader's data has changed"
 )
 
-_resumed: WeakKeyDictionary[object, str] = (
-    WeakKeyDictionary()
-)  # by a Trainer's callback handler, the checkpoint, until training begins
+# The checkpoint being resumed, keyed by the Trainer's callback handler. It is kept until training begins.
+_resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 
 
 def _training_loaders(trainer: Any) -> list[Adapter]:

@@ -54,7 +54,10 @@ def _title(owner: str, name: str) -> str:
 
 
 def _takes(function: Function, expected: list[str]) -> bool:
-    """Report whether a function can be called with just these parameters. Another library's wrapper may take them as *args."""
+    """Report whether a function can be called with just these parameters.
+
+    Another library's wrapper may take them as *args.
+    """
     try:
         signature = inspect.signature(function)
         signature.bind(*expected)
@@ -69,7 +72,10 @@ def _takes(function: Function, expected: list[str]) -> bool:
 
 
 def _has(owner: object, name: str) -> bool:
-    """Report whether a module, a class or its instances have an attribute. There is no instance yet, so the class's code must tell."""
+    """Report whether a module, a class or its instances have an attribute.
+
+    There is no instance yet, so the class's code must tell.
+    """
     if owner is not None and hasattr(owner, name):
         return True
     return isinstance(owner, type) and any(name in code.co_names for code in _methods(owner))

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 Function = Callable[..., Any]  # of a framework, or its replacement
 
-# A wrapper takes a function and returns its replacement. It is recognized by identity, so define it at the top of a module.
+# A wrapper takes a function and returns its replacement. It is recognized by identity, so define it at the top of a
+# module.
 Wrapper = Callable[[Function], Function]
 
 
@@ -24,7 +25,10 @@ def around(function: Function) -> Wrapper:
 
 
 def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
-    """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or has this wrapper."""
+    """Replace a function of a module or class by wrapper(function).
+
+    Do nothing if it is missing, or has this wrapper.
+    """
     original = getattr(owner, name, None)
     if original is None or has_wrapper(original, wrapper):
         return
@@ -39,7 +43,7 @@ def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
 
 
 def wrap_in_place(owner: object, name: str, wrapper: Wrapper) -> None:
-    """Wrap as wrap does, but replace the function's code, so that programs that have imported it by name get the wrapper too."""
+    """Like wrap, but replace the function's code, so that existing imports of the function get the wrapper too."""
 
     def forward(*args: object, _to: Function, **kwargs: object) -> object:
         return _to(*args, **kwargs)
@@ -98,6 +102,7 @@ def class_of(loader: DataLoaderLike) -> DataLoaderClass:
 def dataloader_class(loader: object) -> DataLoaderClass | None:
     """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
 
-    Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our methods.
+    Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our
+    methods.
     """
     return getattr(getattr(type(loader), "_get_iterator", None), "_shardfeed", None)
