@@ -17,9 +17,10 @@ from typing import Any
 import numpy
 import torch
 
+from .._random.states import generator_state, set_generator_state
 from .._workers.generators import is_own
 from .._workers.reach import origin_of
-from .sampler_stack import SamplerStack, generator_state, set_generator_state
+from .sampler_stack import SamplerStack
 
 # Limits of the breadth-first search from the samplers. Objects beyond them are usually the data or the trainer.
 _MAX_OBJECTS = 5000

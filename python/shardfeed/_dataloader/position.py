@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import Any
 
 import torch
-from torch.utils.data.dataloader import _get_distributed_settings
 
 from .._base.warning import warn
 from .._frameworks import resumes
@@ -33,16 +32,11 @@ from .shuffling import Shuffling
 from .torchdata_states import TorchdataState, is_of_torchdata
 
 _GUARANTEED_REWIND = 16  # the number of next() calls that state_dict(back=...) can always undo
+_STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings about states that cannot be saved
 _SHUFFLE_ADVICE = " If this is too slow, shuffle the data before you store it, and remove the call to shuffle()."
 
 # The (EPOCH, REPEAT) of each sampler's last iteration. This is global because several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
-
-
-def rank_and_world_size() -> tuple[int, int]:
-    """Return the rank and the world size in torch.distributed, or 0 and 1 without it."""
-    world_size, rank = _get_distributed_settings()  # type: ignore[no-untyped-call]
-    return rank, world_size
 
 
 def max_rewind(record: Record) -> int:
@@ -76,14 +70,12 @@ class Position:
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.tracking_advice = ""  # how the program can get our iterator, or "" if the last iteration used it
-        self._warnings: set[str] = set()  # the warnings that warn_once has issued
-        self.has_warned = False  # of a generator that we don't seed
+        self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
         self.thread_warning = ThreadWarning()
         self.comparer = SeedComparer()
         self.shuffling = Shuffling()
         self.history = History()
         self._rewind_log: deque[tuple[Record, Progress]] = deque()  # the progress before each recent next() call
-        self._has_reported_problem = False
         self._at_end = False  # whether the last next() call raised StopIteration
         # The previous iteration's (iterator, current, ahead), which are restored if the newest is only a peek.
         self._outer: tuple[Callable[[], object], Record, int] | None = None
@@ -102,10 +94,11 @@ class Position:
         """Whether the last iteration used PyTorch's iterator, which keeps no record."""
         return bool(self.tracking_advice)
 
-    def warn_once(self, message: str) -> None:
-        """Give a warning, unless this loader has given it before."""
-        if message not in self._warnings:
-            self._warnings.add(message)
+    def warn_once(self, message: str, key: str = "") -> None:
+        """Warn, unless this loader has already issued a warning with the same key, which defaults to the message."""
+        key = key or message
+        if key not in self._warnings:
+            self._warnings.add(key)
             warn(message)
 
     def begin(self, record: Record, iterator: object) -> None:
@@ -180,14 +173,16 @@ class Position:
         _measure(record, samplers)
         problem = sampler_states.note_now(samplers, record) if record is self.current else ""
         if problem and record.drawn:
-            self._warn_of_first_problem(
-                f"Changes that the training loop made to the sampler will be lost on resume, because {problem}."
+            self.warn_once(
+                f"Changes that the training loop made to the sampler will be lost on resume, because {problem}.",
+                key=_STATE_PROBLEM,
             )
         for mark in progress.marks:
             if mark is not None and mark.problem:
                 advice = _SHUFFLE_ADVICE if mark.problem == SHUFFLE_BUFFER else ""
-                self._warn_of_first_problem(
-                    f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}"
+                self.warn_once(
+                    f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}",
+                    key=_STATE_PROBLEM,
                 )
         # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
         # error if it turns out to require them.
@@ -204,14 +199,9 @@ class Position:
         if self.current is not None:
             _measure(self.current, SamplerStack.of(loader))
 
-    def _warn_of_first_problem(self, problem: str) -> None:
-        if not self._has_reported_problem:
-            self._has_reported_problem = True
-            warn(problem)
-
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
-        rank, world_size = rank_and_world_size()
+        rank, world_size = resumes.rank_and_world_size()
         self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank)
         resumes.positioned.add(self.times)
         if isinstance(self.pending, TorchdataState):
@@ -275,7 +265,9 @@ class Position:
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
         return (
-            saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
+            saved.seeds == self.seeds(samplers)
+            or saved.rank == resumes.rank_and_world_size()[0]
+            or samplers.is_synchronized()
         )
 
     def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:

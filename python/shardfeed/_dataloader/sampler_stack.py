@@ -6,7 +6,6 @@ generators are the separate ones that the loader or a sampler has as attributes.
 
 from __future__ import annotations
 
-import random
 import sys
 from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress
@@ -14,12 +13,11 @@ from itertools import repeat
 from numbers import Integral
 from typing import Any, NamedTuple, TypeVar
 
-import numpy
 import torch
 from torch.utils.data import DataLoader, IterableDataset, Sampler
 
 from .._base.hints import RandomGenerator, Sample, UserDataset
-from .._random.states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
+from .._random.states import States, generator_state, get_states, set_generator_state, set_states
 from .._random.threads import settable_torch_generator
 from .._running.samplers import nested_samplers
 from .._workers.generators import is_own
@@ -176,26 +174,3 @@ def _integer(member: object, name: str) -> int | None:
 
 def _kind(generator: RandomGenerator) -> str:
     return type(getattr(generator, "bit_generator", generator)).__name__
-
-
-def generator_state(generator: RandomGenerator) -> _GeneratorState:
-    """Return the state of a generator of torch, random or numpy."""
-    if isinstance(generator, torch.Generator):
-        return torch_state(generator)
-    if isinstance(generator, random.Random):
-        return generator.getstate()
-    if isinstance(generator, numpy.random.Generator):
-        return without_arrays(generator.bit_generator.state)
-    return without_arrays(generator.get_state(legacy=False))
-
-
-def set_generator_state(generator: RandomGenerator, state: _GeneratorState) -> None:
-    """Give a generator a result of generator_state."""
-    if isinstance(generator, torch.Generator):
-        set_torch_state(generator, state)
-    elif isinstance(generator, random.Random):
-        generator.setstate(state)
-    elif isinstance(generator, numpy.random.Generator):
-        generator.bit_generator.state = state
-    else:
-        generator.set_state(state)

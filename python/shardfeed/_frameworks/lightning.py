@@ -99,9 +99,7 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
     except ValueError as error:
         if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may have its own data
             return
-        if (
-            loader._reader.table["sources"] or loader._reader.table["streams"]
-        ):  # only these keep a position between epochs
+        if loader._keeps_position():
             raise
         warn(
             "The Loader cannot load its state from the checkpoint, and starts the next epoch without it. To continue "

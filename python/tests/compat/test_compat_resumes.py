@@ -3,6 +3,7 @@
 The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
 """
 
+import importlib
 import itertools
 import json
 import pathlib
@@ -78,7 +79,10 @@ CASES = {
 
 def as_rank(rank, ranks):
     torch.manual_seed(3)
-    return mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(ranks, rank))
+    position = importlib.import_module("shardfeed._dataloader.position")
+    if hasattr(position, "_get_distributed_settings"):  # an earlier release, which is recording its fixtures
+        return mock.patch.object(position, "_get_distributed_settings", return_value=(ranks, rank))
+    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
 
 
 def saved(name, folder):

@@ -26,7 +26,7 @@ calls = []  # of iter(sampler). The list is outside the samplers, whose attribut
 
 
 def as_rank(rank, ranks=2):
-    return mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(ranks, rank))
+    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
 
 
 def take(batches):

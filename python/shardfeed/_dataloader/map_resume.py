@@ -1,0 +1,316 @@
+"""Resume an iteration over a map-style Dataset from a saved Record.
+
+A sampler's iterator cannot be saved, so we replay it: restore the random number generators (RNGs), call iter(sampler),
+and draw (take) as many batches of indices as the saved run had. No samples are read. A checksum of the indices verifies
+the replay, and batches that had been prefetched but not delivered become the first tasks.
+
+Throughout, `saved` is the record from the checkpoint, and `record` is the one that the replay rebuilds. The samplers'
+"states" are their state_dicts. A Lockstep makes all ranks call iter(sampler) equally often, even if they need different
+numbers of attempts.
+"""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from dataclasses import replace
+
+
+from .._base.warning import warn
+from .._frameworks import resumes
+from .._random.seeds import borrowing_generators, keeping_seeds
+from .._random.states import get_states, set_states
+from .._random.threads import owns_generators, settable_torch_generator
+from .._workers.copying import copy_row
+from . import resume_checks, sampler_states, sampler_trial, shares
+from .compact_orders import compact_orders
+from .fingerprint import dataset_checksum
+from .lockstep import Lockstep
+from .map_iteration import END, MapIteration
+from .position import Position
+from .record import Record, SamplerStates, Share
+from .resume_rules import Stage
+from .sampler_stack import SamplerStack, TorchLoader
+
+
+class ResumedMapIteration(MapIteration):
+    """A MapIteration that starts at a saved position. Call resume before begin."""
+
+    _lockstep: Lockstep  # set by resume
+    _attributes: sampler_states.Attributes  # the samplers' attributes before the first replay
+
+    @compact_orders()
+    def resume(self, saved: Record, may_be_empty: bool) -> bool:
+        """Replay a saved iteration. Return True to continue it, or False if the next epoch must start instead.
+
+        Raise ValueError if the replay does not match. With `may_be_empty`, continue even if no batches are left.
+        """
+        assert saved.now is not None
+        samplers = self._samplers
+        program_state = samplers.snapshot()
+        has_generators = self._position.has_generators_of(saved, samplers)
+        try:
+            share = shares.saved_share(saved, self.record)
+            skips_rest = saved.left or resume_checks.is_later(saved, program_state.epoch)
+            self._lockstep = Lockstep(samplers, self._position, saved, self.record)
+            problem = self._replay_and_check(saved, share, has_generators, skips_rest)
+            self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or skips_rest)
+            samplers.set_own_states(saved.now.own if has_generators else program_state.own)
+            has_more = not problem and not saved.left and self._has_more()
+            # With a new world size, the epoch may be a step longer or shorter. The training loop must still finish the
+            # saved epoch exactly once, so the saved record decides whether it is over.
+            is_over = saved.over if problem or share is not None else not has_more
+            can_continue = may_be_empty or not is_over
+            if can_continue and not resume_checks.has_set_later_epoch(saved, program_state.epoch):
+                if problem:
+                    raise ValueError(problem)
+                return True
+            depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
+            if problem and is_over and depends_on_history:
+                resume_checks.warn_of_sampler(saved, self.record)
+        except BaseException:
+            samplers.restore(program_state)
+            raise
+        # The next epoch begins. An epoch or generator that the program has set since load_state_dict applies to it.
+        if program_state.epoch != saved.now.epoch:
+            samplers.set_epoch(program_state.epoch)
+        if program_state.own != saved.now.own:
+            samplers.set_own_states(program_state.own)
+        return False
+
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, skips_rest: bool) -> str:
+        """Replay a saved iteration, and return an error message if it does not match, or else "".
+
+        `share` describes the saved rank's sharding if the world size has changed. `has_generators` means that the saved
+        RNG states apply to this rank. `skips_rest` means that the training loop will skip the rest of the epoch.
+        """
+        self.record.openings = saved.openings if saved.rank == self.record.rank else ()
+        if share is not None:
+            return self._replay_resharded(saved, share, has_generators)
+        samplers, record, lockstep = self._samplers, self.record, self._lockstep
+        self._attributes = sampler_states.Attributes(samplers)
+        may_load_states = saved.has_sampler_states and record.is_own(saved)
+        # A sampler that communicates may receive data from a rank whose state is not loaded yet, and still yield the
+        # right first batches. For such samplers, always undo attempt 1 and make attempt 2.
+        needs_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
+
+        # Attempt 1: replay the samplers as the program created them.
+        lockstep.enter(Stage.REPLAY)
+        with lockstep.temporarily_reset() if needs_states else nullcontext():
+            drew = self._replay(saved)
+            was_changed = may_load_states and sampler_states.differ(samplers, saved)
+            if needs_states:
+                self._indices = iter(())
+        problem = resume_checks.sampler_mismatch(saved, record, drew and not has_generators)
+
+        if may_load_states and saved.data == record.data:
+            # Attempt 2: replay from the samplers' states at the start of the saved iteration.
+            if needs_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
+                self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
+                problem = resume_checks.sampler_mismatch(saved, record, False)
+            # Attempt 3: continue from the samplers' states at the time of the checkpoint.
+            if self._needs_latest_states(saved, problem, was_changed):
+                return self._continue_from_latest(saved, problem, skips_rest)
+
+        is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
+        can_proceed = not problem or is_other_ranks_finished_epoch
+        if can_proceed and sampler_states.differ(samplers, saved):
+            resume_checks.warn_of_lost_states(saved, record)
+        return problem
+
+    def _replay_resharded(self, saved: Record, share: Share, has_generators: bool) -> str:
+        """Replay after the world size has changed (see shares.py). Return an error message, or ""."""
+        record = self.record
+        self._lockstep.count_call()
+        with settable_torch_generator(), keeping_seeds():
+            order = shares.Order(self._samplers, saved, record.world_size)
+        resized = None if self._position.is_in_framework else shares.rescale_position(saved, record)
+        self._lockstep.enter(Stage.REPLAY)
+        drew = self._replay(resized or saved)
+        return resume_checks.resharding_mismatch(
+            saved, share, record, order, drew and not has_generators, resized is not None
+        )
+
+    def _needs_latest_states(self, saved: Record, problem: str, was_changed: bool) -> bool:
+        """Report whether the training loop appears to have modified the samplers during the saved iteration."""
+        if not saved.latest_states:
+            return False
+        if not problem:
+            return sampler_states.differ(self._samplers, saved)
+        if saved.share != self.record.share:
+            return False
+        may_have_next_epoch = saved.over and self._samplers.epoch_sampler is not None
+        if was_changed or may_have_next_epoch:
+            return True
+        # If the states match but even the first batch does not, the cause is a different seed or sampler.
+        return saved.first_checksum == self.record.first_checksum
+
+    def _replay_from_states(self, saved: Record, stage: Stage) -> None:
+        """Replay with the samplers' states from before the saved iteration."""
+        self._indices = iter(())
+        self._lockstep.enter(stage)
+        if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
+            self._attributes.restore()
+        self._replay(saved, saved.sampler_states)
+        if saved.first_checksum not in (None, self.record.first_checksum):
+            # The states may have contained a position in the previous epoch. The replay has consumed it, so try again.
+            self._replay(saved)
+
+    def _continue_from_latest(self, saved: Record, problem: str, skips_rest: bool) -> str:
+        """Continue from the samplers' latest states (see sampler_trial.py). Return an error message, or ""."""
+        samplers, record = self._samplers, self.record
+        # If the saved run had not started its iterator, starting it here would be a call that other ranks do not make.
+        replayed = iter(()) if saved.first is None else self._indices
+        trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
+        self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
+        is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
+        if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:
+            self._position.history.allow_repeats()
+        elif samplers.epoch_sampler is None and saved.over:
+            resume_checks.warn_of_sampler(saved, record)
+        if not is_exact:
+            # The replay produced different indices, so the prefetched batches must come from the saved record.
+            wanted = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
+            is_unchecked = saved.first_checksum != record.first_checksum and not saved.over
+            has_saved_indices = all(number in saved.recent for number in wanted)
+            is_position_unknown = is_unchecked and not trial.has_position
+            if not has_saved_indices or is_position_unknown:
+                return problem or resume_checks.sampler_mismatch(saved, record, False)
+            if is_unchecked:
+                warn(sampler_trial.UNCHECKED)
+            self._take_saved_draws(saved, wanted)
+        self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
+        record.length = saved.length
+        return ""
+
+    def _take_saved_draws(self, saved: Record, wanted: list[int]) -> None:
+        """Replace the replayed batches with the saved ones. `wanted` lists the numbers of the undelivered batches."""
+        record = self.record
+        record.key = saved.key
+        self._pending.clear()
+        for number in wanted:
+            record.drawn = number
+            self._pending.append(self._task(saved.recent[number]))
+        record.drawn = saved.drawn
+        record.checksum = saved.checksum
+        record.first_checksum = saved.first_checksum
+        record.exhausted = saved.exhausted
+        record.sampler_states = saved.sampler_states
+
+    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Replay the saved iteration from any thread, and report whether the sampler used an RNG.
+
+        Outside the main thread, the first attempt sets only a thread-private torch RNG. If the indices do not match,
+        the sampler may use Python's or numpy's global RNG, so a second attempt borrows those too.
+        """
+        if owns_generators():
+            return self._replay_once(saved, states)
+        record = self.record
+        before = get_states()
+        drew = self._replay_once(saved, states)
+        if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
+            return drew
+        if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
+            return drew  # another rank's checksum is expected to differ, and no shared RNG was used
+        first_checksum = record.checksum
+        with borrowing_generators("sampler"):
+            drew = self._replay_once(saved, states)
+            if record.checksum != first_checksum:
+                # The first attempt consumed numbers from the program's RNGs, so undo that.
+                set_states(before)
+        return drew
+
+    def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG.
+
+        If `states` is passed, it is loaded into the samplers first.
+        """
+        samplers, record = self._samplers, self.record
+        self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
+        self._pending.clear()
+        record.drawn = record.checksum = 0
+        record.first_checksum = None
+        record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
+        root = self._position.root(samplers)  # read the seed before the replay sets another rank's RNG states
+        with settable_torch_generator(), keeping_seeds():
+            samplers.restore(saved.start)
+            if saved.sampler_states is not None and saved.sampler_states.is_loaded and record.is_own(saved):
+                # The state was converted from torchdata, and starts in the middle of the epoch.
+                sampler_states.load(samplers, saved.sampler_states.start, always=True)
+                record.sampler_states = saved.sampler_states
+                states = None
+            else:
+                if states is not None:
+                    sampler_states.load(samplers, states.start)
+                record.sampler_states = self._position.history.states(samplers)
+            before = samplers.snapshot()
+            self._indices = self._lockstep.new_iterator()
+            drew = samplers.snapshot().has_drawn_since(before)
+            if saved.first is not None:
+                samplers.restore(saved.first)
+                if states is not None and states.first is not None:
+                    sampler_states.load(samplers, states.first)
+                first = self._note_first()
+                self._epoch = saved.epoch
+                keeps_saved_key = saved.rank == record.rank or samplers.epoch_sampler is None
+                self._draw_again(saved, None if keeps_saved_key else root)
+                drew = drew or samplers.snapshot().has_drawn_since(first)
+        record.length = samplers.length(saved.start)
+        record.data = dataset_checksum(samplers.dataset)
+        return drew
+
+    def _has_more(self) -> bool:
+        """Report whether a batch is left. It draws that batch, and keeps it as the next task."""
+        if self.record.first is None:
+            return True
+        task = self.task()
+        if task is not None:
+            self._pending.appendleft(task)
+        return task is not None
+
+    def _draw_again(self, saved: Record, root: int | None) -> None:
+        """Draw the saved iteration's batches again, and queue those that had not been delivered.
+
+        `root` is None to keep the saved seeds. For another rank's state, it is this rank's ROOT seed (map_reader.py).
+        """
+        record = self.record
+        for number in range(saved.drawn + saved.exhausted):  # one extra call if the saved run reached StopIteration
+            self._samplers.set_epoch(saved.epochs.get(number))
+            indices = self._next_indices()
+            if indices is END:
+                return
+            if number == 0 and saved.key is not None:
+                record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
+            task = self._task(indices)
+            if number >= record.progress.given and number not in record.progress.early:
+                # Copy the indices, since the sampler may reuse its list.
+                self._pending.append(task._replace(indices=copy_row(indices)))
+
+
+def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:
+    """If a newly loaded state is from the end of an epoch, advance stateful samplers to that point immediately.
+
+    The program may modify the samplers before the next iteration, and those changes must apply on top of the restored
+    state.
+    """
+    saved = position.loaded
+    if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
+        return
+    rank, world_size = resumes.rank_and_world_size()
+    record = replace(
+        saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={}
+    )
+    # Even saved.over may differ between ranks with different epoch lengths, so ranks that do not replay must pad.
+    can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
+    if can_finish and position.history.may_finish(saved, samplers):
+        with keeping_seeds():
+            has_more = ResumedMapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)
+        position.history.note_replay(saved, samplers, has_finished=not has_more)
+    else:
+        pad_whole_replay(samplers, position, saved, record)
+
+
+def pad_whole_replay(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay the saved iteration."""
+    if not saved.iterable:
+        with compact_orders():
+            Lockstep(samplers, position, saved, record).finish(iter(()), starts_now=True)
