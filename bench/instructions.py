@@ -74,7 +74,10 @@ def measure(test: str, cases: str, neon: bool) -> dict[str, float]:
         output = run.communicate()[0]
     names = re.findall(r"^BenchmarkKernel/(\S+)", output, re.MULTILINE)
     if run.returncode != 0 or len(names) != len(counts):
-        raise SystemExit(f"qemu's log has {len(counts)} cases, and the benchmark printed:\n{output}")
+        raise SystemExit(
+            f"The qemu run failed or is incomplete. Its log has {len(counts)} cases, and the benchmark "
+            f"printed:\n{output}"
+        )
     return {name: count / PIXELS for name, count in zip(names, counts)}
 
 

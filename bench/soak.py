@@ -66,7 +66,7 @@ class Validation:
                 check_batch(batch, self.job["Rows"], self.job["ValidationStart"])
                 self.kept.append((batch["id"], batch["id"].tolist()))
         if any(labels.tolist() != original for labels, original in self.kept[-200:]):
-            sys.exit("labels have changed after the loop kept them")
+            sys.exit("labels were overwritten while the training loop still held them")
 
 
 def main() -> None:

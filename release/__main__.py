@@ -57,14 +57,14 @@ def main() -> None:
     """Refuse what can't work, then make the release."""
     argparse.ArgumentParser(prog="python3 -m release", description=__doc__).parse_args()
     if sys.platform != "linux":
-        raise Failure("the checks run the wheels, so make the release on Linux")
+        raise Failure("releases must be built on Linux, because the checks install and run the Linux wheels")
     for program in "git", "tar", "go", "micromamba":
         if shutil.which(program) is None:
-            raise Failure(f"{program} isn't on PATH: install it")
+            raise Failure(f"required program {program} was not found on PATH")
     commit = releasable(CLONE)
     dist = CLONE / "dist"
     if dist.exists() and (not dist.is_dir() or any(dist.iterdir())):
-        raise Failure(f"{dist} isn't empty: move or remove it")
+        raise Failure(f"output path {dist} exists and is not an empty directory; move or remove it")
 
     with tempfile.TemporaryDirectory(prefix="shardfeed-release-") as work:
         files = make(commit, Path(work))

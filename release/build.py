@@ -61,7 +61,9 @@ def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) 
     )
     file = sdist.parent / f"shardfeed-{commit.version}-py3-none-{target.tag()}.whl"
     if not file.exists():
-        raise Failure(f"the wheel isn't named {file.name}: a library in release/libraries.py may need a newer glibc")
+        raise Failure(
+            f"expected wheel {file.name} was not built; a library in release/libraries.py may require a newer glibc"
+        )
     return file
 
 

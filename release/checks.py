@@ -54,24 +54,24 @@ def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[st
     """Say why a binary doesn't fit its wheel, or return "". auditwheel 6.8 fails on the section .gnu.version_r of the Go program."""
     content = file.read_bytes()
     if int.from_bytes(content[18:20], "little") != target.number:
-        return "is for another CPU"
+        return "was built for a different CPU"
     needed = re.findall(r"Shared library: \[(.*)\]", run(tools, tools.parent / "readelf.py", "--dynamic", file))
     foreign = [library for library in needed if library not in beside and not _OF_GLIBC.fullmatch(library)]
     if foreign:
-        return f"needs {foreign}, which neither glibc nor the wheel has"
+        return f"requires {foreign}, which neither glibc nor the wheel provides"
     newest = max(map(int, re.findall(rb"\0GLIBC_2\.(\d+)", content)), default=0)
-    return f"needs glibc 2.{newest}" if newest > GLIBC else ""
+    return f"requires glibc 2.{newest}" if newest > GLIBC else ""
 
 
 def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
     """Say why a binary doesn't fit its wheel, or return ""."""
     binary = macho.read(file.name, file.read_bytes())
     if binary.cpu != target.number:
-        return "is for another CPU"
+        return "was built for a different CPU"
     looks_beside = "@loader_path/" in binary.folders
     for library in binary.libraries:
         if not library.startswith(_OF_MACOS) and not (looks_beside and library.removeprefix("@rpath/") in beside):
-            return f"needs {library}, which neither macOS nor the wheel has"
+            return f"requires {library}, which neither macOS nor the wheel provides"
     if target.cpu == "arm64" and not binary.is_signed:
         return "has no signature, so macOS would refuse it"
     return "needs macOS {}.{}".format(*binary.macos) if binary.macos > (MACOS, 0) else ""
@@ -90,7 +90,7 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     folder = (work / archive.name.removesuffix(".tar.gz")).resolve()
     printed = run(*emulator, folder / "shardfeed", "--version")
     if not printed.startswith(f"shardfeed v{commit.version} "):
-        raise Failure(f"the command in {archive.name} has another version: {printed}")
+        raise Failure(f"the shardfeed command in {archive.name} reports the wrong version: {printed}")
     # The system's libraries come first, so hide them behind files that can't be loaded.
     hiding = Path(tempfile.mkdtemp(dir=work))
     for probe, library in _PROBES.items():
@@ -99,7 +99,7 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
             run(*emulator, folder / "shardfeed", "doctor", "--probe", probe, env={"LD_LIBRARY_PATH": str(hiding)})
         )
         if found.get("version") != str(folder / library):
-            raise Failure(f"the command in {archive.name} doesn't load its {library}: {found}")
+            raise Failure(f"the shardfeed command in {archive.name} does not load the bundled {library}: {found}")
     say(printed.strip())
 
 

@@ -28,23 +28,25 @@ def releasable(clone: Path) -> Commit:
 
     changes = git("status", "--porcelain", "--untracked-files=normal")
     if changes:
-        raise Failure(f"{clone} has changes: commit or remove them\n{changes}")
+        raise Failure(f"{clone} has uncommitted changes; commit or discard them\n{changes}")
 
     version = runpy.run_path(str(clone / "python" / "shardfeed" / "_version.py"))["__version__"]
     tag = f"v{version}"
     sections = re.findall(r"^## (\S+)", (clone / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
     if sections[:1] != [tag]:
         raise Failure(
-            f"python/shardfeed/_version.py has {version}, so the first section of CHANGELOG.md must be {tag}: change one of them"
+            f"the first section of CHANGELOG.md must be {tag} to match version {version} in "
+            "python/shardfeed/_version.py"
         )
     tags = git("tag", "--points-at", "HEAD", "--list", "v[0-9]*").split()
     if tags and tag not in tags:
         raise Failure(
-            f"this commit has the tag {tags[0]}, but python/shardfeed/_version.py has {version}: change one of them"
+            f"this commit has the tag {tags[0]}, which does not match version {version} in python/shardfeed/_version.py"
         )
     if not tags and git("tag", "--list", tag):
         raise Failure(
-            f"the tag {tag} belongs to another commit: check it out, or raise the version in python/shardfeed/_version.py"
+            f"tag {tag} points to a different commit; check it out, or increase the version in "
+            "python/shardfeed/_version.py"
         )
 
     pythons = re.findall(r"Python :: (3\.\d+)", (clone / "python" / "pyproject.toml").read_text(encoding="utf-8"))

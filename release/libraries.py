@@ -105,7 +105,7 @@ def fetch(target: Target, folder: Path) -> None:
             found = sha256(folder / file)
             if found != checksum:
                 raise Failure(
-                    f"{file} of {package} has the checksum {found}, and release/libraries.py expects {checksum}"
+                    f"{file} in package {package} has checksum {found}, but release/libraries.py expects {checksum}"
                 )
         name, version, build = package.split("=")
         record = json.loads((prefix / "conda-meta" / f"{name}-{version}-{build}.json").read_bytes())

@@ -26,7 +26,7 @@ def read(name: str, content: bytes) -> Binary:
     """Return the needs of a file with this content."""
     magic, cpu, _, _, count = struct.unpack_from("<5I", content)
     if magic != _MAGIC:
-        raise Failure(f"{name} is no binary for macOS")
+        raise Failure(f"{name} is not a 64-bit Mach-O binary")
     commands: dict[int, list[bytes]] = {}
     start = _HEADER_SIZE
     for _ in range(count):
@@ -36,7 +36,7 @@ def read(name: str, content: bytes) -> Binary:
     versions = [_number(command, 12) for command in commands.get(_BUILD_VERSION, [])]
     versions += [_number(command, 8) for command in commands.get(_VERSION_MIN, [])]
     if not versions:
-        raise Failure(f"{name} names no version of macOS")
+        raise Failure(f"{name} does not specify a minimum macOS version")
     libraries = [_path(command) for command in commands.get(_LOAD_DYLIB, [])]
     folders = [_path(command) for command in commands.get(_RPATH, [])]
     return Binary(cpu, divmod(max(versions) >> 8, 256), libraries, folders, _CODE_SIGNATURE in commands)

@@ -37,7 +37,7 @@ def run(*command: str | Path, cwd: Path | None = None, env: dict[str, str] | Non
     )
     if done.returncode != 0:
         raise Failure(
-            f"`{' '.join(map(str, command))}` ended with status {done.returncode}:\n{done.stdout}{done.stderr}"
+            f"`{' '.join(map(str, command))}` exited with status {done.returncode}:\n{done.stdout}{done.stderr}"
         )
     return done.stdout
 

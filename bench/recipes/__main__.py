@@ -66,7 +66,7 @@ def load(file: Path) -> dict[str, Any]:
         report.markdown(results)  # which needs all fields
         return {result["name"]: result for result in results}
     except (OSError, ValueError, KeyError, TypeError) as error:
-        sys.exit(f"{file} has no results of recipes: name another file ({error!r})")
+        sys.exit(f"Cannot read recipe results from {file}: {error!r}")
 
 
 def in_order(results: dict[str, Any]) -> list[Any]:
@@ -112,7 +112,7 @@ def main() -> None:
     args = parser.parse_args()
     args.names = [name for given in args.names for name in GROUPS.get(given, [given])]
     for name in set(args.names) - set(RECIPES):
-        sys.exit(f'no recipe is called "{name}": there are {", ".join([*GROUPS, *RECIPES])}')
+        sys.exit(f"Unknown recipe {name!r}. Choose from: {', '.join([*GROUPS, *RECIPES])}")
     if args.action == "list":
         for recipe in RECIPES.values():
             print(f"{recipe.name:21} {recipe.title} ({', '.join(system.name for system in recipe.systems)})")

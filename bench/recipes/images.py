@@ -87,7 +87,7 @@ def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Itera
     check(batches)
     native = loader.stats()["native"]
     is_native = native and not native["reason"] and native["samples"] > 100 * native["python_samples"]
-    require(is_native, f"it doesn't run natively: {native}")
+    require(is_native, f"the transforms did not run natively: {native}")
 
 
 def of_torchvision(work: str, job: Job, workers: int, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
@@ -249,7 +249,9 @@ def icons_shardfeed(job: Job) -> Iterator[Turn]:
     meter = Meter()
     batches = pairs(shardfeed.Loader(icons(job), BATCH, image_size=32))
     turn = first_icons(meter, batches)
-    require(BATCH + sum(len(labels) for _, labels in batches) == icon_count(job), "the epoch lacks images")
+    require(
+        BATCH + sum(len(labels) for _, labels in batches) == icon_count(job), "the epoch has the wrong number of images"
+    )
     cached = sum(512 * path.stat().st_blocks for path in Path(os.environ["SHARDFEED_CACHE"]).rglob("*"))
     yield {**turn, "cache after an epoch": Figure(cached / icon_count(job), "bytes an image")}
 

@@ -28,7 +28,7 @@ def build(job: Job) -> None:
             ["go", "build", "-o", job.scratch / "slowfs"], cwd=Path(__file__).parents[1] / "slowfs", check=True
         )
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Failure(f"can't build bench/slowfs ({error})") from error
+        raise Failure(f"failed to build bench/slowfs: {error}") from error
 
 
 @contextmanager

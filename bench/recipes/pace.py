@@ -75,7 +75,7 @@ def build_go(job: Job, folder: Path) -> None:
     try:
         subprocess.run(["go", "build", "-o", folder.resolve(), "./bench/slowsamples"], cwd=SOURCE, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Failure(f"can't build bench/slowsamples ({error})") from error
+        raise Failure(f"failed to build bench/slowsamples: {error}") from error
 
 
 def go_loops(ranks: int) -> dict[str, Work]:
@@ -150,7 +150,7 @@ def pinned_speed(kind: str, job: Job) -> Figure:
     )
     for values, labels in loader:
         require(values.is_pinned() and labels.is_pinned(), "the batches are not pinned")
-        require(torch.equal(values.int(), rows[labels]), "the rows have other labels")
+        require(torch.equal(values.int(), rows[labels]), "the rows do not match their labels")
         data.check_rows({"values": values.int()})
     return next(stretches(job, epochs(loader), data.ROW_BATCH, "rows"))[""]
 
@@ -161,11 +161,13 @@ def pinned(kind: str, job: Job, folder: Path, *_: object) -> Turn:
     if torch.accelerator.is_available():
         return {"on an accelerator": pinned_speed(kind, job)}
     if not (torch.version.cuda or "").startswith("13."):
-        raise Failure("there is no accelerator, and the stand-in for one needs a PyTorch for CUDA 13")
+        raise Failure("no accelerator is available, and the simulated accelerator requires PyTorch built for CUDA 13")
     try:
         library = runpy.run_path(str(SOURCE / "python/tests/gpu/standin.py"))["build"](folder)
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Failure(f"there is no accelerator, and g++ can't build the stand-in for one ({error})") from error
+        raise Failure(
+            f"no accelerator is available, and g++ failed to build the simulated accelerator: {error}"
+        ) from error
     os.environ["LD_PRELOAD"] = str(library)  # only a new interpreter loads it
     os.environ.pop("CUDA_VISIBLE_DEVICES", None)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:

@@ -67,7 +67,7 @@ def check(batch: Any) -> None:
     texts = np.flatnonzero(ids != IMAGE)
     owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE))]]
     blue = 255 * (np.asarray(batch["pixel_values"])[:, -1] * processor().image_std[2] + processor().image_mean[2])
-    require(np.array_equal(np.rint(blue), owners.repeat(4) % 256), "the images aren't those of the tokens")
+    require(np.array_equal(np.rint(blue), owners.repeat(4) % 256), "the images do not match the tokens")
 
 
 def speed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:

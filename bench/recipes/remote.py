@@ -84,7 +84,8 @@ def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
         turn[epoch] = meter.rate(len(labels), "images")
         require(
             Counter(labels) == want,
-            f"the {epoch} has other labels than the data: {len(labels)} for {sum(want.values())} photos",
+            f"the labels of the {epoch} do not match the dataset: got {len(labels)} labels for {sum(want.values())} "
+            "images",
         )
         meter = Meter()
     turn["fetched in both epochs"] = Figure((s3.sent.value - before) / 1e6, "MB")

@@ -59,7 +59,7 @@ def certify(certificate: Path) -> ssl.SSLContext:
     try:
         subprocess.run([*command, "-keyout", key, "-out", certificate], check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Failure(f"no certificate; install OpenSSL 3 ({error})") from error
+        raise Failure(f"failed to create a TLS certificate; install OpenSSL 3 ({error})") from error
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
     return tls

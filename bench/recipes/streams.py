@@ -45,7 +45,10 @@ def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job,
             count += 1
         after = counted.total()
         rate = meter.rate(after - before, "tokens")
-        require(0 <= after - taken <= MOST_AHEAD, f"the tokenizer made {after} tokens, and the loop got {taken}")
+        require(
+            0 <= after - taken <= MOST_AHEAD,
+            f"the tokenizer produced {after} tokens, but the training loop received {taken}",
+        )
         padding = 1 - taken / (count * BATCH * LENGTH)
         yield {"": rate, "padding": Figure(100 * padding, "%"), "split documents": Figure(100 * packing.split, "%")}
 
@@ -83,7 +86,7 @@ def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokeni
     batches = epochs(packed_stream(raw_text(job), tokenize, transform, origins=True, pin_memory=pins()))
     first = next(batches)
     found = {origin.file for row in first.origins for origin in row}
-    require(found and found <= set(map(os.path.abspath, files(job))), "the origins don't name the files")
+    require(found and found <= set(map(os.path.abspath, files(job))), "the batch origins do not match the input files")
     return itertools.chain([first], batches)
 
 

@@ -134,7 +134,7 @@ def csv_shardfeed(job: Job) -> Iterator[Turn]:
     first = next(batches)  # is shuffled, and so needs all parts of the file
     figure = meter.rate(length(job) // 2, "rows")
     check({}, [first])
-    require(np.ptp(first["c0"]) > 0.49 * length(job), "the batch is from a part of the file")
+    require(np.ptp(first["c0"]) > 0.49 * length(job), "the batch was sampled from only part of the file")
     yield {"": figure}
 
 

@@ -94,10 +94,10 @@ def check_layout(batch: Any) -> Any:
     ids, positions, labels = arrays = [np.asarray(batch[key]) for key in ("input_ids", "position_ids", "labels")]
     require(
         all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays),
-        f"the batch is not int64 of {BATCH}×{LENGTH}",
+        f"expected an int64 batch of shape {BATCH}×{LENGTH}",
     )
     inside = (ids != 0) & (positions != 0)
-    require(inside.mean() > 0.1 and (np.diff(positions)[inside[:, 1:]] == 1).all(), "documents are damaged")
+    require(inside.mean() > 0.1 and (np.diff(positions)[inside[:, 1:]] == 1).all(), "documents are corrupt")
     require(np.array_equal(labels, np.where(inside, ids, -100)), "the labels are wrong")
     require(np.array_equal(batch["cu_seq_lens_q"], finish(ids, positions)["cu_seq_lens_q"]), "cu_seq_lens_q is wrong")
     return ids
@@ -109,7 +109,7 @@ def check(batches: Iterable[Any], share: float) -> float:
     for batch in batches:
         ids = check_layout(batch)
         inside = (ids != 0) & (np.asarray(batch["position_ids"]) != 0)
-        require((np.diff(ids)[inside[:, 1:]] == 1).all(), "documents are damaged")
+        require((np.diff(ids)[inside[:, 1:]] == 1).all(), "documents are corrupt")
         slots, tokens, first = (
             slots + ids.size,
             tokens + int((ids != 0).sum()),

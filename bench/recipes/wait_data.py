@@ -56,7 +56,7 @@ def write_full_size_photos(job: Job, folder: Path) -> None:
 
 def check_photos(batch: Any, count: int = PHOTO_BATCH, side: int = SIDE) -> None:
     images, labels = (batch["image"], batch["label"]) if hasattr(batch, "keys") else batch
-    require(np.asarray(images).size == count * 3 * side * side, "the images have another size")
+    require(np.asarray(images).size == count * 3 * side * side, "the images have the wrong size")
     require(len(np.unique(labels)) > 2, "the images are not shuffled")
 
 

@@ -38,7 +38,7 @@ def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str,
             recording.settle_strays = None  # it would take the program's pending tensors for strays
             recording.finish()
         except Exception as error:
-            return f"only the deferred calls raise {type(error).__name__}: {error}"
+            return f"the native implementation raised {type(error).__name__}, but Pillow did not: {error}"
     with recording_into(None):
         return next(
             (name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), ""

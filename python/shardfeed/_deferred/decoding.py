@@ -76,7 +76,7 @@ def _spec_of(
         or min(frame.size) < 2
         or not jpeg.will_load(file, frame.mode, frame.size)
     ):
-        recording.refused = "a file of decode_image: it is no plain JPEG file, so the library has decoded it"
+        recording.refused = "a file passed to decode_image is not a plain JPEG file, so the original library decoded it"
         return None
     if type(applies_exif) is not bool or (applies_exif and not frame.is_upright):
         return None

@@ -143,7 +143,7 @@ def _load_file(recording: Recording, self: Any) -> object:
     )
     if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not is_size(size):
         recording.refused = (
-            f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
+            f"{getattr(self, 'filename', '') or 'a file'} is not a plain JPEG file, so Pillow decoded it"
         )
         return NotImplemented
     if self.fp.closed or recording.cost.is_hopeless() or not recording.permit_file(size):
@@ -162,7 +162,7 @@ def _load_file(recording: Recording, self: Any) -> object:
             self.fp.close()
             self.fp = io.BytesIO(file)
         recording.refused = (
-            f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
+            f"{self.filename or 'a JPEG file'} is progressive, non-standard or corrupt, so Pillow decoded it"
         )
         return NotImplemented
     self.map = None

@@ -77,7 +77,7 @@ def _findings_of(recording: Recording) -> _Findings:
         runner = recording.runner
         key = f"image processors, with backends: {_BACKENDS in sys.modules}, with torch: {'torch' in sys.modules}"
         is_trusted = recording.permit() and not runner.difference(
-            runner.verdict(key, lambda: _compare(recording)), "the steps of transformers"
+            runner.verdict(key, lambda: _compare(recording)), "the transformers image processor"
         )
         _findings[recording] = _Findings(is_trusted)
     return _findings[recording]

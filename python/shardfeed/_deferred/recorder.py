@@ -30,13 +30,14 @@ _SMALL_FILE_PIXELS = 80 * 80
 _SAMPLES_BEFORE_SMALL_FILES = 2048
 
 # Why a batch has gained nothing.
-_FEW_CALLS = "only some batches call a function of Pillow or torchvision that Go can take over"
-_CHEAP_CALLS = "the calls of Pillow are too cheap for Go to be faster, or Go doesn't have them for these images"
+_FEW_CALLS = "only some batches call a Pillow or torchvision function that has a native implementation"
+_CHEAP_CALLS = "the Pillow calls are too cheap to benefit from native execution, or are not supported for these images"
 _NO_GAIN = (
-    "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"
+    "native execution would not be faster, because the images are small, must be copied, or have their pixels "
+    "accessed too early"
 )
-_SMALL_FILES = "the images are so small that starting Go pays off only after a few thousand samples"
-_ON_TRIAL = "a few batches are left to Python, to measure whether Go is faster"
+_SMALL_FILES = "the images are so small that native execution only pays off after a few thousand samples"
+_ON_TRIAL = "a few batches run in Python to measure whether native execution is faster"
 
 
 @dataclass
@@ -76,7 +77,7 @@ class Recorder:
         At its end, all deferred images and tensors that are alive are computed. So drop the samples before, and keep only the batch.
         """
         if thread.recording is not None:
-            reason = "the loader is read by another loader's Dataset"
+            reason = "the loader is being iterated inside another loader's Dataset"
         elif self._batches_to_wait:
             self._batches_to_wait -= 1
             reason = self._runner.known_obstacle() or self._reason_to_pause
@@ -100,7 +101,7 @@ class Recorder:
             report.forced = last.forced
         if report.transforms:  # a plan has counted the samples, and says which transforms it leaves to Python
             if report.reason and last.deferred:
-                report.reason += ", but Go computes the deferred calls of Pillow and torchvision from there on"
+                report.reason += ", but later Pillow and torchvision calls still run natively"
             return report
         rows = report.python_samples if report.samples or report.python_samples else last.rows
         deferred = min(last.deferred, rows)

@@ -45,7 +45,7 @@ def name_of(operation: ImageOperation) -> str:
 
 def reason(name: str) -> str:
     """Say why Pillow runs an operation."""
-    return f"this build of Pillow gives other pixels than Go in {name}"
+    return f"this Pillow build and the native implementation produce different pixels for {name}"
 
 
 def _compare(runner: NativeRunner) -> Verdict:

@@ -32,7 +32,10 @@ from .tensor_views import Function
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and C++ code asks for its memory: set SHARDFEED_NATIVE=0"
+_NO_MEMORY = (
+    "C++ code tried to access the memory of a tensor that shardfeed has not computed yet. Set SHARDFEED_NATIVE=0 to "
+    "disable deferred computation."
+)
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(
     torch._C, "_set_storage_access_error_msg"
 )  # since PyTorch 2.3
@@ -45,7 +48,9 @@ _METADATA_CALLS = frozenset(
         *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
         *(
             getattr(_Tensor, name)
-            for name in "__len__ dim element_size is_contiguous is_floating_point ndimension numel size storage_offset stride".split()
+            for name in (
+                "__len__ dim element_size is_contiguous is_floating_point ndimension numel size storage_offset stride"
+            ).split()
         ),
         torch.is_floating_point,
     }
@@ -212,7 +217,7 @@ def _before_compiling(*details: object) -> None:
     """End this thread's recording for good, since torch.compile can't trace pending tensors."""
     if (recording := thread.recording) is not None:
         recording.finish()
-        recording.lasting_obstacle = "the Dataset or its collator runs torch.compile"
+        recording.lasting_obstacle = "the Dataset or collate_fn uses torch.compile"
         thread.recording = None
 
 

@@ -267,7 +267,7 @@ class Engine:
         if series.draws:
             state = generator.get_state().numpy()
             if len(state) != _STATE_SIZE:
-                return [], "the state of torch's generator has an unknown format"
+                return [], "the state of PyTorch's random number generator has an unsupported format"
             series.generator.array[:] = state
         answer = self._exchange({"Series": {**series.request, "Start": start}}, series.buffers)
         count = int.from_bytes(answer[:8], sys.byteorder)
@@ -475,7 +475,7 @@ def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
         start = end + -end % 64
         end = start + size
         if drawn < 0:
-            results.append(FileResult(0, None, answer[start:end].decode() or "Go can't read it"))
+            results.append(FileResult(0, None, answer[start:end].decode() or "the native decoder cannot read the file"))
             continue
         shape = Shape(form, channels, height, width)
         pixels = numpy.frombuffer(answer, "uint8", size, start)

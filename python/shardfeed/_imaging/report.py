@@ -19,7 +19,9 @@ from .._base.warning import warn
 
 _Value = TypeVar("_Value")
 
-NO_CALLS = "no function of Pillow or torchvision that Go can take over is called by the thread that makes a batch"
+NO_CALLS = (
+    "the thread that loads batches does not call any Pillow or torchvision function that has a native implementation"
+)
 _MOST_REMEMBERED = 256  # entries of a cache. A schedule may change the transforms for each batch.
 
 
@@ -159,7 +161,7 @@ class Tally:
         counts = {"samples": total.samples, "python_samples": total.python_samples}
         reasons = [total.reason] if total.reason else []
         reasons += [
-            f"the call that most often needs the pixels is {call}, {count} times"
+            f"pixel data was most often accessed by {call} ({count} times)"
             for call, count in self._forced.most_common(1)
         ]
         return {**counts, "transforms": list(total.transforms), "reason": "; ".join(reasons), "refused": total.refused}
@@ -173,11 +175,13 @@ def describe(summary: dict[str, Any]) -> str:
     if summary["transforms"]:
         text = f"{', '.join(summary['transforms'])} ran natively for {native} samples."
     else:
-        text = f"{native} of {native + python} samples were made natively." if native else "Nothing ran natively."
+        text = (
+            (f"{native} of {native + python} samples were processed natively.") if native else "Nothing ran natively."
+        )
     if native and python:
-        text += f" Python made {python} samples, which is {python / (native + python):.0%}."
+        text += f" {python} samples ({python / (native + python):.0%}) were processed in Python."
     if summary["refused"]:
-        text += f" Go left a file to Python: {summary['refused']}."
+        text += f" At least one file fell back to Python: {summary['refused']}."
     if summary["reason"] not in ("", NO_CALLS):
-        text += f" Python runs {'the rest' if native else 'all of it'} ({summary['reason']})."
+        text += f" {'The remaining' if native else 'All'} processing runs in Python ({summary['reason']})."
     return text

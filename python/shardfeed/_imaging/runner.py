@@ -16,16 +16,17 @@ from .interception import recording_into
 from .report import Report, Settings, Verdict, remember
 
 _DIFFERS = (
-    "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
-    "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 chooses Python without this warning"
+    "Falling back to slower Python code because the native results do not match for these transforms: %s. Your "
+    "batches are still correct. Please report this with your torchvision and Pillow versions. Set SHARDFEED_NATIVE=0 "
+    "to use Python without this warning."
 )
 _BY_LIBRARY = (
-    "with %s, Python makes images in place of Go, which is slower: %s. Your batches are right. "
-    "A newer shardfeed may help, and SHARDFEED_NATIVE=0 chooses Python without this warning"
+    "With %s, image processing falls back to slower Python code: %s. Your batches are still correct. Try upgrading "
+    "shardfeed, or set SHARDFEED_NATIVE=0 to use Python without this warning."
 )
 _ENDS = (
-    "the shardfeed process that runs the transforms has ended twice in a row, so Python runs them in its place, which is slower. "
-    "The machine may be out of memory"
+    "The reader process that runs the native transforms exited twice in a row, so the transforms now run in Python, "
+    "which is slower. The machine may be out of memory."
 )
 
 
@@ -84,10 +85,10 @@ class NativeRunner:
             return str(error)
         if isinstance(error, Ended):
             self.report.warning = _ENDS
-            return "the shardfeed process has ended twice in a row"
+            return "the reader process exited twice in a row"
         if isinstance(error.args[0], Misfit):
-            self.report.warning = f"the transforms run in Python, which is slower: {error}"
-        return f"the shardfeed process can't start: {error}"
+            self.report.warning = f"The transforms will run in Python, which is slower: {error}"
+        return f"the reader process failed to start: {error}"
 
     def is_worker(self) -> bool:
         """Report whether the reader is a worker, whose memory the loop gets without a copy."""
@@ -126,7 +127,7 @@ class NativeRunner:
         if not verdict.difference:
             return ""
         self.report.warning = _DIFFERS % f"{names} ({verdict.difference})"
-        return f"Go's results differ from those of {names}: {verdict.difference}"
+        return f"the native results do not match {names}: {verdict.difference}"
 
     def any_difference(self) -> str:
         """Say how Go's results have differed in any comparison with Python, or return ""."""
@@ -156,4 +157,4 @@ class NativeRunner:
     def _find_obstacle(self) -> str:
         if self._settings.obstacle:
             return self._settings.obstacle
-        return stock.changed() if is_unix() else f"native transforms need Linux or macOS: {USE_WSL}"
+        return stock.changed() if is_unix() else f"native transforms require Linux or macOS: {USE_WSL}"

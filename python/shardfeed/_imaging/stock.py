@@ -92,7 +92,7 @@ def changed() -> str:
     try:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
-        problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
+        problem = f"cannot check this version of torch, torchvision or Pillow for monkey patches ({error!r})"
         return causes.of_libraries(
             ". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED
         )
@@ -108,11 +108,11 @@ def patched(transform: Transform) -> str:
         return finding.patch
     members = vars(transform)
     if not finding.names.isdisjoint(members):
-        return f"its {min(finding.names.intersection(members))} is patched"
+        return f"attribute {min(finding.names.intersection(members))} is patched"
     if "_forward_hooks" not in members:
         return ""
     if members["_forward_hooks"] or members["_forward_pre_hooks"]:
-        return "it has a forward hook"
+        return "the transform has a forward hook"
     module = sys.modules["torch.nn.modules.module"]
     if module._global_forward_hooks or module._global_forward_pre_hooks:
         return "a global forward hook is registered"
@@ -161,7 +161,7 @@ def _changes() -> Iterator[str]:
     if "torchvision" in modules and modules["torchvision"].get_image_backend() != "PIL":
         yield f"torchvision's image backend is {modules['torchvision'].get_image_backend()}"
     if getattr(modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False):
-        yield "the return type of tv_tensors is TVTensor"
+        yield ("the tv_tensors return type is set to TVTensor")
     for name in _names_to_search():
         if (module := modules.get(name)) is not None:
             for path in _patches_in(module, with_classes=name in _MODULES):
@@ -199,14 +199,14 @@ def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
     if _has_cpu_autocast(torch):  # which narrows the sums of a blur
-        yield "autocast is on"
+        yield ("CPU autocast is enabled")
     for mode in torch.overrides._get_current_function_mode_stack():
         if type(mode).__module__ != "torch.utils._device":
-            yield f"the mode {type(mode).__name__} is active"
+            yield (f"torch function mode {type(mode).__name__} is active")
         elif mode.device.type != "cpu":
             yield f"the default device is {mode.device}"
     if torch._C._len_torch_dispatch_stack():
-        yield "a dispatch mode is active"
+        yield ("a torch dispatch mode is active")
 
 
 def _has_cpu_autocast(torch: ModuleType) -> bool:
@@ -224,10 +224,10 @@ def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
         else:
             is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
         if not is_own:
-            yield causes.of_code(f"Pillow's plug-in {name} may open JPEG, PNG or WebP files", factory)
+            yield causes.of_code(f"the Pillow plugin {name} may handle JPEG, PNG or WebP files", factory)
     for name in ("jpeg", "zip", "raw"):
         if name in image.DECODERS:
-            yield causes.of_code(f"Pillow's decoder {name} is replaced", image.DECODERS[name])
+            yield causes.of_code(f"the Pillow decoder {name} has been replaced", image.DECODERS[name])
 
 
 def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
@@ -281,4 +281,4 @@ def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
             if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
                 kernel = getattr(kernel, "__wrapped__", None)
             if not originals.is_from_library(kernel):
-                yield causes.of_code(f"a kernel is registered for {function.__name__}", kernel)
+                yield causes.of_code(f"a custom kernel is registered for {function.__name__}", kernel)

@@ -73,7 +73,7 @@ def ratio(transform: Transform, v2: bool) -> list[float]:
         if (low, high) not in _logarithms:
             _logarithms[low, high] = torch.log(torch.tensor([low, high], dtype=torch.float32, device="cpu")).tolist()
         if transform._log_ratio.tolist() != _logarithms[low, high]:
-            raise Refusal("its ratio was changed, which v2 follows only in part")
+            raise Refusal("the ratio attribute was modified after the transform was created")
     return [low, high]
 
 

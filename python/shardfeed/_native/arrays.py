@@ -59,19 +59,19 @@ def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
         TypeError,
         ValueError,
     ) as error:  # Python then reads the rows, and raises the same error
-        raise Refusal(f"the data or the targets of {name} are unusual ({error})") from None
+        raise Refusal(f"the data or targets of {name} have an unsupported format ({error})") from None
 
 
 def _check_code(dataset: UserDataset, name: str) -> None:
     cls = type(dataset)
     if not name:
-        raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not one of torchvision's Datasets in memory")
+        raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not a supported in-memory torchvision dataset")
     module = _KINDS[name].module
     stock_reader = getattr(sys.modules[module], name).__getitem__
     if not originals.is_original(stock_reader, module, name, "__getitem__"):
         raise Refusal(causes.patched(f"{name}.__getitem__", stock_reader))
     if cls.__getitem__ is not stock_reader or hasattr(dataset, "__getitems__"):
-        raise Refusal(f"{cls.__name__} has its own way to read a row")
+        raise Refusal(f"{cls.__name__} defines a custom __getitem__ or __getitems__")
     for base in cls.__mro__[:-1]:
         if not _HOOKS.isdisjoint(vars(base)):
             raise Refusal(f"the class {base.__name__} defines {min(_HOOKS.intersection(vars(base)))}")
@@ -86,18 +86,20 @@ def _check_code(dataset: UserDataset, name: str) -> None:
 
 def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:
     if type(data) not in ((sys.modules["torch"].Tensor,) if kind.is_tensor else (numpy.ndarray, numpy.memmap)):
-        raise TypeError(f"data is a {type(data).__name__}")
+        raise TypeError(f"dataset.data has unsupported type {type(data).__name__}")
     array = data.numpy() if kind.is_tensor else numpy.asarray(data)
     if array.dtype != numpy.uint8 or array.ndim not in kind.axes:
-        raise TypeError(f"data has {array.ndim} dimensions of {array.dtype}")
+        raise TypeError(
+            f"dataset.data has an unsupported dtype or number of dimensions: {array.dtype}, ndim={array.ndim}"
+        )
     if not -len(array) <= rows.min() <= rows.max() < len(array):
-        raise IndexError("a row doesn't exist")
+        raise IndexError("a sample index is out of range")
     axes = kind.axes[array.ndim]
     # CIFAR, SVHN and STL10 hold transposed views. Copying them in the order of their memory is many times faster.
     order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])
     images = ImageRows(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
     if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _LARGEST for side in array.shape[1:]):
-        raise ValueError(f"data has the shape {array.shape}")
+        raise ValueError(f"dataset.data has unsupported shape {array.shape}")
     return images
 
 
@@ -106,7 +108,7 @@ def _targets(dataset: UserDataset, name: str, rows: Array) -> list[Sample]:
     if values is None and name == "STL10":
         return [None] * len(rows)
     if not is_sequence(values):
-        raise TypeError(f"the targets are a {type(values).__name__}")
+        raise TypeError(f"expected the targets to be a sequence, but got {type(values).__name__}")
     if name == "CIFAR10" or (name == "QMNIST" and not dataset.compat):
         return [values[row] for row in rows.tolist()]
     torch = sys.modules["torch"]

@@ -30,8 +30,8 @@ _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
 _ARRAYS = 16  # that are compared
 _SIDE = 283  # of the pictures, which the usual sizes then scale down
 _LIMIT = 0.5  # of a mean difference that rounding can explain, in 255ths of the range of the pixels
-_OTHER_NUMBERS = "they draw other random numbers"
-_OTHER_BITS = Verdict("Go's values differ from those of the transforms on this machine", is_compared=False)
+_OTHER_NUMBERS = "the native and Python transforms consume different random numbers"
+_OTHER_BITS = Verdict("the native and Python transforms produce different values on this machine", is_compared=False)
 
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
@@ -50,9 +50,7 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     results = engine.run(requests)
     made = [(request, result) for request, result in zip(requests, results) if not result.error]
     if not made:
-        return Verdict(
-            f"the transforms fail on all pictures of the comparison with Python: {results[0].error}", is_compared=False
-        )
+        return Verdict(f"the native transforms failed on every test image: {results[0].error}", is_compared=False)
     before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
     with private_torch_generator() as generator:
         verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
@@ -70,7 +68,7 @@ def failure_of(loader: TensorLoader) -> str:
         with recording_into(None):
             loader.load(small_file())
     except Exception as error:
-        return f"the loader raises {type(error).__name__}: {error}"
+        return f"the image loader raised {type(error).__name__}: {error}"
     return ""
 
 
@@ -86,9 +84,9 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
 
     assert plan.input_shape is not None
     if not plan.shape.Height:
-        return Verdict("the size of the images depends on the draws", is_compared=False)
+        return Verdict("the output image size is random", is_compared=False)
     pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.input_shape.dimensions()), "uint8")
-    verdict = Verdict("the transforms fail on all pictures of the comparison with Python", is_compared=False)
+    verdict = Verdict("the transforms failed on every test image", is_compared=False)
     with private_torch_generator() as generator:
         generator.manual_seed(_SEEDS[0])
         for k, picture in enumerate(pixels):
@@ -108,7 +106,10 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
                 for transform in plan.native:
                     theirs = transform(theirs)
             except Exception as error:
-                return Verdict(f"only Python raises {type(error).__name__}: {error}", is_compared=False)
+                return Verdict(
+                    f"the Python transforms raised {type(error).__name__}, but the native ones did not: {error}",
+                    is_compared=False,
+                )
             if torch_state(generator) != after_go:
                 return Verdict(_OTHER_NUMBERS)
             ours = plan.value(series.rows.array[0], None)
@@ -151,16 +152,16 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:
-        return Verdict(f"only Python raises {type(error).__name__}: {error}")
+        return Verdict(f"the Python transforms raised {type(error).__name__}, but the native ones did not: {error}")
     if torch_state(generator) != after_go:
         return Verdict(_OTHER_NUMBERS)
     assert result.array is not None  # Go had no rows to write to
     ours = plan.value(result.array, request.file)
     if _kind(ours) != _kind(theirs):
-        return Verdict(f"Go returns {_kind(ours)}, and Python {_kind(theirs)}")
+        return Verdict(f"the native transforms returned {_kind(ours)}, but Python returned {_kind(theirs)}")
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
     if not mean <= _LIMIT:
-        return Verdict(f"their pixels differ by {mean:.1f}/255 on average")
+        return Verdict(f"the native and Python pixel values differ by {mean:.1f}/255 on average")
     if mean and not any(
         op["Op"] == "GaussianBlur" for op in all_of(plan.ops)
     ):  # whose sums have no fixed order in PyTorch

@@ -112,7 +112,7 @@ def _refusal_of_part(dataset: UserDataset) -> str:
     if reader == "DatasetFolder":
         return _refusal_of_folder(dataset)
     if reader == "Subset":
-        return f"the indices of a Subset are a {type(dataset.indices).__name__}"
+        return f"Subset.indices has unsupported type {type(dataset.indices).__name__}"
     if (cls.__module__, cls.__qualname__) in _READERS:
         is_stock = originals.is_original(cls.__getitem__, *_READERS[cls.__module__, cls.__qualname__], "__getitem__")
         return causes.patched(cls.__name__, getattr(dataset, "__getitems__", cls) if is_stock else cls.__getitem__)
@@ -129,7 +129,7 @@ def _refusal_of_folder(folder: UserDataset) -> str:
         and folder.loader is not module.pil_loader
         and tensor_loader(folder.loader) is None
     ):
-        return "the ImageFolder has its own loader"
+        return "the ImageFolder uses a custom loader"
     if type(folder.samples) not in _SEQUENCES:
-        return f"the samples of the ImageFolder are a {type(folder.samples).__name__}"
+        return f"ImageFolder.samples has unsupported type {type(folder.samples).__name__}"
     return ""

@@ -165,7 +165,7 @@ def _policy(transform: Transform, v2: bool, state: ImageState) -> Translated:
         signed = [name for name, (_, is_signed) in space.items() if is_signed]
         is_stock = magnitudes == originals.functions(cls.__module__, cls.__name__).get("<lambda>")
         if not is_stock or tuple(space) != _POLICY or tuple(signed) != _POLICY[1:10]:
-            raise Refusal("its _AUGMENTATION_SPACE is patched")
+            raise Refusal("attribute _AUGMENTATION_SPACE is patched")
     bins = integer("num_magnitude_bins", transform.num_magnitude_bins, 2)
     op = {
         "Op": cls.__name__,
@@ -205,7 +205,7 @@ def _random_grayscale(transform: Transform, v2: bool, state: ImageState) -> Tran
 
 def _gaussian_blur(transform: Transform, v2: bool, state: ImageState) -> Translated:
     if state.exact:
-        raise Refusal("Go's values may differ from its by 1")
+        raise Refusal("exact results are required, but the native blur may differ from torchvision by 1")
     width, height = arguments.size("kernel_size", transform.kernel_size)
     op = {
         "Op": "GaussianBlur",
@@ -228,7 +228,7 @@ def _random_solarize(transform: Transform, v2: bool, state: ImageState) -> Trans
 
 def _needs(state: ImageState, *forms: str) -> None:
     if state.form not in forms:
-        raise Refusal(f"its input is {_FORM_NAMES[state.form]}")
+        raise Refusal(f"the native transform does not support {_FORM_NAMES[state.form]} as input")
 
 
 def _to_tensor(transform: Transform, v2: bool, state: ImageState) -> Translated:
@@ -287,7 +287,7 @@ def _random_erasing(transform: Transform, v2: bool, state: ImageState) -> Transl
     value = transform.value
     is_noise = value is None if v2 else isinstance(value, str)
     if is_noise and sys.modules["torch"].backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512"):
-        raise Refusal("Go's noise has torch's last bits only with AVX2")
+        raise Refusal("native noise generation requires AVX2 to match PyTorch exactly")
     if not v2 and isinstance(value, (int, float)):
         value = [value]
     values = (
@@ -307,7 +307,7 @@ def _random_erasing(transform: Transform, v2: bool, state: ImageState) -> Transl
 
 def _rgb(transform: Transform, v2: bool, state: ImageState) -> Translated:
     if state.channels != 3:
-        raise Refusal("its input has one channel")
+        raise Refusal("the native transform does not support single-channel input")
     return _identity(transform, v2, state)
 
 

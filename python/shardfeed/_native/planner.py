@@ -109,7 +109,7 @@ class Planner:
             reason = f"{name_of(translation.transforms[count])}: {why}"
             _, _, shape = self._ask(leading + translation.ops[:count])
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
-            return None, reason or "the transform changes nothing"
+            return None, reason or "the transform is a no-op"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
         plan = Plan(
             translation,

@@ -48,21 +48,21 @@ def _difference_of_decoding(runner: NativeRunner, loader: TensorLoader | None) -
         return of_pillow.reason(of_pillow.DECODING) if of_pillow.DECODING in of_pillow.differing(runner) else ""
     if _holds(runner, f"decoding by {loader.name}", lambda: _gives(runner.engine, [], loader.load(small_file()))):
         return ""
-    return "this build of torchvision decodes JPEG files to other pixels than Go"
+    return "this torchvision build and the native JPEG decoder produce different pixels"
 
 
 def _differences(runner: NativeRunner, op: Json, is_tensor: bool) -> Iterator[str]:
     """Yield the reasons to leave an operation to Python."""
     kind = op["Op"]
     if kind in _WITH_RANGES and not _holds(runner, "uniform_", _is_uniform_fused):
-        yield "PyTorch rounds random numbers differently than Go on this processor"
+        yield ("PyTorch and the native implementation round random numbers differently on this CPU")
     if kind in _POLICIES and not _holds(runner, "linspace", _is_linspace_fused):
-        yield "PyTorch rounds the magnitudes differently than Go on this processor"
+        yield ("PyTorch and the native implementation round augmentation magnitudes differently on this CPU")
     if not is_tensor:
         yield from (of_pillow.reason(name) for name in _names_in_pillow(op) if name in of_pillow.differing(runner))
     elif kind in _RESIZES and (mode := op["Interpolation"]) != "nearest":
         if not _holds(runner, f"{mode} resize of tensors", functools.partial(_resizes_alike, runner.engine, mode)):
-            yield "PyTorch resizes tensors with other rounding than Go on this processor"
+            yield ("PyTorch and the native implementation round differently when resizing tensors on this CPU")
 
 
 def _names_in_pillow(op: Json) -> list[str]:

@@ -193,7 +193,9 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
     library, name = _library(cls), cls.__name__
     if not library:
         base = next((base for base in cls.__mro__ if _library(base) in (_V1, _V2)), None)
-        raise Refusal(f"it is a subclass of {base.__name__}" if base else "it is not one of torchvision's transforms")
+        raise Refusal(
+            f"the transform is a subclass of {base.__name__}" if base else "the transform is not from torchvision"
+        )
     if patch := stock.patched(transform):
         raise Refusal(patch)
     if name == "Identity" or (
@@ -202,26 +204,26 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
         return {"Op": "Identity"}, state
     translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:
-        raise Refusal("it has no native version")
+        raise Refusal("the transform has no native implementation")
     if library == _V1 and state.wrapped and name != "Normalize":
-        raise Refusal("its input is a tv_tensors.Image, and the type of its result depends on the draws")
+        raise Refusal("the transform's output type varies randomly when the input is a tv_tensors.Image")
     try:
         if library == _V2 and not operations.accepts(transform, state):
             if name not in _CONVERSIONS:
-                raise Refusal("its _transformed_types is patched")
+                raise Refusal("attribute _transformed_types is patched")
             return {"Op": "Identity"}, state
         return translator(transform, library == _V2, state)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
-        raise Refusal(f"its attributes are not as expected ({error})") from error
+        raise Refusal(f"the transform has missing or invalid attributes ({error})") from error
 
 
 def _random_apply(transform: Transform, v2: bool, state: ImageState) -> Translated:
     members = _members(transform.transforms)
     if not members:
-        raise Refusal("it has no list of transforms")
+        raise Refusal("the list of nested transforms is empty or invalid")
     ops, after = _translate_all(_flatten(members), state)
     if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
-        raise Refusal("the type of its result depends on the draws")
+        raise Refusal("the transform's output type varies randomly between samples")
     least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
     state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(least=least)
     return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state

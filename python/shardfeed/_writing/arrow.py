@@ -95,10 +95,12 @@ class ArrowSource:
 
 def table_of(data: Any) -> Any:
     """Return data that exports Arrow as a table. If a frame has a column that Arrow can't hold, the error names it."""
-    advice = "to store Python's values, give write {name: list(frame[name]) for name in frame.columns}"
+    advice = (
+        "To store the values as Python objects, pass {name: list(frame[name]) for name in frame.columns} to write()."
+    )
     if type(data).__module__.startswith("polars"):
         for column in filter(lacks_arrow_type, data.get_columns()):
-            raise ValueError(f"column {column.name!r}: Arrow has no type for {column.dtype}: {advice}")
+            raise ValueError(f"Column {column.name!r} has dtype {column.dtype}, which Arrow does not support. {advice}")
     try:
         return pyarrow.table(data)
     except (pyarrow.ArrowException, *BAD_VALUE):
@@ -131,12 +133,12 @@ def taken(data: Any, rows: range) -> Any:
 
 
 @contextmanager
-def naming(column: object, advice: str = "convert it to another type, or leave it out") -> Iterator[None]:
+def naming(column: object, advice: str = ("Convert the column to a different type, or remove it.")) -> Iterator[None]:
     """Turn a library's error about some values into a ValueError that names their column."""
     try:
         yield
     except (pyarrow.ArrowException, *BAD_VALUE) as error:
-        raise ValueError(f"column {column!r}: {error}: {advice}") from None
+        raise ValueError(f"Cannot write column {column!r}: {str(error).rstrip('.')}. {advice}") from None
 
 
 def _stream(schema: Any, tables: Sequence[Any]) -> bytes:
@@ -227,5 +229,5 @@ def _read_files(name: str, column: Any, first: int) -> Any:
             try:
                 file["bytes"] = Path(file["path"]).read_bytes()
             except OSError as error:
-                raise ValueError(f"row {row}: column {name!r}: {error}") from None
+                raise ValueError(f"Cannot read the file referenced by row {row}, column {name!r}: {error}") from None
     return pyarrow.array(files, pyarrow.struct([("bytes", pyarrow.binary()), ("path", pyarrow.string())]))

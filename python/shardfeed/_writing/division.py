@@ -36,8 +36,8 @@ def files_of_stream(stream: Stream) -> Files:
     files = stream._files
     if not isinstance(files, Streamed) or files.length:
         raise TypeError(
-            "write stores each row once, and this Stream has a length, packing or several sources: "
-            "give write one Stream without them, and pack or mix what it has written"
+            "write() stores each row once, so it does not support a Stream with a fixed length, packing or multiple "
+            "sources. Write a plain Stream, then pack or mix the output."
         )
     return Files.changed(files)
 
@@ -109,7 +109,10 @@ class Division:
         self.columns = columns
         self.size = sum(each.size for each in self._inputs)  # the bytes of all files
         for name in transform.keys() - set(columns.names) if isinstance(transform, Mapping) else ():
-            raise ValueError(f"transform names column {name!r}, and the rows have {columns.names}")
+            raise ValueError(
+                f"A transform was specified for column {name!r}, which does not exist. Available columns: "
+                f"{columns.names}."
+            )
 
     def _add(self, number: int, listing: dict[str, Any], columns: Columns | None) -> Columns:
         """Add the inputs of a path. Return the columns that all rows must have, which this path decides if columns is None.
@@ -129,7 +132,7 @@ class Division:
             feed.close()
             self._paths[number] = files
             self._declared[number] = feed.table.get("declared")
-            columns = columns or Columns.of(feed.table, f"those of {files.shown_path()}", False)
+            columns = columns or Columns.of(feed.table, f"the first rows of {files.shown_path()}", False)
         if is_divided:
             self._known[number] = feed.table["known"]
             self._inputs += [

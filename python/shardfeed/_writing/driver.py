@@ -36,7 +36,7 @@ _USUAL_TASKS, _MOST_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
 _MOST_CHECKS = 128  # after a change, at most this many stored parts are checked
 
-_WORKERS_DIFFER = "the workers differ in your code, its settings, or what it remembers"
+_WORKERS_DIFFER = "The executor's workers do not all have the same code, settings or transform state"
 
 _Task = TypeVar("_Task", bound=WriteTask)
 
@@ -115,8 +115,8 @@ def write(
 
 def _indivisible(data: object) -> TypeError:
     return TypeError(
-        f"an executor divides the rows among tasks, and a {type(data).__name__} gives them only in turn: "
-        "give write files, a list, or a Dataset with __len__ and __getitem__, or leave out executor"
+        f"Writing with an executor requires random access to the rows, but {type(data).__name__} can only be read "
+        "sequentially. Pass files, a list, or a Dataset with __len__ and __getitem__, or omit executor."
     )
 
 
@@ -125,7 +125,7 @@ def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: in
     if division is not None:
         return min(len(division), tasks or min(_MOST_TASKS, max(_USUAL_TASKS, division.size // _TASK_BYTES)))
     if not rows.length:
-        raise ValueError("the data has no rows: there is nothing to write")
+        raise ValueError("Cannot write an empty dataset.")
     most = -(-rows.length // BLOCK) if rows.is_batched else rows.length
     if tasks is not None:
         return min(most, tasks)
@@ -187,8 +187,9 @@ class _Driver:
         used = sum(part.used for part in parts.values())
         if self._length is not None and used != self._length:
             raise ValueError(
-                f"the Dataset has {self._length} rows, and its files have {used} if each is read alone, as when skip_bad leaves out rows "
-                "for their types: run shardfeed index, and give write the index"
+                f"The Dataset has {self._length} rows, but reading its files separately produced {used}. This can "
+                "happen when skip_bad drops rows with mismatched types. Run `shardfeed index` and pass the index to "
+                "write()."
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
@@ -214,15 +215,16 @@ class _Driver:
             outcomes = list(self._runner.outcomes(checks, lambda: None))
         except ValueError as error:
             raise ValueError(
-                f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}"
+                f"{_WORKERS_DIFFER}. Restart the workers with identical modules and files. {error}"
             ) from error
         verdict = (
-            "Some rows were compared, and are equal"
+            "A sample of the rows was compared and matched"
             if any(outcome.checker for outcome in outcomes)
-            else "Their rows couldn't be compared"
+            else "The rows from different workers could not be compared"
         )
         warn(
-            f"{_WORKERS_DIFFER}. {verdict}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers"
+            f"{_WORKERS_DIFFER}. {verdict}. If the output could depend on which worker produced it, delete "
+            f"{self._settings.path} and write it again with identical workers."
         )
 
     def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
@@ -237,10 +239,10 @@ class _Driver:
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)
             return kind(
-                settings, number, self._rows.excerpt(span), span, f"task {number}, which begins with row {span.start}"
+                settings, number, self._rows.excerpt(span), span, f"task {number} (starting at row {span.start})"
             )
         span = self._spans[number]
-        name = f"task {number}, whose row 0 is the first of {self._division.name(span.start)}"
+        name = f"task {number} (rows counted from the start of {self._division.name(span.start)})"
         return kind(settings, number, self._division.share(span), range(NO_END), name)
 
     def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
@@ -274,7 +276,9 @@ class _Driver:
         limits = 0 if self._division is None else self._division.may_skip, self._rows.skip_bad
         for count, limit in zip((total.undecodable, total.failed), limits):
             if count > limit:
-                raise OSError(f"more than {limit} rows can't be read (skip_bad): the warnings name them")
+                raise OSError(
+                    f"The number of unreadable rows exceeds skip_bad={limit}. See the warnings for the affected rows."
+                )
 
     def _show(self, progress: job.ProgressLine) -> None:
         """Update the progress line from the stored status of the job."""

@@ -140,7 +140,7 @@ class Encoder:
             try:
                 columns = [self._of_slice(key, values, rows, key in in_arrow, notes) for key, values in data.items()]
             except RowError as error:
-                raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
+                raise ValueError(f"Cannot write row {before + first + error.row}: {error.problem}") from None
             yield encode(
                 {"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow))
             )._replace(images=notes)
@@ -169,10 +169,12 @@ def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, 
     for number, row in enumerate(rows):
         values = named(number, row, names)
         if not values:
-            raise RowError(number, "it has no columns: a transform returns None to drop a row")
+            raise RowError(number, "The row has no columns. To drop a row, return None from the transform.")
         if are_tuples and dicts and values.keys() != dicts[0].keys():
             raise RowError(
-                number, f"its columns are {list(values)}, and {list(dicts[0])} before: give all rows the same columns"
+                number,
+                f"The row has columns {list(values)}, but earlier rows have {list(dicts[0])}. All rows must have "
+                "the same columns.",
             )
         dicts.append(values)
     keys = {key: None for values in dicts for key in values}

@@ -96,8 +96,9 @@ class TaskRunner:
 def died(lost: TaskLost) -> RuntimeError:
     """Return the error for a task that was lost after the executor had run others."""
     return RuntimeError(
-        f"the executor has lost {lost.task.name}, as when a worker dies ({_summary(lost)}): the stored rows are kept, so call write again "
-        "with resume=True, and with a new executor if this one is broken. If it happens again, a worker may be out of memory or time"
+        f"The executor failed to complete {lost.task.name}, possibly because a worker died ({_summary(lost)}). The "
+        "rows written so far are kept. Call write() again with resume=True, using a new executor if this one is "
+        "broken. If the error recurs, check the workers' memory and time limits."
     )
 
 
@@ -105,18 +106,16 @@ def unsendable(lost: TaskLost, data: object) -> Exception:
     """Return the error for a lost trial task. That runs no user code on new rows, so the likely cause is pickling."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
-        "define functions and classes at the top level of a module that the workers can import, and let them open files, locks and "
-        "connections at their first use. A function with functools.cache can't be in the script that you run. "
-        "A process pool takes no lambdas or local functions, while Dask, loky and submitit do"
+        "Define functions and classes at the top level of a module that the workers can import, and create files, "
+        "locks and connections on first use. Functions decorated with functools.cache cannot be defined in the main "
+        "script. Process pools do not support lambdas or local functions, but Dask, loky and submitit do."
     )
     cause = f"{type(lost.__cause__).__name__} {lost.__cause__}".lower()
     if "pickl" in cause or "serializ" in cause or isinstance(lost.__cause__, (AttributeError, ImportError, TypeError)):
-        return TypeError(
-            f"the executor can't pickle {code}, or its workers can't unpickle that ({_summary(lost)}): {advice}"
-        )
+        return TypeError(f"The executor failed to pickle or unpickle {code} ({_summary(lost)}). {advice}")
     return RuntimeError(
-        f"the executor has failed to run a first task ({_summary(lost)}). If a worker has died, call write again with resume=True "
-        f"and a working executor. If it can't unpickle {code}, {advice}"
+        f"The executor failed to run its first task ({_summary(lost)}). If a worker died, call write() again with "
+        f"resume=True and a working executor. Otherwise, the workers may be unable to unpickle {code}. {advice}"
     )
 
 
@@ -125,7 +124,7 @@ def _code_of(transform: object, data: object) -> list[str]:
     functions = transform.values() if isinstance(transform, Mapping) else getattr(transform, "functions", [transform])
     names = [f"the transform {_name_of(function)}" for function in functions if function is not None]
     if type(data).__module__.partition(".")[0] not in ("builtins", "shardfeed", "numpy", "pathlib"):
-        names.append(f"the data {type(data).__qualname__}")
+        names.append(f"the dataset {type(data).__qualname__}")
     return names
 
 

@@ -30,7 +30,7 @@ class CountedFiles(WriteSource):
     def learn(self, stepper: Stepper) -> None:
         """Take the columns and the reading options from the Loader, once that has opened the files."""
         if stepper.table["buckets"]:
-            raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
+            raise ValueError("Cannot write a bucketed Dataset. Pass the Dataset to write() before calling bucket().")
         self._stepper = stepper
         self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
         self.skip_bad = stepper.skip_bad
@@ -109,7 +109,7 @@ class _HeldRows:
         return 1
 
     def __getitem__(self, index: object) -> object:
-        raise IndexError("the rows come from the Go process")
+        raise IndexError("This placeholder Dataset cannot be indexed. Rows must be fetched from the reader process.")
 
 
 def _changes_images(files: Files) -> bool:

@@ -75,7 +75,7 @@ class FeedProgram(Conversation):
             return
         if self._ended is None:
             raise OSError(
-                "the shardfeed process that writes the shards has ended: the machine may be out of memory"
+                "The subprocess that writes the shards exited unexpectedly. The machine may be out of memory."
             ) from None
         if self._ended["error"]:
             raise EXCEPTIONS.get(self._ended["exception"], OSError)(self._ended["error"]) from None
@@ -136,7 +136,8 @@ class HeldScan:
                 yield HeldRows.of(block["number"], group.number, block["first"], block["rows"], block["file"], names)
         if self._next < span.start:
             raise ValueError(
-                f"the source has {self._next} rows, and should have at least {span.start}: use the same source as before"
+                f"Expected the source to have at least {span.start} rows, but it has {self._next}. Use the same "
+                "source as when the write was started."
             )
 
     def _open(self, calls: Calls) -> bool:

@@ -67,7 +67,8 @@ class ImageFormat(NamedTuple):
             if not any(codec.quality for key, codec in codecs.items() if column in (None, key)):
                 subject = "image_quality" if column is None else f"image_quality[{column!r}]"
                 raise ValueError(
-                    f'{subject} has no effect on PNG, which loses nothing: leave it out, or set image_format to "jpeg" or "webp"'
+                    f'{subject} has no effect on PNG, which is lossless. Omit it, or set image_format to "jpeg" or '
+                    '"webp".'
                 )
         return cls(codecs[None], {column: codec for column, codec in codecs.items() if column is not None})
 
@@ -87,7 +88,7 @@ class ImageFormat(NamedTuple):
         """Return a warning for each column that the options name, but that isn't among the written columns."""
         unknown = [name for name in self.columns if name not in columns]
         return [
-            f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name"
+            f"Column {name!r} is specified in image_format or image_quality, but does not exist in the data."
             for name in unknown
         ]
 
@@ -100,8 +101,9 @@ class ImageFormat(NamedTuple):
         if codec.quality and image.mode == "L" and image.getcolors(_FEW_VALUES) is not None:
             if notes is not None:
                 notes.warnings.add(
-                    f"column {column!r} has gray images with few values, such as masks, which {codec.name} would change. They are stored "
-                    f"as PNG: give image_format a dict with only the columns of photos, as in image_format={{'image': {codec.name!r}}}"
+                    f"Column {column!r} contains grayscale images with few distinct values, such as masks. They are "
+                    f"stored as PNG because {codec.name} compression would alter them. To avoid this warning, set the "
+                    f"format per column, for example image_format={{'image': {codec.name!r}}}."
                 )
             codec = Codec()
         return _new_file(image, codec, original)
@@ -116,13 +118,13 @@ def _by_column(option: str, value: object) -> dict[str | None, object]:
         return {} if value is None else {None: value}
     for column in value:
         if not isinstance(column, str):
-            raise TypeError(f"{option} has the key {column!r}: its keys are the names of columns")
+            raise TypeError(f"The keys of {option} must be column names, but got {column!r}.")
     return dict(value)
 
 
 def _codec(name: object, quality: object) -> Codec:
     if name is not None and (not isinstance(name, str) or name.lower() not in ("png", "jpg", *_LOSSY_MODES)):
-        raise ValueError(f'image_format is {name!r}: use "png", "jpeg" or "webp"')
+        raise ValueError(f'image_format must be "png", "jpeg" or "webp", but got {name!r}.')
     name = (name or "png").lower().replace("jpg", "jpeg")
     if name not in _LOSSY_MODES:
         return Codec()
@@ -221,7 +223,8 @@ def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
         image.copy().save(file, "TIFF", **options)  # the copy lacks the tags of a TIFF file, such as its compression
     else:
         raise ValueError(
-            f"no file holds an image of mode {image.mode}: convert it with .convert('RGB'), or return numpy.asarray(image)"
+            f"Cannot encode an image with mode {image.mode}. Convert it with .convert('RGB'), or return "
+            "numpy.asarray(image)."
         )
     return file.getvalue()
 

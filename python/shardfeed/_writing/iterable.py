@@ -49,7 +49,8 @@ class SequentialRows:
         self._next += sum(1 for _ in islice(self._rows, first - self._next))
         if self._next < first:
             raise ValueError(
-                f"the source has {self._next} rows, and should have at least {first}: use the same source as before"
+                f"Expected the source to have at least {first} rows, but it has {self._next}. Use the same source as "
+                "when the write was started."
             )
         while rows := list(islice(self._rows, min(BLOCK, span.stop - self._next))):
             positions = range(self._next, self._next + len(rows))
@@ -73,10 +74,11 @@ class SequentialRows:
             yield copy_row(row)
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
             raise RuntimeError(
-                f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default"
+                f"The iterator stopped after {count} rows but then yielded more, which means that your code raised "
+                "StopIteration. If it calls next(), pass a default value."
             )
         if self._length is not None and count < self._length:
             warn(
-                f"the data ended after {count} rows, and its len() is {self._length}: check that its code raises no StopIteration or "
-                "IndexError by mistake, or correct its __len__"
+                f"The dataset yielded only {count} rows, but len() reports {self._length}. Check that its __len__ is "
+                "correct, and that it does not raise StopIteration or IndexError by mistake."
             )

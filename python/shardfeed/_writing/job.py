@@ -92,9 +92,8 @@ class _Attempt:
                     return status.progress[job["Part"]].rows
                 job = {**job, "Resume": True}
             except BaseException as error:
-                kept = isinstance(error, OSError) and "the written files are kept" in str(
-                    error
-                )  # Go's atomicdir.ErrKept
+                # This text comes from Go's atomicdir.ErrKept.
+                kept = isinstance(error, OSError) and "the written files are kept" in str(error)
                 if self._begun and job is not None and not self._resume and not kept and not is_url(self._path):
                     with suppress(OSError, ValueError), Program(self._path, self._rows_per_shard) as program:
                         # Remove the failed part's files, by starting its job again and sending no rows.
@@ -161,19 +160,19 @@ def _checked(part: object) -> tuple[int, int]:
     if part is None:
         return 0, 1
     if not is_sequence(part) or len(part) != 2:
-        raise TypeError(f"part is {part!r}: give its number and how many parts there are, from (0, 8) to (7, 8)")
-    parts = integer("the number of parts", part[1], 1)
-    return integer("the number of the part", part[0], 0, parts - 1), parts
+        raise TypeError(f"part must be a pair (index, count), such as (0, 8), but got {part!r}.")
+    parts = integer("part[1]", part[1], 1)
+    return integer("part[0]", part[0], 0, parts - 1), parts
 
 
 def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
     """Return the range of source rows that a part writes. The last part has no end, since an iterable's len may be an estimate."""
     length = rows.length
     if length == 0 and (parts > 1 or not rows.is_sequential):
-        raise ValueError("the data has no rows: there is nothing to write")
+        raise ValueError("Cannot write an empty dataset.")
     if length is None:
         if parts > 1:
-            raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
+            raise ValueError("The part argument requires data that supports len(), such as a Dataset or a list.")
         return range(NO_END)
     multiple = (
         rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
@@ -275,7 +274,7 @@ class ProgressLine:
         self.shown, self.visible = now, self.terminal
         rate = (done - self.before) / (now - self.began)
         of = f" / {self.total:,}" if self.total else ""
-        line = f"{prefix}{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} a second"
+        line = f"{prefix}{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} rows/s"
         if self.total and rate and done < self.total:
             line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
         print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)

@@ -20,9 +20,9 @@ from .rows import Rows, TransformMemory
 _MOST = 128  # the most probes that a part keeps
 
 _MEMORY_ADVICE = (
-    " Each worker, task, part and resumed call has its own memory, so a filter for duplicates lets some through, a counter repeats "
-    "numbers, and a buffer loses its rest: in that case, remove the output, and write it in one call with num_workers=0 and without "
-    "executor or part"
+    " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
+    "counters can repeat, and buffered rows can be lost. If this affects your transform, delete the output and write "
+    "it in a single call with num_workers=0 and without executor or part."
 )
 
 
@@ -132,7 +132,7 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
     if rows.is_sequential and not changes and not status["done"]:
         others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
     will_transform = rows.has_transform and not status["done"]
-    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "before", will_transform)
+    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "in the previous run", will_transform)
     if not is_proven and (will_transform or rows.memory.finding.variable):
         return {"state"}
     if will_transform and not record.fingerprints:
@@ -202,11 +202,14 @@ def _compare(
             return True
         different = wrong[0]
     variable = rows.memory.finding.variable
-    advice = f". If the transform remembers earlier rows in {variable!r}, as to drop duplicates, write in one call, with num_workers=0"
+    advice = (
+        f" If the transform keeps state in {variable!r}, for example to drop duplicates, write the data in a single "
+        "call with num_workers=0."
+    )
     raise ValueError(
-        f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
-        f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove {folder} to start again"
-        + (advice if variable else "")
+        f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
+        f"{different.first} to {different.span[-1]} have different values than {when}. Use the same source, transform "
+        f"and settings, or delete {folder} to start over." + (advice if variable else "")
     )
 
 
@@ -214,24 +217,37 @@ def warn_of_memory(memory: TransformMemory) -> None:
     """Warn, once, if the transform remembers rows. Call this only if the rows are divided among workers, parts or calls."""
     if memory.finding.variable and not memory.has_warned:
         memory.has_warned = True
-        warn(memory.finding.warning("the transform") + _MEMORY_ADVICE)
+        warn(memory.finding.warning("The transform") + _MEMORY_ADVICE)
 
 
 def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     """Warn of the changes that check_own or check_other_parts has returned. kept names the stored rows."""
     memory.has_warned = memory.has_warned or "state" in doubts
     if "files" in doubts:
-        what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
+        what = (
+            "A source file was replaced or touched, although its size and modification time are unchanged. If its "
+            "contents have changed,"
+        )
     elif "state" in doubts and memory.finding.variable:
         what = (
-            memory.finding.warning("the transform")
-            + " It gives other rows when it is called again, and a resume has lost its memory, so"
+            memory.finding.warning("The transform")
+            + " The transform returned different rows when called again, and its state is not restored on resume. "
+            "To get consistent output,"
         )
     elif "state" in doubts:
-        what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
+        what = (
+            "The transform returned different rows when called again. Any state that it keeps, for example to drop "
+            "duplicates, has been lost. If the transform is stateful,"
+        )
     else:
-        what = "the transform or the source may have changed. The rows that were computed again are the same. If others would differ,"
-    warn(f"{what} remove the {'prefix' if '://' in kept else 'folder'} and start again: write keeps {kept}")
+        what = (
+            "The transform or the source may have changed, although a recomputed sample of rows still matches. If "
+            "other rows could be affected,"
+        )
+    warn(
+        f"{what} delete the output {'prefix' if '://' in kept else 'directory'} and start over. Otherwise, write() "
+        f"keeps {kept}."
+    )
 
 
 class _Computed(NamedTuple):

@@ -60,7 +60,7 @@ class Conversation(ABC):
             if not self._told:
                 self._told = True
                 print(
-                    f"shardfeed.write: waiting, since {answer['waiting'].partition(': wait ')[0]}",
+                    f"shardfeed.write: waiting because {answer['waiting'].partition('; wait ')[0]}",
                     file=sys.stderr,
                     flush=True,
                 )
@@ -145,7 +145,7 @@ class Program(Conversation):
             if name in EXCEPTIONS:
                 raise EXCEPTIONS[name](rest.removeprefix("shardfeed: ")) from None
             raise OSError(
-                message or f"the program that writes the shards ended with status {self.process.returncode}"
+                message or f"The subprocess that writes the shards exited with status {self.process.returncode}."
             ) from None
 
 

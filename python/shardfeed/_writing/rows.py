@@ -38,8 +38,9 @@ _Encoded = Generator[tuple[Sequence[int], Any], None, None]
 
 _HAS_LOADER = is_unix()
 _SEED_WARNING = (
-    "the Dataset draws random numbers, and write seeds each row by its number, whatever torch.manual_seed or numpy.random.seed "
-    "say: another write gets the same numbers. Give each write its own seed, as in write(..., seed=1)"
+    "The Dataset uses random numbers, but write() seeds each row from its index and ignores torch.manual_seed and "
+    "numpy.random.seed, so every write produces the same values. To vary them, pass a different seed each time, for "
+    "example write(..., seed=1)."
 )
 
 
@@ -274,9 +275,9 @@ class Rows:
                     return
                 if isinstance(block, RowError) and self.is_batched:
                     call = positions[block.row :][:BLOCK]
-                    raise ValueError(f"rows {call[0]} to {call[-1]}, {block.problem}")
+                    raise ValueError(f"Cannot write rows {call[0]} to {call[-1]}: {block.problem}")
                 if isinstance(block, RowError):
-                    raise ValueError(f"row {positions[block.row]}: {block.problem}")
+                    raise ValueError(f"Cannot write row {positions[block.row]}: {block.problem}")
                 yield block
 
     def _encoded(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
@@ -310,7 +311,8 @@ class Rows:
             except RuntimeError as error:
                 if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row
                     raise RuntimeError(
-                        f"your code has raised StopIteration, as next() does without a default: {error.__cause__}"
+                        "The Dataset or transform raised StopIteration, possibly by calling next() without a "
+                        f"default: {error.__cause__}"
                     ) from error.__cause__
                 raise
 
@@ -339,8 +341,9 @@ def _warn_of_paths(first: Sequence[object]) -> None:
     """Warn if the first rows are paths of existing files. The user probably meant to write the contents of those files."""
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(
-            f"write stores names such as {str(first[0])!r}, not what these files have: for their rows, give it "
-            'shardfeed.concat(list(paths)); to store the names, set names=["path"]'
+            f"write() is storing file paths such as {str(first[0])!r}, not the contents of the files. To write the "
+            "contents, pass shardfeed.concat(list(paths)). To store the paths without this warning, set "
+            'names=["path"].'
         )
 
 

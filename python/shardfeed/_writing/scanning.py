@@ -28,10 +28,10 @@ _Feed = TypeVar("_Feed", bound=_Opened)
 
 _DECLARABLE = ("int64", "uint64", "float64")
 
-_INDEX = "run shardfeed index, and give write the index"
+_INDEX = "run `shardfeed index` and pass the index to write()"
 _ADVICE = (
-    ". write divides these files without counting their rows, so the first rows decide the columns. "
-    f"Set options as in write(out, shardfeed.Stream(path, columns=[...], types={{...}})), or {_INDEX}"
+    ". write() does not scan these files in advance, so it infers the columns from the first rows. To set reader "
+    f"options, use write(out, shardfeed.Stream(path, columns=[...], types={{...}})). Alternatively, {_INDEX}."
 )
 
 
@@ -58,7 +58,7 @@ def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
     """Return a column's type as the option types spells it, or a description if that option has no name for it."""
     kind = "json" if column["kind"] == "value" else str(column["kind"])  # each value has its own type
     if classes:
-        return f"the classes {classes}"
+        return f"categorical with classes {classes}"
     if kind in ("number", "bool") and column.get("shape"):
         return f"{column['type']}{column['shape']}"
     return str(column["type"]) if kind == "number" else kind
@@ -124,8 +124,8 @@ def open_like(
     feed.close()
     name, (actual, expected) = next(iter(differing.items()))
     raise ValueError(
-        f"column {name!r} is {actual} in the first rows of {files.shown_path()}, and {expected} in {wanted.origin}: "
-        "name the columns that you need in columns, or give this one a type in types"
+        f"Column {name!r} is {actual} in the first rows of {files.shown_path()}, but {expected} in {wanted.origin}. "
+        f"List only the columns you need in columns=[...], or specify this column's type in types={{...}}."
     )
 
 
@@ -146,5 +146,5 @@ def advising() -> Iterator[None]:
         if len(error.args) == 1 and any(
             word in text for word in (" in types", " in columns", " in categories", "stream the index")
         ):
-            error.args = (text + _ADVICE,)
+            error.args = (text.removesuffix(".") + _ADVICE,)
         raise

@@ -130,7 +130,8 @@ def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
     if isinstance(data, Iterable):
         return Iterated(data if options.is_released else image_sources.iterable(data), data, length)
     raise TypeError(
-        f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table"
+        f"Cannot write an object of type {type(data).__name__}. Expected a Dataset, an iterable of dicts or tuples, a "
+        "dict of arrays, or a table."
     )
 
 
@@ -144,11 +145,12 @@ class Arrays(WriteSource):
         for name, values in columns.items():
             if isinstance(values, (str, bytes)) or not isinstance(values, Sized):
                 raise TypeError(
-                    f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path"
+                    f"Column {name!r} must be a list or an array, but got {type(values).__name__}. Pass a dict of "
+                    "lists or arrays, a list of rows, or a single path."
                 )
         lengths = {name: len(values) for name, values in columns.items()}
         if len(set(lengths.values())) > 1:
-            raise ValueError(f"the columns differ in length: {lengths}")
+            raise ValueError(f"All columns must have the same length, but got lengths {lengths}.")
         length = max(lengths.values(), default=0)
         super().__init__(data, None, length)
         self.has_code = _computes_rows(data)
@@ -336,7 +338,7 @@ def _has_features(data: Any, options: SourceOptions) -> bool:
 def _refuse_names(options: SourceOptions) -> None:
     """Refuse the option names for data that names its own columns. With a transform it is allowed, since that may return tuples."""
     if options.names and options.transform is None:
-        raise ValueError("names are for rows that are tuples: this data names its columns itself")
+        raise ValueError("The names argument only applies to tuple rows, but this data already has column names.")
 
 
 def _has_own_iter(data: object) -> bool:
@@ -365,7 +367,7 @@ def _row_of_batch(data: Any, row: int) -> object:
     """Return one row of a Dataset that has only __getitems__, by asking for a batch of one."""
     for item in data.__getitems__([row]):
         return item
-    raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")
+    raise IndexError("__getitems__ returned no rows. It may have raised StopIteration internally.")
 
 
 def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> object:

@@ -60,7 +60,7 @@ class StreamRows(ArrowSource):
     def _array(self, name: str, rows: range) -> Any:
         feature = self._features[name]
         values = [self._rows[number].get(name) for number in rows]
-        with naming(name, f"give it a feature that holds its values, in place of {feature}"):
+        with naming(name, f"Replace the column's feature type {feature} with one that can represent its values."):
             if any(map(_is_decoded, leaves(feature))):
                 values = [map_leaves(value, feature, _encoded) for value in values]
             with suppress(pyarrow.ArrowException):

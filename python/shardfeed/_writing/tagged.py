@@ -122,7 +122,8 @@ def count_of(value: date | time | timedelta) -> int:
         return value // _MICROSECOND
     if value.tzinfo is not None:
         raise TypeError(
-            "it has a time of day with a zone: remove the zone with .replace(tzinfo=None), or use a datetime"
+            "Cannot store a datetime.time that has a time zone. Remove the time zone with .replace(tzinfo=None), or "
+            "use a datetime."
         )
     return ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
 
@@ -130,7 +131,7 @@ def count_of(value: date | time | timedelta) -> int:
 def _time(value: date | time | timedelta) -> dict[str, object]:
     """Return the tag for a time, with a count and the nanoseconds in its unit: timedelta(seconds=2) has 2000000 and 1000."""
     if value != value:  # noqa: PLR0124
-        raise TypeError("it has pandas' NaT: use None")
+        raise TypeError("Cannot store pandas.NaT. Use None instead.")
     count, unit = stored_times.find(value) or (count_of(value), 1000)
     nanoseconds = getattr(value, "nanosecond", 0) or getattr(
         value, "nanoseconds", 0
@@ -163,5 +164,5 @@ def _array(value: Any) -> object:
             data = array.astype(array.dtype.newbyteorder("=")).tobytes()
             return tag("tensor", array.dtype.name, to_plain(data), *array.shape) if array.ndim else array.item()
     raise TypeError(
-        f"it has a {type(value).__name__}, which no column holds: convert it to numbers, text, bytes, a list or a dict"
+        f"Cannot store a value of type {type(value).__name__}. Convert it to a number, str, bytes, list or dict."
     )

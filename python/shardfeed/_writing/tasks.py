@@ -126,8 +126,8 @@ class Check(WriteTask):
             status = watch.status()
         if not status.parts or status.plan.get(TOKEN) != token:
             raise FileNotFoundError(
-                f"this worker doesn't see the write that the driver has begun at {path}: "
-                "write to a folder that all machines share, or to a URL such as s3://bucket/data"
+                f"This worker cannot find the output that the driver process created at {path}. Write to a directory "
+                "shared by all machines, or to a URL such as s3://bucket/data."
             )
         if self.stored is None:
             return
@@ -167,7 +167,7 @@ def run(task: WriteTask) -> Outcome:
         except SystemExit as error:  # raised again in the driver, it would end the program silently
             if "submitit" in sys.modules and is_from_signal(error):  # the job is requeued, and must leave no result
                 raise
-            outcome.failure = Failure(RuntimeError(f"your code has called exit({error.code!r})"), where)
+            outcome.failure = Failure(RuntimeError(f"The Dataset or transform called exit({error.code!r})."), where)
         except BaseException as error:
             outcome.failure = Failure(as_exception(error), where)
     return outcome
@@ -184,11 +184,13 @@ vars(run)["checkpoint"] = _checkpoint
 def _check_worker(settings: Settings) -> None:
     if settings.version != __version__:
         raise RuntimeError(
-            f"this worker has shardfeed {__version__}, and the driver has {settings.version}: install one version on all machines"
+            f"This worker has shardfeed {__version__}, but the driver has {settings.version}. Install the same "
+            "version on all machines."
         )
     if settings.workers and multiprocessing.current_process().daemon:
         raise ValueError(
-            "the executor's workers are daemons, which can't start processes: leave out num_workers, and give the executor more workers"
+            "The executor's workers are daemon processes, which cannot start child processes. Omit num_workers, and "
+            "add more workers to the executor instead."
         )
 
 

@@ -23,16 +23,17 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
     If neither is a function, return transform unchanged. It is then None, or a dict of functions by column.
     """
     if not isinstance(batched, bool):
-        raise TypeError(f"batched is {batched!r}: use True or False")
+        raise TypeError(f"batched must be True or False, but got {batched!r}.")
     if batched and not callable(transform):
         raise ValueError(
-            "batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched"
+            "batched=True requires a transform function that accepts a list of rows. Pass one, or omit batched."
         )
     transforms = []
     if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
         for name in data._files.options.keys() & {"pad", "pad_multiple", "max_length"}:
             raise ValueError(
-                f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader"
+                f"write() does not support a Stream that has both a transform and {name}, because {name} applies to "
+                f"batches. Pass {name} to the Loader instead."
             )
         transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):

@@ -41,21 +41,25 @@ def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, An
     """
     if type(row) is dict or isinstance(row, Mapping):
         if names:
-            raise RowError(number, "names are for tuples, and this row is a dict, which names its columns itself")
+            raise RowError(number, "The names argument only applies to tuple rows, but this row is a dict.")
         return row
     if not isinstance(row, tuple):
         kind = type(row).__name__
         if not names and kind in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
             raise RowError(
-                number, f"it is a {kind}, which has many rows: give write their file, or one table, or yield each row"
+                number,
+                f"Expected a single row, but got a {kind}. Pass a file path or a single table to write(), or "
+                "yield the rows one at a time.",
             )
         if type(row) is list and row and type(row[0]) is dict:
-            advice = "write takes one row at a time, so return one row or None, or give write a generator of rows"
-            raise RowError(number, f"it is a list of rows: {advice}")
+            advice = "Return one row or None, or pass a generator of rows to write()."
+            raise RowError(number, f"Expected a single row, but got a list of rows. {advice}")
         row = (row,)
     names = names or getattr(row, "_fields", None) or [str(k) for k in range(len(row))]
     if len(names) != len(row):
-        raise RowError(number, f"it has {len(row)} values, and there are {len(names)} names: {list(names)}")
+        raise RowError(
+            number, f"The row has {len(row)} values, but {len(names)} column names were specified: {list(names)}."
+        )
     return dict(zip(names, row))
 
 
@@ -128,17 +132,21 @@ def numbers(value: Any) -> Array:
     if hasattr(first_item(value), "dtype"):
         value = to_numpy(value)
     if getattr(value, "_mask", None) is not None and numpy.ma.is_masked(value):
-        raise TypeError("it has masked values, and shards can't store the mask: replace them with .filled(value)")
+        raise TypeError("Cannot store an array with masked values. Replace them by calling .filled(value).")
     try:
         array = numpy.asarray(value)
     except ValueError:
         raise TypeError(
-            "its parts differ: make them equal in length, or return a tuple or a dict if they are columns"
+            "The list has items of different lengths. Pad them, or return a tuple or dict if each item is a separate "
+            "column."
         ) from None
     if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
         what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"
-        advice = "convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict"
-        raise TypeError(f"it is {what}: {advice}")
+        advice = (
+            "Convert the value to numbers, str, bytes, a list, a dict or a PIL image. To store multiple columns, "
+            "return a tuple or dict."
+        )
+        raise TypeError(f"Cannot store {what} in a column. {advice}")
     # numpy converts a list such as [2**60 + 1, 0.5] to floats, which would silently round the integer.
     is_inferred_float = array.dtype.kind == "f" and array.ndim > 0 and not hasattr(value, "dtype")
     if is_inferred_float and not {float}.issuperset(map(type, value)) and may_be_rounded(array):
@@ -157,8 +165,10 @@ def check_exact(value: Any) -> None:
         value = value.tolist()
     if isinstance(value, int):
         if float(value) != value:
-            advice = "give its values one type, or convert it with float()"
-            raise ValueError(f"it needs the type float64, which would round the integer {value}: {advice}")
+            advice = "Use the same type for all values in the column, or convert the integer with float()."
+            raise ValueError(
+                f"The column must be stored as float64, which cannot represent the integer {value} exactly. {advice}"
+            )
     elif not isinstance(value, float):
         for item in value:
             check_exact(item)

@@ -16,7 +16,10 @@ from . import arrow_rows
 from .image_sources import is_stream_of_datasets
 from .values import is_arrow
 
-_LOST = "write takes the types of this {} from its values, so it loses class names, and may store numbers in other types: {}"
+_LOST = (
+    "write() infers the column types of this {} from its values, so class names are lost and numeric types may "
+    "change. To preserve them, {}."
+)
 
 
 def with_types(data: Any, has_transform: bool) -> Any:
@@ -24,10 +27,15 @@ def with_types(data: Any, has_transform: bool) -> Any:
     if is_stream_of_datasets(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
         if not has_transform and not _has_images(data):
             return data.with_format(None)
-        warn(_LOST.format("formatted stream", "give it stream.with_format(None)"))
+        warn(_LOST.format("formatted stream", "pass stream.with_format(None)"))
     data = _selected(data)
     if any(part is not data and _has_types(part) for part in parts_of(data)):
-        warn(_LOST.format(type(data).__name__, "use select, and shardfeed.concat or datasets.concatenate_datasets"))
+        warn(
+            _LOST.format(
+                type(data).__name__,
+                "build the dataset with select(), shardfeed.concat() or datasets.concatenate_datasets()",
+            )
+        )
     return data
 
 

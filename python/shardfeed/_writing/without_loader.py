@@ -72,7 +72,7 @@ class _Blocks:
                 try:
                     rows.append(copy_row(self._data[position]))
                 except StopIteration as error:  # the caller's loop would take it for the end of the data
-                    raise RuntimeError(f"the Dataset has raised StopIteration in row {position}") from error
+                    raise RuntimeError(f"The Dataset raised StopIteration while loading row {position}.") from error
                 except Exception as error:
                     raise Failure(error, f"row {position}").explained() from None
         return positions, self._encoder(rows)

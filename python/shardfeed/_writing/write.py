@@ -10,8 +10,8 @@ from .._random.threads import claiming_generators
 from . import Executor
 
 _IN_THREAD = (
-    "write seeds the global random generators for each row, and runs in a thread other than the main one. If another thread "
-    "draws from them meanwhile, it gets other numbers, and may change the rows: set num_workers to 1 or more"
+    "write() was called outside the main thread, and it reseeds the global random number generators for each row. Other threads that use "
+    "them will get different numbers, and may affect the written rows. Set num_workers to 1 or more to avoid this."
 )
 
 
@@ -112,7 +112,7 @@ def write(
         raise
     one_split(data)
     if rows_per_shard is not None and rows_per_shard < 1:
-        raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
+        raise ValueError(f"rows_per_shard must be at least 1, but got {rows_per_shard}.")
     if seed is not None:
         seed = integer("seed", seed, 0, 2**64 - 1)
     with claiming_generators(_IN_THREAD if executor is None else ""):  # each row has its seed, in whichever thread the program writes
@@ -127,8 +127,8 @@ def write(
 def _check_executor(executor: object, tasks: object, part: object) -> None:
     if executor is None:
         if tasks is not None:
-            raise ValueError("tasks is the number of tasks for an executor, and there is none: give one, or use num_workers")
+            raise ValueError("The tasks argument requires an executor. Pass one, or use num_workers instead.")
     elif isinstance(executor, type) or not callable(getattr(executor, "submit", None)):
-        raise TypeError(f"executor is {executor!r}: give an object with the method submit, such as a Dask Client or a ProcessPoolExecutor()")
+        raise TypeError(f"executor must be an object with a submit() method, such as a Dask Client or a ProcessPoolExecutor(), but got {executor!r}.")
     elif part is not None:
-        raise ValueError("part and executor both divide the rows: leave out part, and set tasks for the number of parts")
+        raise ValueError("part cannot be combined with executor. Omit part, and use tasks to set the number of parts.")

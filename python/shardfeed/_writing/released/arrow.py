@@ -188,5 +188,5 @@ def _embedded(name: str, column: Any, first: int) -> Any:
             try:
                 file["bytes"] = Path(file["path"]).read_bytes()
             except OSError as error:
-                raise ValueError(f"row {row}: column {name!r}: {error}") from None
+                raise ValueError(f"Cannot read the file referenced by row {row}, column {name!r}: {error}") from None
     return pa.array(files, pa.struct([("bytes", pa.binary()), ("path", pa.string())]))

@@ -123,7 +123,7 @@ class Encoder:
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
-            return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
+            return RowError(kept[0], "The row has no columns. To drop a row, return None from the transform.")
         columns = [
             c._replace(data=source_types.typed(c.name, c.data))
             if c.name in source_types.types and c.feature is None

@@ -73,7 +73,7 @@ class FromRows:
                 if i == 0:
                     columns = {name: [] for name in named}
                 elif named.keys() != columns.keys():
-                    raise RowError(i, f"its columns are {list(named)}, and {list(columns)} before: give all rows the same columns")
+                    raise RowError(i, f"The row has columns {list(named)}, but earlier rows have {list(columns)}. All rows must have the same columns.")
                 for name, values in columns.items():
                     values.append(named[name])
             return self.columns(columns)
@@ -135,7 +135,7 @@ def _of_values(name: str, values: Sequence[Any], types: set[type], mixed: bool, 
         first = _holds(type(values[0]))
         alike = next((group for group in ({"", "int"}, {"dict", "list"}) if first in group), {first})
         row = next(i for i, value in enumerate(values) if _holds(type(value)) not in alike)
-        raise RowError(row, f"column {name!r} is a {type(values[row]).__name__}, and a {type(values[0]).__name__} before: convert one of them")
+        raise RowError(row, f"Column {name!r} has type {type(values[row]).__name__}, but earlier rows have {type(values[0]).__name__}. Convert the values to the same type.")
     return [_json(name, values, JSON, holds)]
 
 
@@ -236,7 +236,7 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
             elif item is None or (is_file and key == "path"):
                 plain[key] = tagged.to_plain(item)
             elif fields.setdefault(column, {}).setdefault(len(plains), item) is not item:
-                raise ValueError("two fields have the same column")
+                raise ValueError("Two fields map to the same column name.")
             elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and is_image(item)):
                 plain[key] = tagged.tag("field", column, 0)
             else:
@@ -244,7 +244,7 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
         return plain
 
     if not all(map(tagged.is_object, values)):
-        raise ValueError("a key can't name a column")
+        raise ValueError("A dict key is not a valid column name.")
     for value in values:
         plains.append(take(name, value))  # noqa: PERF401, since take needs its length
     return _Split(fields, plains)
@@ -345,7 +345,7 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
             continue
         both = dtype if array.dtype == dtype else wider(dtype, array.dtype)
         if meaning != feature or both is None:
-            raise RowError(i, f"column {name!r} is {describe(array, meaning)}, and {describe(like, feature)} before: convert one of them")
+            raise RowError(i, f"Column {name!r} is {describe(array, meaning)} in this row, but {describe(like, feature)} in earlier rows. Convert the values to the same type.")
         if array.shape != like.shape and (array.ndim == 0 or array.ndim != like.ndim or array.shape[1:] != like.shape[1:]):
             raise RowError(i, different_shapes(name, array.shape, like.shape))
         dtype = both
@@ -354,7 +354,7 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
         dtype = like.dtype
     for i, array in enumerate(arrays):
         if array.ndim and not like.ndim:
-            raise RowError(i, f"column {name!r} is an empty list, and a single number in other rows: make all rows lists")
+            raise RowError(i, f"Column {name!r} is an empty list in this row, but a scalar in other rows. Use a list in every row.")
         try:
             arrays[i] = array if array.dtype == dtype else widened(array, dtype)
         except ValueError as error:
@@ -372,7 +372,7 @@ def _list_beside_text(name: str, values: Sequence[Any], row: int) -> Optional[Ro
     if text_row is None or not isinstance(values[row], list):
         return None
     now, before = ("a list", "text") if text_row < row else ("text", "a list")
-    return RowError(max(row, text_row), f"column {name!r} is {now}, and {before} before: convert one of them")
+    return RowError(max(row, text_row), f"Column {name!r} is {now} in this row, but {before} in earlier rows. Convert the values to the same type.")
 
 
 def stack(values: Sequence[Any]) -> Optional[np.ndarray]:
@@ -403,7 +403,7 @@ def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional
     """Yield the rows of a dict of arrays or lists, few at a time if they aren't arrays. Errors count so many rows before them."""
     lengths = {name: len(values) for name, values in data.items()}
     if len(set(lengths.values())) > 1:
-        raise ValueError(f"the columns differ in length: {lengths}")
+        raise ValueError(f"All columns must have the same length, but got lengths {lengths}.")
     arrays = {name: values for name, values in data.items() if hasattr(values, "dtype")}
     rows, step = max(lengths.values(), default=0) if end is None else end, few
     if len(arrays) == len(data):
@@ -423,7 +423,7 @@ def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional
             try:
                 block += of_key(str(name), list(part), taken=data)
             except RowError as error:
-                raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
+                raise ValueError(f"Cannot write row {before + first + error.row}: {error.problem}") from None
         yield block
 
 
@@ -434,4 +434,4 @@ def describe(array: np.ndarray, feature: Optional[dict[str, Any]]) -> str:
 
 
 def different_shapes(name: str, new: tuple[int, ...], old: tuple[int, ...]) -> str:
-    return f"column {name!r} has the shape {new}, and {old} before: only the first dimension may differ. Make the others equal, or return PIL images"
+    return f"Column {name!r} has shape {new}, but earlier rows have shape {old}. Only the first dimension may vary. Make the other dimensions equal, or return PIL images."
