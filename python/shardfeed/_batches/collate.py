@@ -70,7 +70,10 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
         return {key: like_torch_in_numpy([sample[key] for sample in samples], stack) for key in first}
     if isinstance(first, Sequence):
         if any(len(sample) != len(first) for sample in samples):
-            raise ValueError("the samples have lists of different lengths: give the Loader a collate_fn that pads them")
+            raise ValueError(
+                "Cannot collate samples whose lists have different lengths. Pass the Loader a collate_fn that pads "
+                "them."
+            )
         fields = [like_torch_in_numpy(values, stack) for values in zip(*samples)]
         return type(first)(*fields) if hasattr(first, "_fields") else fields
     if _is_array(first):
@@ -78,7 +81,8 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
     array = _numbers(samples)
     if array is None:
         raise TypeError(
-            f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn"
+            f"Cannot stack values of type {type(first).__name__}. Return arrays or numbers, or pass a collate_fn to "
+            "the Loader."
         )
     return array
 
@@ -97,15 +101,18 @@ class Columns:
         for row in rows:
             if not isinstance(row, Mapping):
                 raise TypeError(
-                    f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows"
+                    f"Expected the transform to return a dict, but got {type(row).__name__}. Return each row as a "
+                    "dict, or pass collate_rows to the Loader."
                 )
             if row.keys() != rows[0].keys():
                 raise ValueError(
-                    f"one row has the columns {list(rows[0])}, and another {list(row)}: return the same for all"
+                    f"All rows in a batch must have the same columns, but got {list(rows[0])} and {list(row)}."
                 )
         for name in self.pad:
             if name not in rows[0]:
-                raise ValueError(f"pad names column {name!r}, and the rows have {list(rows[0])}")
+                raise ValueError(
+                    f"Column {name!r} in the pad option was not found. Available columns: {list(rows[0])}."
+                )
         batch = Batch()
         for name in rows[0]:
             values = [row[name] for row in rows]
@@ -134,7 +141,10 @@ class Columns:
         dtype = self.types.get(name) or stored_type(values)
         rows = [_numbers([] if value is None else value, dtype) for value in values]
         if any(row is None or row.ndim == 0 for row in rows):
-            raise TypeError(f"pad names column {name!r}, whose rows are not lists of numbers: leave it out")
+            raise TypeError(
+                f"Cannot pad column {name!r} because its values are not lists of numbers. Remove it from the pad "
+                "option."
+            )
         lengths = numpy.array([len(row[: self.max_length]) for row in rows])
         items = numpy.concatenate([row[: self.max_length] for row in rows if len(row)] or rows[:1])
         value = self.pad[name]
@@ -146,7 +156,9 @@ class Columns:
             width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
         with numpy.errstate(invalid="ignore"):
             if items.size and items.dtype.kind in "biu" and numpy.array(value).astype(items.dtype).item() != value:
-                raise ValueError(f"pad: column {name!r} can't have the value {value}: its type is {items.dtype}")
+                raise ValueError(
+                    f"The padding value {value} cannot be represented in column {name!r} of type {items.dtype}."
+                )
             padded = numpy.full((len(rows), width, *items.shape[1:]), numpy.array(value).astype(items.dtype))
         padded[numpy.arange(width) < lengths[:, None]] = items
         return {name: self._convert(padded)}
@@ -219,7 +231,8 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
         return None
     if numpy.ndim(marks) != 2:
         raise ValueError(
-            "the transform has changed the axes of position_ids, so the documents can't be found: let pack keep such positions"
+            "Cannot find document boundaries because the transform changed the number of dimensions of position_ids. "
+            'For multi-dimensional positions, create them before packing and call pack(..., keep=["position_ids"]).'
         )
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != (0 if has_own_positions else 1)
     starts[:, 0] = True
@@ -230,8 +243,8 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     """Join the rows of a packed batch into one, and add the number of each token's document."""
     if starts is None:
         raise ValueError(
-            "flatten finds the documents by position_ids, or by seq_idx if pack keeps those: "
-            "let the transform return them, with one length for all rows"
+            "flatten=True requires position_ids to find document boundaries (or seq_idx, if position_ids is listed in "
+            "keep). The transform must return that column, with the same length in every row."
         )
     shape = starts.shape[:2]
     for name, value in batch.items():

@@ -151,7 +151,7 @@ def _pin_leaf(leaf: Any) -> Any:
 def _pin_if_possible(batches: Batches, next_is_ready: Callable[[], bool] = _never) -> Batches:
     """Pin the batches, or warn if there is no accelerator."""
     if _accelerator() is None:
-        warn("pin_memory does nothing: PyTorch finds no GPU")
+        warn("pin_memory=True has no effect because PyTorch found no GPU.")
         return batches
     return _pin_ahead(batches, next_is_ready)
 

@@ -11,7 +11,7 @@ from base64 import b64decode
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-OFF = "origins are recorded only on request: make the Loader with origins=True"
+OFF = "Row origins are not recorded by default. Create the Loader with origins=True."
 
 _CALL = -1  # as the number of a file: the entry stands for all rows that one call of a batched transform has got
 

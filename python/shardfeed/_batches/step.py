@@ -41,8 +41,8 @@ def row_numbers(indices: Iterable[SupportsIndex], length: int) -> list[int]:
     try:
         rows = list(map(operator.index, indices))
     except TypeError as error:
-        raise TypeError(f"the rows of files have integers as indices: {error}") from None
+        raise TypeError(f"Row indices must be integers: {error}.") from None
     for row in rows:
         if not -length <= row < length:
-            raise IndexError(f"index {row} is out of range: the data has {length} rows")
+            raise IndexError(f"Index {row} is out of range for a dataset with {length} rows.")
     return [row % length for row in rows]

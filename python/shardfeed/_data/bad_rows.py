@@ -81,4 +81,4 @@ def samples_in(payload: bytearray) -> list[int]:
 
 def too_many(limit: int) -> str:
     """Return the end of the message for a bad row that may not be skipped."""
-    return f": more than {limit} rows can't be read (skip_bad)"
+    return f" (the number of bad rows exceeds skip_bad={limit})"

@@ -87,12 +87,14 @@ class Dataset(_Base):
             Options(**options)  # for jedi
         if isinstance(path, Stream):
             raise TypeError(
-                "Dataset got a Stream, whose rows have no numbers: give it the path, or give the Stream to shardfeed.Loader"
+                "Cannot create a Dataset from a Stream, which does not support indexing. Pass the file path to "
+                "Dataset, or pass the Stream directly to shardfeed.Loader."
             )
         if is_sequence(path) or isinstance(path, (set, Iterator)):
             raise TypeError(
-                f'Dataset got a {type(path).__name__}: for several files, give it a pattern such as "data/*.parquet", or use '
-                "shardfeed.concat(paths). If the items are rows, store them with shardfeed.write first"
+                f"Dataset expects a single path, but got {type(path).__name__}. To read several files, pass a glob "
+                'pattern such as "data/*.parquet", or use shardfeed.concat(paths). To read in-memory rows, save them '
+                "with shardfeed.write first."
             )
         timeout = seconds(options.pop("timeout", 0))
         files = (
@@ -147,8 +149,8 @@ class Dataset(_Base):
     def __getitem__(self, index: SupportsIndex) -> Row:
         if isinstance(index, (slice, str)) or is_sequence(index):
             raise TypeError(
-                f"the rows of files have integers as indices, and this is a {type(index).__name__}: "
-                "for several rows, write dataset.select(range(3)), and for a column, dataset.column(name)"
+                f"Dataset indices must be integers, not {type(index).__name__}. Use dataset.select(indices) to get "
+                "several rows, or dataset.column(name) to get a column."
             )
         return self._read([index])[0]
 
@@ -169,16 +171,18 @@ class Dataset(_Base):
             try:
                 names._open()
             except ValueError as error:
-                raise KeyError(f"there is no column {name!r}: there are {self.columns}") from error
+                raise KeyError(f"Column {name!r} was not found. Available columns: {self.columns}.") from error
             return names.column(name)
         if name not in self.columns:
             media = not {"image", "audio", "video"}.isdisjoint(self.columns)
             raise KeyError(
-                f"there is no column {name!r}: there are {self.columns}"
-                + (", and 'file_name' in a media folder" if media else "")
+                f"Column {name!r} was not found. Available columns: {self.columns}."
+                + (" A directory of media files also has the column 'file_name'." if media else "")
             )
         if self._files.groups:
-            raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
+            raise ValueError(
+                f"column() is not supported after {self._files.groups}(). Call it on the original Dataset."
+            )
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]
         files = _only(self._files, name, stored)
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
@@ -215,7 +219,7 @@ class Dataset(_Base):
         """
         if isinstance(fraction, Mapping) or numpy.ndim(fraction):
             raise TypeError(
-                f"fraction is {fraction!r}: give one number, the share of the first part. For 80, 10 and 10 percent, split twice: "
+                f"fraction must be a single number, but got {fraction!r}. For an 80/10/10 split, call split() twice: "
                 "train, rest = dataset.split(0.8); val, test = rest.split(0.5)"
             )
         arguments: dict[str, Any] = {
@@ -223,9 +227,11 @@ class Dataset(_Base):
             "Seed": integer("seed", seed, 0, 2**64 - 1),
         }
         if not isinstance(by, str) or by not in ("row", "shard"):
-            raise ValueError(f'by is {by!r}: use "row" or "shard"')
+            raise ValueError(f'The by argument must be "row" or "shard", but got {by!r}.')
         if by == "shard" and stratify is not None:
-            raise ValueError('stratify chooses single rows, and by="shard" keeps shards whole: leave out one')
+            raise ValueError(
+                'stratify cannot be combined with by="shard", because a stratified split selects individual rows.'
+            )
         if by == "shard":
             arguments["Integers"] = _shard_sizes(self._files)
         elif stratify is not None:
@@ -330,7 +336,8 @@ class Dataset(_Base):
     def _check_open(self) -> None:
         if self._is_closed:
             raise RuntimeError(
-                f"{self._files.text()} is closed: read it before close() or within its with statement, or make it again"
+                f"{self._files.text()} is closed and can no longer be read. Read it before calling close() or leaving "
+                "the with block, or create a new Dataset."
             )
 
     def _close_feed(self) -> None:
@@ -348,7 +355,8 @@ class Dataset(_Base):
             if self._table and feed.table["rows"] != self._table["rows"]:
                 feed.close()
                 raise OSError(
-                    f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again"
+                    f"The number of rows changed from {self._table['rows']} to {feed.table['rows']} after the Dataset "
+                    "was created. Create a new Dataset."
                 )
             self._feed, self._table = feed, feed.table
             if self._is_closed:  # by another thread, meanwhile
@@ -412,7 +420,8 @@ class Dataset(_Base):
                 if number not in self._skipped:
                     self._skipped.add(number)
                     warn(
-                        f"skipping row {number}: {error}: row {other} replaces it. If that is held out, hold out rows with select or split"
+                        f"Skipping row {number}: {error}. Row {other} is used instead. To keep held-out rows from "
+                        "being used as replacements, split the data with Dataset.select() or Dataset.split()."
                     )
             number = other
             rows, k = self._fetch([number]), 0
@@ -504,7 +513,8 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
         raise TypeError(
-            f"{name} needs the end of each source, and a Stream has none: use shardfeed.mix, or one Stream with a pattern for all files"
+            f"{name}() does not support Streams because they are infinite. Use shardfeed.mix, or a single Stream with "
+            "a glob pattern that matches all files."
         )
     return _opened(files)
 
@@ -512,7 +522,7 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
 def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: object) -> Operation:
     """Describe an operation on Datasets, Streams and paths."""
     if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
-        raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
+        raise TypeError(f"{name}() expects a list of Datasets, but got {type(sets).__name__}.")
     parts = []
     for i, data in enumerate(sets):
         described = is_plain(data) or isinstance(data, Stream)
@@ -520,8 +530,9 @@ def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: obje
             described or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")
         ):
             raise TypeError(
-                f"{name} reads files, and source {i} is a {type(data).__name__} with code of its own: use shardfeed.Dataset, and give "
-                "that code to the Loader as transform, or store its rows with shardfeed.write"
+                f"{name}() only supports file-based datasets, but source {i} has type {type(data).__name__}. Use "
+                "shardfeed.Dataset and move any custom code into the Loader's transform, or save the rows with "
+                "shardfeed.write first."
             )
         parts.append(data._files if described else operations.describe(data, {}))
     files = Operation(name, parts, **arguments)
@@ -605,7 +616,7 @@ def _array(files: Files, name: str) -> NDArray[numpy.generic]:
         if not any(
             column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]
         ):
-            raise ValueError(f"column {name!r} has no numbers of one shape")
+            raise ValueError(f"Column {name!r} is not a numeric column with a fixed shape.")
         layout, queue = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
         values = numpy.concatenate([layout.batch(*feed.take(queue))[name] for _ in range(feed.table["batches"])])
         _refuse_lost(feed.calls(), name)
@@ -617,6 +628,6 @@ def _refuse_lost(calls: Caller, name: str) -> None:
     lost = calls.call({"Lost": True})
     if lost:
         raise FileNotFoundError(
-            f"column {name!r} lacks the {lost} rows of lost shards, which skip_bad replaces only in batches and single rows: "
-            "restore the files, or give split, select and weighted values that you have stored"
+            f"Cannot read column {name!r} because {lost} rows are in missing shards, and skip_bad does not apply to "
+            "whole columns. Restore the files, or pass previously saved values to split(), select() or weighted()."
         )

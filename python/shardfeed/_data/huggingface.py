@@ -25,8 +25,8 @@ def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str,
     """
     if dataset._format_kwargs:
         raise ValueError(
-            f"the format of the dataset has {list(dataset._format_kwargs)}, which shardfeed.Dataset doesn't apply: "
-            "use dataset.with_format(None), and give the Loader a transform"
+            f"shardfeed.Dataset does not support the Hugging Face format arguments {list(dataset._format_kwargs)}. Use "
+            "dataset.with_format(None), and pass a transform to the Loader instead."
         )
     dataset = formatted(dataset)
     outside = [
@@ -54,18 +54,18 @@ def formatted(dataset: Any) -> Any:
 
 def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
     """Warn if collate_rows gets other values than dataset[i] gives."""
-    cure = "For the rows of dataset[i], use shardfeed.DataLoader, or give the Loader torch.utils.data.Subset(dataset, range(len(dataset)))"
+    cure = "To get the same rows as dataset[i], use shardfeed.DataLoader, or pass torch.utils.data.Subset(dataset, range(len(dataset))) to the Loader"
     if dataset._format_type is not None:
         warn(
-            f'collate_rows gets Python values, since a Loader doesn\'t apply with_format("{dataset._format_type}"). {cure}. '
-            "If Python values are meant, use with_format(None)"
+            f'Loader ignores with_format("{dataset._format_type}"), so collate_rows receives plain Python values. '
+            f"{cure}. To silence this warning, use with_format(None)."
         )
     for name, feature in formatted(dataset).features.items():
         kind = _undecoded(feature)
         if kind and (columns is None or name in columns):
             warn(
-                f"column {name!r} has the bytes and path of each file, since a Loader doesn't decode or resample {kind}. {cure}. "
-                f"If your code decodes the bytes, cast the column to {kind}(decode=False)"
+                f"Loader does not decode or resample {kind} features, so column {name!r} contains the raw bytes and "
+                f"path of each file. {cure}. If your code decodes the bytes, cast the column to {kind}(decode=False)."
             )
             return
 
@@ -149,4 +149,4 @@ def _copy(dataset: Any, outside: List[str]) -> str:
             else:
                 dataset.save_to_disk(text)
                 print("{}", file=command.stdin, flush=True)
-        raise OSError(command.stderr.read().strip() or f"shardfeed cache-copy ended with status {command.wait()}")
+        raise OSError(command.stderr.read().strip() or f"The command `shardfeed cache-copy` exited with status {command.wait()}.")

@@ -29,7 +29,7 @@ class Operation(Files):
 
     def __init__(self, name: str, of: Sequence[Files], **arguments: Any) -> None:
         if not of:
-            raise ValueError(f"{name} got an empty list: give at least one data set")
+            raise ValueError(f"{name}() requires at least one dataset, but got an empty list.")
         self._name, self._of, self._arguments = name, list(of), arguments
         self.path, self.folder, self.options = of[0].path, of[0].folder, _common(of)
         self.groups = name if name in ("pack", "bucket") else of[0].groups
@@ -103,7 +103,8 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
             common[name] = {column: x for value in values for column, x in (value or {}).items()}
         elif name.startswith("image") or name == "pad_multiple":
             raise ValueError(
-                f"source {other} has {name}={values[other]!r}, and source 0 has {values[0]!r}: give that option to the Loader"
+                f"All sources must use the same value for {name}, but source 0 has {values[0]!r} and source {other} "
+                f"has {values[other]!r}. Set this option on the Loader instead."
             )
     return common
 
@@ -117,7 +118,8 @@ def vector(name: str, values: object) -> NDArray[Any]:
     array = numpy.asarray(list(values) if isinstance(values, Iterator) else values)
     if array.ndim != 1 or isinstance(values, Mapping):
         raise TypeError(
-            f"{name} is of type {type(values).__name__} with the shape {array.shape}: use a list or an array of one dimension"
+            f"Expected {name} to be a list or a one-dimensional array, but got {type(values).__name__} with shape "
+            f"{array.shape}."
         )
     return array
 
@@ -126,7 +128,7 @@ def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Return numbers as a new array of floats."""
     array = vector(name, values)
     if array.dtype.kind not in "biuf":
-        raise TypeError(f"{name} has values such as {array[:3].tolist()}: use numbers")
+        raise TypeError(f"Expected {name} to contain numbers, but got values such as {array[:3].tolist()}.")
     return array.astype("float32" if array.dtype == "float32" else "float64")
 
 
@@ -151,7 +153,7 @@ def packing(
 ) -> dict[str, Any]:
     """Return the arguments of the operation pack."""
     if loss_mask is not None and not isinstance(loss_mask, str):
-        raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
+        raise TypeError(f'loss_mask must be a column name such as "completion_mask", but got {loss_mask!r}.')
     names = (
         list(keep)
         if isinstance(keep, Iterable) and not isinstance(keep, (str, bytes))
@@ -160,9 +162,9 @@ def packing(
         else [None]
     )
     if not all(isinstance(name, str) for name in names):
-        raise TypeError(f'keep is {keep!r}: use a list with the names of columns, such as ["pixel_values"]')
+        raise TypeError(f'keep must be a list of column names such as ["pixel_values"], but got {keep!r}.')
     if too_long is not None and too_long != "drop":
-        raise ValueError(f'too_long is {too_long!r}: use "drop", or leave it out')
+        raise ValueError(f'too_long must be "drop" or None, but got {too_long!r}.')
     length = integer("length", length, 1)
     pad = integer("pad", pad, -(2**53), 2**53)
     arguments = {
@@ -181,7 +183,7 @@ def bucket_size(size: object) -> dict[str, Any]:
     if not isinstance(size, (float, numpy.floating)):
         return {"Length": integer("tokens", size, 1)}
     if not 0 < size < math.inf:
-        raise ValueError(f"tokens is {size}: use a finite number above 0")
+        raise ValueError(f"tokens must be a positive finite number, but got {size}.")
     return {"Size": float(size)}
 
 
@@ -190,7 +192,8 @@ def source_names(sets: Iterable[object]) -> list[str]:
     for name in sets:
         if not isinstance(name, str) or not name or name != name.encode(errors="replace").decode():
             raise TypeError(
-                f"mix got a source with the name {name!r}: use text that isn't empty, or give it a list of Datasets"
+                f"Source names passed to mix() must be non-empty, valid Unicode strings, but got {name!r}. For unnamed "
+                "sources, pass a list of Datasets."
             )
     return [str(name) for name in sets]
 
@@ -200,7 +203,10 @@ def weights_of(names: list[str], weights: object) -> NDArray[numpy.float32 | num
     if not isinstance(weights, Mapping):
         return floats("weights", weights)
     if set(weights) != set(names):
-        raise ValueError(f"the sources are {names}, and the weights are for {list(weights)}: give one for each")
+        raise ValueError(
+            f"The keys of weights, {list(weights)}, do not match the source names {names}. Specify one weight per "
+            "source."
+        )
     return floats("weights", [weights[name] for name in names])
 
 
@@ -210,12 +216,13 @@ def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 
     if array.dtype == bool:
         if len(array) != length:
             raise ValueError(
-                f"{source}: the mask has {len(array)} values, and there are {length} rows: give one for each"
+                f"The mask has {len(array)} values, but dataset {source} has {length} rows. Pass one value per row."
             )
         array = numpy.flatnonzero(array)
     if array.size and (array.dtype.kind not in "iu" or array.max() >= 2**63):
         raise TypeError(
-            f"{source}: the selection has values such as {array[:3].tolist()}: use row numbers, or a mask of booleans"
+            f"Cannot select rows from {source}: expected integer indices or a boolean mask, but got values such as "
+            f"{array[:3].tolist()}."
         )
     return array.astype("int32" if array.size and array.min() >= 0 and array.max() < 2**31 else "int64")
 

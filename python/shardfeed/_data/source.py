@@ -50,7 +50,8 @@ class Source:
         ]:
             if function is not None and not callable(function):
                 raise TypeError(
-                    f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one"
+                    f"{function!r} is not callable. collate_fn and collate_rows must be functions, and transform must "
+                    "be a function or a dict that maps column names to functions."
                 )
         options = without_defaults(given)
         config_of({**dict.fromkeys(given), **options})
@@ -64,14 +65,17 @@ class Source:
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
         if isinstance(data, Stream):
             if not batched:
-                raise ValueError("batch_size is None: for single rows of a Stream, write batch_size=1")
+                raise ValueError(
+                    "batch_size=None is not supported for a Stream. Use batch_size=1 to read one row at a time."
+                )
             self.files = data._files.changed(**given)
             check_max_length(self.files)
         elif self.dataset is not None and _is_map_style(data):
             self._of_dataset(data, options, collate_fn)
         elif not batched:
             raise ValueError(
-                "batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1"
+                "batch_size=None is not supported when reading files. To read one row at a time, iterate over "
+                "shardfeed.Dataset(path), or use batch_size=1."
             )
         else:
             # Saved positions of the order "interleaved" depend on the shards of the copy.
@@ -86,7 +90,8 @@ class Source:
                 warn_of_other_rows(data, options.get("columns"))
         if self.collator is not None and options.get("pad"):
             raise ValueError(
-                "pad has no effect, since the collator makes the batch: pad there, or leave out the collator"
+                "The pad option cannot be combined with a custom collate function. Pad inside that function, or remove "
+                "the function."
             )
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
@@ -98,10 +103,14 @@ class Source:
             )
         elif multiple and self.collator is not None:
             raise ValueError(
-                "pad_multiple has no effect, since the collator makes the batch: pad there, or leave out the collator"
+                "pad_multiple cannot be combined with a custom collate function. Pad inside that function, or remove "
+                "the function."
             )
         elif multiple and all(value is None for value in options.get("pad", {}).values()):
-            raise ValueError("pad_multiple has no effect, since no column is padded: give one a value in pad")
+            raise ValueError(
+                "pad_multiple requires at least one padded column. Specify a padding value, as in "
+                'pad={"input_ids": 0}.'
+            )
         elif self.has_code and self.collator is None and (self.files or "pad" in options):
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors, multiple)
             self.files = self.files and self.files.changed(
@@ -134,18 +143,21 @@ class Source:
         ):
             if _is_list_of_paths(data):
                 raise ValueError(
-                    f"The option {name} is for files, but Loader treats a {type(data).__name__} of paths as a list of "
-                    'samples. To read several files, pass a pattern such as "data/*.parquet", '
-                    "or shardfeed.concat(paths)."
+                    f"The {name} option only applies to files, but Loader treats a {type(data).__name__} of paths as a "
+                    'list of samples. To read several files, pass a glob pattern such as "data/*.parquet", or use '
+                    "shardfeed.concat(paths)."
                 )
             raise ValueError(
-                f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform"
+                f"The {name} option only applies to files, but the dataset has type {type(data).__name__}. Implement "
+                "this step in the dataset's __getitem__ or in a transform instead."
             )
         self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
         if collate_fn is not None and self._collate_rows is not None:
-            raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
+            raise ValueError(
+                "collate_fn and collate_rows are equivalent for a map-style Dataset. Pass only one of them."
+            )
         collator = self._collate_rows if collate_fn is None else collate_fn
         return collator if self._batched else partial(_single, collator, self._tensors)
 
@@ -189,7 +201,10 @@ class Source:
         image_options.check_code(self.files.options, table["stored"] or (), first, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping) and not self.transforms:
             for name in self.transform.keys() - set(table["names"]):
-                raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
+                raise ValueError(
+                    f"A transform was specified for column {name!r}, which does not exist. Available columns: "
+                    f"{table['names']}."
+                )
             if self.collator is None:
                 self.join.types = {
                     c["name"]: c["type"]
@@ -209,17 +224,19 @@ class Source:
         """Find the columns for native=True, in the order of the transforms. Refuse the option if it can't have an effect."""
         if self.files is None:
             raise ValueError(
-                f"native=True is for files, and the data is a {type(self.data).__name__}: give the Loader the path and "
-                'transform={"image": Compose(...)}, or use shardfeed.DataLoader, which runs an ImageFolder natively'
+                f"native=True only applies to files, but the dataset has type {type(self.data).__name__}. Pass the "
+                f'Loader a path and transform={{"image": Compose(...)}}, or use shardfeed.DataLoader, which '
+                "accelerates an ImageFolder."
             )
         if self.is_stream:
             raise ValueError(
-                "native=True is for counted rows, and the data is a Stream: use shardfeed.Dataset(path), or leave it out. "
-                "The option images crops, flips and normalizes in Go for a Stream too"
+                "native=True is not supported for a Stream. Use shardfeed.Dataset(path), or remove native=True and use "
+                "the images option to crop, flip and normalize images."
             )
         if not isinstance(self.transform, Mapping):
             raise ValueError(
-                'native=True needs transforms by column, since it can\'t look into a function: write transform={"image": Compose(...)}'
+                "native=True requires transform to be a dict that maps column names to transforms, such as "
+                'transform={"image": Compose(...)}.'
             )
         options = self.files.options
         named = options["images"] if isinstance(options.get("images"), Mapping) else ()
@@ -227,16 +244,17 @@ class Source:
         transformed = [name for name in self.transform if name in images]
         if not transformed:
             raise ValueError(
-                f"native=True is for the transforms of images, and transform names {list(self.transform)}, while the columns with images "
-                f"are {images}: leave it out, or name a column of image files in images"
+                "native=True requires a transform for an image column, but the transformed columns are "
+                f"{list(self.transform)} and the image columns are {images}. Remove native=True, or declare the image "
+                "column with the images option."
             )
         self.native_columns = [
             name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))
         ]
         if not self.native_columns:
             raise ValueError(
-                f"native=True is for transforms that get RGB images, and images gives column {transformed[0]!r} another mode, layout or dtype: "
-                "convert it in the transform, or leave out native"
+                "native=True requires RGB images, but the images option sets a different mode, layout or dtype for "
+                f"column {transformed[0]!r}. Convert the images in the transform instead, or remove native=True."
             )
 
 
@@ -265,13 +283,15 @@ def _is_map_style(data: Any) -> bool:
     indexed = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
     if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
         raise TypeError(
-            f"data is a {kind.__name__}, and an IterableDataset or other stream can't be shuffled and resumed exactly: give the Loader "
-            "its files as shardfeed.Stream(path, transform), or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
+            f"Loader does not support an IterableDataset or other iterable (got {kind.__name__}), because it cannot be "
+            "shuffled and resumed exactly. Use shardfeed.Stream(path, transform) or a Dataset with __len__ and "
+            "__getitem__, or save the rows with shardfeed.write first."
         )
     if (kind is dict and 0 not in data) or (
         kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")
     ):
         raise TypeError(
-            f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first"
+            f"Loader does not support data of type {kind.__name__}, which is indexed by column instead of by row. Save "
+            "the data with shardfeed.write first."
         )
     return indexed and not is_plain(data)

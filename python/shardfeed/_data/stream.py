@@ -23,8 +23,6 @@ else:  # for typing.get_type_hints
     Options = Path = Strategy = Any
     Unpack = {Options: Any}
 
-_COUNTED = "shardfeed.Dataset(path), which counts the rows"
-
 
 class Stream:
     """The rows of a file, a directory, a pattern or a URL, read and transformed while a Loader runs.
@@ -77,7 +75,8 @@ class Stream:
             Options(**options)  # for jedi
         if not isinstance(path, (str, bytes, os.PathLike)):
             raise TypeError(
-                f"Stream got a {type(path).__name__}: give it one file, directory, pattern or URL. To join several, use shardfeed.mix"
+                f"Stream expects a single file, directory, glob pattern or URL, but got {type(path).__name__}. To "
+                "combine several sources, use shardfeed.mix."
             )
         timeout = seconds(options.pop("timeout", 0))
         check_names(options, ("path", "transform", "length", "batched", "lanes", "window", "timeout"))
@@ -135,45 +134,52 @@ class Stream:
 
         def __len__(self) -> NoReturn:
             raise TypeError(
-                "a Stream has no len, since its rows aren't counted. Read it with shardfeed.Loader, not with a DataLoader. "
-                f"Stream(..., length=n) gives that Loader epochs of n rows, and a len. Or use {_COUNTED}"
+                "A Stream has no len() because its rows are not counted. Read it with shardfeed.Loader instead of a "
+                "DataLoader, and pass length=n to the Stream if you need len(loader). To count the rows, use "
+                "shardfeed.Dataset(path)."
             )
 
         def __getitem__(self, index: object) -> NoReturn:
             raise TypeError(
-                f"the rows of a Stream have no numbers: read it with shardfeed.Loader, not with a DataLoader, or use {_COUNTED}"
+                "A Stream does not support indexing. Read it with shardfeed.Loader instead of a DataLoader, or use "
+                "shardfeed.Dataset(path) for random access."
             )
 
         def __iter__(self) -> NoReturn:
             raise TypeError(
-                "a Loader reads a Stream: loop over shardfeed.Loader(stream, batch_size). With collate_rows=list, it gives lists of rows"
+                "A Stream is not directly iterable. Iterate over shardfeed.Loader(stream, batch_size) instead, with "
+                "collate_rows=list if you want lists of rows."
             )
 
         def column(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: a Stream has no last row."""
-            raise TypeError(f"column needs all rows, and a Stream is endless: use {_COUNTED}")
+            raise TypeError(
+                "A Stream does not support column() because it is infinite. Use shardfeed.Dataset(path) instead."
+            )
 
         def select(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(
-                f"select needs row numbers, and a Stream has none: let its transform return None for the rows to drop, or use {_COUNTED}"
+                "A Stream does not support select(). Return None from the transform to drop a row, or use "
+                "shardfeed.Dataset(path)."
             )
 
         def split(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(
-                f"split needs row numbers, and a Stream has none: keep the other part in files of its own, or use {_COUNTED}"
+                "A Stream does not support split(). Store each split in separate files, or use shardfeed.Dataset(path)."
             )
 
         def weighted(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(
-                "weighted needs row numbers, and a Stream has none: give Streams weights with shardfeed.mix, "
-                f"let the transform drop or repeat rows, or use {_COUNTED}"
+                "A Stream does not support weighted(). Weight whole Streams with shardfeed.mix, drop or repeat rows in "
+                "the transform, or use shardfeed.Dataset(path)."
             )
 
         def bucket(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the lengths of the rows are unknown."""
             raise TypeError(
-                f"bucket needs the lengths of all rows, and a Stream doesn't know them: use pack, the option pad, or {_COUNTED}"
+                "A Stream does not support bucket() because its row lengths are not known in advance. Use pack(), the "
+                "pad option, or shardfeed.Dataset(path)."
             )

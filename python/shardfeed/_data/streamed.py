@@ -40,14 +40,13 @@ class Streamed(Files):
     ) -> None:
         if transform is not None and not callable(transform):
             raise TypeError(
-                f"transform is {transform!r}: use a function that takes a row, and returns a row, None or a list of rows"
+                "transform must be a function that accepts a row and returns a row, a list of rows or None, but got "
+                f"{transform!r}."
             )
         if not isinstance(batched, bool):
-            raise TypeError(f"batched is {batched!r}: use True or False")
+            raise TypeError(f"batched must be True or False, but got {batched!r}.")
         if batched and transform is None:
-            raise ValueError(
-                "batched=True says that the transform takes a list of rows, and there is no transform: give one, or leave out batched"
-            )
+            raise ValueError("batched=True requires a transform. Pass a transform, or remove batched=True.")
         super().__init__(path, options)
         self.function = transform
         self.batched = batched
@@ -105,11 +104,13 @@ def check_max_length(files: Files) -> None:
     if files.groups == "pack":
         if any("max_length" in stream.options for stream in transformed):
             raise ValueError(
-                "max_length can't truncate what a Stream's transform gives to pack: truncate in the transform, and leave it out"
+                "max_length is not supported for a packed Stream with a transform. Remove max_length and truncate in "
+                "the transform instead."
             )
     elif transformed and len({leaf.options.get("max_length") for leaf in files.leaves()}) > 1:
         raise ValueError(
-            "the sources differ in max_length, which applies to whole batches after a Stream's transform: give it to the Loader"
+            "All sources must use the same max_length when a Stream has a transform. Set max_length on the Loader "
+            "instead."
         )
 
 

@@ -221,9 +221,7 @@ class Calls(Caller):
         except BaseException as error:
             self.socket.close()  # otherwise the next call would read the rest of this answer
             if has_hung_up(error):
-                raise Ended(
-                    "the shardfeed process that reads the data has ended: the machine may be out of memory"
-                ) from None
+                raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
 
     def _converse(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
@@ -277,16 +275,17 @@ def awaited(calls: Calls, pid: int, **fields: object) -> str:
         try:
             return str(calls.call({"Waiting": True, **fields}))
         except TimeoutError:
-            return f"the shardfeed process (pid {pid}), which doesn't answer"
+            return f"the reader process (pid {pid}), which is not responding"
         except Ended:
             return ""
 
 
 def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
     """Return the error of a Loader or a Dataset that has waited too long."""
-    doing = "read files" if is_open else "opened the data"
+    activity = "reading files" if is_open else "opening the dataset"
+    detail = f" It was waiting for {cause}." if cause else ""
     return RuntimeError(
-        f"the {who} timed out after {timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout"
+        f"The {who} timed out after {timeout:g} seconds while {activity}.{detail} Consider increasing the timeout."
     )
 
 

@@ -97,7 +97,9 @@ class HeldFiles:
                 _unfetched.discard(self)
                 self._files = fetch()
             if self._files is None:
-                raise OSError("the file of this image was lost when the write failed")
+                raise OSError(
+                    "The image file is no longer available because shardfeed.write failed before the file was loaded."
+                )
             return self._files
 
     def keep(self) -> None:

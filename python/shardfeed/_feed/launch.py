@@ -90,10 +90,10 @@ def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
 def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
     """Wait for a process that has closed its socket, and return an error that says how it ended."""
     status = process.wait()
-    how = f"was killed by signal {-status}" if status < 0 else f"ended with status {status}"
+    how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
     return RuntimeError(
-        f"the shardfeed process that reads the data (pid {process.pid}) {how}: {advice}; "
-        "if signal 9 comes again, the machine may be out of memory"
+        f"The reader process (pid {process.pid}) {how}. To recover, {advice}. If the process is repeatedly killed by "
+        "signal 9, the machine may be out of memory."
     )
 
 

@@ -54,7 +54,10 @@ def pillow() -> Any:
         import PIL.Image
         import PIL.ImageOps
     except ImportError as error:
-        raise ImportError("rows with images need Pillow: pip install pillow, or choose other columns") from error
+        raise ImportError(
+            "Pillow is required to read rows with images. Install it with `pip install pillow`, or omit the image "
+            "columns."
+        ) from error
     return PIL
 
 
@@ -65,7 +68,10 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
 
 def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
     """Stand for an encoded image in the pickle of a row. rows.decode calls its make_image instead of this function."""
-    raise RuntimeError("a Stream's row has an undecoded image, and its reader has no decoder: set SHARDFEED_NATIVE=0")
+    raise RuntimeError(
+        "Cannot decode an image in a Stream because no native decoder is available. Set SHARDFEED_NATIVE=0 to disable "
+        "native decoding."
+    )
 
 
 def lazy(content: Content) -> Any:

@@ -93,7 +93,7 @@ def opened(file: bytes | memoryview, where: str) -> ImageFile:
         if image.format == "EPS":  # Pillow would run it with Ghostscript
             raise pil.UnidentifiedImageError
     except pil.UnidentifiedImageError:
-        raise OSError(f"{where}: the file is damaged, or no image of a known format") from None
+        raise OSError(f"{where}: The file is corrupt or is not in a supported image format.") from None
     except Exception as error:
         raise OSError(f"{where}: {error}") from error
     return image

@@ -34,8 +34,8 @@ _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 _two = struct.Struct("=2q").unpack_from
 
 FORKED = (
-    "this process is a fork of process %d, which has already read from this Loader: "
-    "create the Loader in the process that reads it. It needs no DataLoader and no workers of its own"
+    "This Loader was already used in process %d and cannot be used in a forked child process. "
+    "Create the Loader in the process that iterates over it, and do not wrap it in a DataLoader."
 )
 
 _feeds: "weakref.WeakSet[Feed]" = weakref.WeakSet()
@@ -168,7 +168,10 @@ class Feed:
         if self.forked:
             raise RuntimeError(FORKED % self.pid)
         if self.broken:
-            raise RuntimeError("another loop over this Loader has failed, and ended this one: start it again")
+            raise RuntimeError(
+                "This iterator was shut down because another iteration over the same Loader failed. Call iter(loader) "
+                "again."
+            )
 
     def start(self, epoch: int, skip: int, end: int) -> Stream:
         """Start to read the epochs before end."""
@@ -346,4 +349,4 @@ class Feed:
             self._send(kind, stream.id, end < len(values), *values[start:end])
 
     def _died(self) -> RuntimeError:
-        return died(self.process, "start the loop again, from state_dict() if it should go on here")
+        return died(self.process, "iterate over the Loader again (load its state_dict() first to resume from the current position)")

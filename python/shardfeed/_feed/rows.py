@@ -217,7 +217,7 @@ class _Unpickler(pickle.Unpickler):
     make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> NoReturn:
-        raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
+        raise pickle.UnpicklingError(f"Unpickling {module}.{name} is not allowed in a dataset row.")
 
     def persistent_load(self, pid: Any) -> Any:
         kind, first, *others = pid
@@ -230,7 +230,10 @@ class _Unpickler(pickle.Unpickler):
         try:
             return _OBJECTS[kind](first, *others)
         except OverflowError:
-            raise OSError(f"the {kind} {first} is beyond the range of Python's: choose other columns") from None
+            raise OSError(
+                f"The {kind} value {first} is out of range for Python's datetime types. Use the columns option to omit "
+                "this column."
+            ) from None
 
 
 class _HeldUnpickler(_Unpickler):
@@ -271,7 +274,10 @@ def _tensor(dtype: str, data: bytes, *shape: int) -> Any:
 def _duration(count: int, nanoseconds: int) -> timedelta:
     """Return a duration of count units. nanoseconds is the length of one unit, so _duration(5, 10**9) is five seconds."""
     if count * nanoseconds % 1000:
-        warn("rows truncate nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
+        warn(
+            "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
+            "precision, read batches without a transform."
+        )
     return timedelta(microseconds=count * nanoseconds // 1000)
 
 

@@ -77,7 +77,7 @@ class Table(Caller):
                 return
             except Ended:
                 self._shared.retire()
-                error = died(self.process, "make the Dataset again")
+                error = died(self.process, "create a new Dataset")
                 self.close()
                 if is_new:  # an older process may have ended for a reason that has nothing to do with this data
                     raise error from None

@@ -23,7 +23,8 @@ def path_of(data: Any) -> str:
         return with_home(os.fsdecode(data))
     except TypeError:
         raise TypeError(
-            f"data is of type {type(data).__name__}: use a path or a Dataset with __len__ and __getitem__, or store the data with shardfeed.write first"
+            f"Expected a path or a Dataset with __len__ and __getitem__, but got {type(data).__name__}. Save other "
+            "kinds of data with shardfeed.write first."
         ) from None
 
 
@@ -35,14 +36,19 @@ def with_home(path: str) -> str:
 def one_split(data: Any) -> None:
     """Refuse a datasets.DatasetDict."""
     if type(data).__module__ == "datasets.dataset_dict":
-        raise TypeError(f"data has the splits {list(data)}: choose one, as in data[{next(iter(data), 'train')!r}]")
+        raise TypeError(
+            f"Expected a single dataset, but got a dict with the splits {list(data)}. Select one, for example "
+            f"data[{next(iter(data), 'train')!r}]."
+        )
 
 
 def by_column(name: str, values: Any) -> Mapping[str, Any]:
     if values is None:
         return {}
     if not isinstance(values, Mapping):
-        raise TypeError(f'{name} is {values!r}: name the columns, as in {name}={{"input_ids": 0}}')
+        raise TypeError(
+            f'{name} must be a dict keyed by column name, such as {name}={{"input_ids": 0}}, but got {values!r}.'
+        )
     return values
 
 
@@ -51,20 +57,23 @@ def number(name: str, column: str, value: Any) -> str:
     try:
         rounded = float(value)
     except (TypeError, ValueError, OverflowError):
-        raise TypeError(f"{name} has {value!r} for column {column!r}: use a number") from None
+        raise TypeError(f"The {name} value for column {column!r} must be a number, but got {value!r}.") from None
     try:
         exact = operator.index(value)
     except TypeError:
         return str(rounded)
     if exact != rounded:
-        raise ValueError(f"{name} has {exact} for column {column!r}: integers beyond 2**53 may be rounded, as this one is: use another")
+        raise ValueError(
+            f"The {name} value {exact} for column {column!r} cannot be represented exactly as a float64. Use an "
+            "integer between -2**53 and 2**53."
+        )
     return str(rounded)
 
 
 def seconds(timeout: Any) -> float:
     """Check timeout."""
     if not isinstance(timeout or 0, numbers.Real) or not (timeout or 0) >= 0:
-        raise ValueError(f"timeout is {timeout!r}: use a number of seconds, or 0 for none")
+        raise ValueError(f"timeout must be a non-negative number of seconds (0 disables it), but got {timeout!r}.")
     return min(float(timeout or 0), 1e6)
 
 
@@ -72,7 +81,7 @@ def integer(name: str, given: Any, least: int, most: int = 2**62) -> int:
     try:
         value: int = operator.index(given)
     except TypeError:
-        raise TypeError(f"{name} is {given!r}: use an integer") from None
+        raise TypeError(f"{name} must be an integer, but got {given!r}.") from None
     if not least <= value <= most:
-        raise ValueError(f"{name} is {value}: use {least} or more" + (f", up to {most}" if value > most else ""))
+        raise ValueError(f"{name} must be between {least} and {most}, but got {value}." if value > most else f"{name} must be at least {least}, but got {value}.")
     return value

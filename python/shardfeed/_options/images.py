@@ -99,9 +99,9 @@ def from_omegaconf(options: Mapping[str, Any]) -> Mapping[str, Any]:
 def _fields(images: Images) -> dict[str, Any]:
     """Return the fields of Go's pipeline.Images."""
     if images.layout not in _LAYOUTS:
-        raise ValueError(f'layout is {images.layout!r}: use "hwc" or "chw"')
+        raise ValueError(f'layout must be "hwc" or "chw", but got {images.layout!r}.')
     if images.flip not in (False, True):
-        raise ValueError(f"flip is {images.flip!r}: use True, which flips half of the images, or False")
+        raise ValueError(f"flip must be True (flip half of the images) or False, but got {images.flip!r}.")
     fields: dict[str, Any] = {"Flip": bool(images.flip), "Planar": images.layout == "chw"}
     if images.size is not None:
         sides = images.size if is_sequence(images.size) and len(images.size) == 2 else [images.size] * 2
@@ -123,7 +123,7 @@ def _fields(images: Images) -> dict[str, Any]:
 def _type(dtype: object) -> str:
     name = str(getattr(dtype, "__name__", dtype)).removeprefix("torch.")
     if name not in _TYPES:
-        raise ValueError(f"dtype is {dtype!r}: use one of {', '.join(_TYPES)}")
+        raise ValueError(f"dtype must be one of {', '.join(_TYPES)}, but got {dtype!r}.")
     return name
 
 
@@ -131,9 +131,9 @@ def _numbers(name: str, given: ArrayLike) -> list[float]:
     try:
         values = numpy.asarray(given, float).ravel()
     except (TypeError, ValueError):
-        raise TypeError(f"{name} is {given!r}: use numbers") from None
+        raise TypeError(f"{name} must contain only numbers, but got {given!r}.") from None
     if not numpy.isfinite(values).all():
-        raise ValueError(f"{name} is {given!r}: use finite numbers")
+        raise ValueError(f"{name} must contain only finite numbers, but got {given!r}.")
     return [float(value) for value in values]
 
 
@@ -142,7 +142,10 @@ def config(images: object) -> dict[str, object]:
     if isinstance(images, Images):
         return {"Images": _fields(images)}
     if not isinstance(images, Mapping) or not all(isinstance(each, Images) for each in images.values()):
-        raise TypeError(f"images is {images!r}: use shardfeed.Images(...), or a dict of them by column")
+        raise TypeError(
+            "images must be a shardfeed.Images object or a dict that maps column names to Images objects, but got "
+            f"{images!r}."
+        )
     return {"Images": {"Columns": {str(name): _fields(each) for name, each in images.items()}}}
 
 
@@ -151,7 +154,8 @@ def check_shorthand(options: Mapping[str, object]) -> None:
     for name in SHORTHAND:
         if options.get(name) and isinstance(options.get("images"), Images):
             raise ValueError(
-                f"images and {name} are both set: write Images({name.removeprefix('image_')}=...), and leave out {name}"
+                f"The images option cannot be combined with {name}. Remove {name} and use "
+                f"Images({name.removeprefix('image_')}=...) instead."
             )
 
 
@@ -191,13 +195,15 @@ def check_code(
         )
         if transformed and ("Mean" in fields or "Std" in fields):
             raise ValueError(
-                f"mean and std would normalize column {name!r} before the transform: normalize at the end of the transform, "
-                "or give transform a dict of functions for other columns"
+                f"mean and std cannot be combined with a transform on column {name!r}, because normalization would run "
+                "first. Normalize at the end of the transform, or pass a dict of per-column transforms that omits this "
+                "column."
             )
         if fields.get("Type") == "bfloat16" and not tensors:
             if has_code:
                 raise ValueError(
-                    'dtype is "bfloat16", which rows have only as tensors: use as_="torch", or another dtype'
+                    'dtype="bfloat16" requires PyTorch tensors when a transform or collate_rows is used. Pass '
+                    'as_="torch", or use a different dtype.'
                 )
             bfloat16(numpy.zeros(0, "int16"), tensors)
 
@@ -221,7 +227,7 @@ def bfloat16(bits: Any, tensors: bool) -> Any:
     try:
         library = importlib.import_module(name)
     except ImportError as error:
-        raise ImportError(f'dtype is "bfloat16", which numpy lacks: install {name}, or use "float16"') from error
+        raise ImportError(f'NumPy has no built-in bfloat16 type. Install {name}, or use "float16" instead.') from error
     return (library.as_tensor(bits) if tensors else bits).view(library.bfloat16)
 
 

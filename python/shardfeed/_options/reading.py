@@ -22,11 +22,13 @@ class Series(Protocol):
 
 def _columns(names: Any) -> dict[str, object]:
     if isinstance(names, str):
-        raise TypeError(f"columns is a string: write columns=[{names!r}]")
+        raise TypeError(f"columns must be a list of column names, but got a string. Use columns=[{names!r}].")
     if not all(isinstance(name, str) for name in names):
-        raise TypeError(f"columns is {names!r}: use the names of columns")
+        raise TypeError(f"columns must be a list of column names, but got {names!r}.")
     if not len(names):
-        raise ValueError("columns is empty: name a column, or leave it out to read all")
+        raise ValueError(
+            "columns must not be empty. Specify at least one column, or omit the option to read all columns."
+        )
     return {"Columns": list(names)}
 
 
@@ -57,7 +59,7 @@ def _types(types: Any) -> dict[str, object]:
 
 def _csv(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
-        raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
+        raise TypeError(f"csv must be a dict such as {{'skiprows': 2}}, but got {settings!r}.")
     given = {name: value for name, value in settings.items() if value is not None or name == "header"}
     return {
         "CSV": {
@@ -105,8 +107,8 @@ def check_names(options: Iterable[str], parameters: Iterable[str] = ("path", "ti
 
             known = sorted({*OPTIONS, *parameters})
             nearest = difflib.get_close_matches(name.lower(), known, 1, 0.65)
-            advice = f"did you mean {nearest[0]!r}?" if nearest else f"the arguments are {', '.join(known)}"
-            raise TypeError(f"unexpected keyword argument {name!r}: {advice}")
+            advice = f"Did you mean {nearest[0]!r}?" if nearest else f"Valid arguments are: {', '.join(known)}."
+            raise TypeError(f"Got an unexpected keyword argument {name!r}. {advice}")
 
 
 def config_of(options: Mapping[str, object]) -> dict[str, Any]:

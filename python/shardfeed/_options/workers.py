@@ -4,5 +4,5 @@
 def is_auto(num_workers: object) -> bool:
     """Report whether num_workers is "auto", and refuse other texts."""
     if isinstance(num_workers, str) and num_workers != "auto":
-        raise TypeError(f'num_workers is {num_workers!r}: use an integer, or "auto"')
+        raise TypeError(f'num_workers must be an integer or "auto", but got {num_workers!r}.')
     return isinstance(num_workers, str)
