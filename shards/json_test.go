@@ -170,22 +170,22 @@ func TestJSONLayouts(t *testing.T) {
 		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "index", want, ""},
 		{`{"0":{"a":1,"b":"x"},"1":{"a":2,"b":"y"}}`, "", "", want, ""},
 		{`{"data":[[1,"x"],[2,"y"]],"columns":["a","b"]}`, "", "", want, ""},
-		{`{"columns":["a","b"],"data":[[1]]}`, "", "", "", "1 values for 2 columns"},
+		{`{"columns":["a","b"],"data":[[1]]}`, "", "", "", "1 values, but there are 2 columns"},
 		{`[[1,"x"],[2,"y"]]`, "", "", "0=[1 2] 1=string|x|y", ""},
 		{`["x","y"]`, "", "", "text=string|x|y", ""},
 		{`{"a":[1,2],"b":["x","y"]}`, "", "columns", want, ""},
-		{`{"a":[1,2],"b":["x"]}`, "", "columns", "", "rows differ"},
+		{`{"a":[1,2],"b":["x"]}`, "", "columns", "", "do not match the first column"},
 		{`{"p":{"a":1},"q":{"a":2}}`, "", "", "p.a=[1] q.a=[2]", "Options.Orient"},
 		{`{"p":{"a":1},"q":{"a":2}}`, "", "index", "a=[1 2] __key__=string|p|q", ""},
 		{"{\"version\": 1,\n\"data\": " + rows + "}", "", "", want, ""},
-		{`{"data":` + rows + `,"by":"me"}`, "", "", want, `without ["by"]`},
+		{`{"data":` + rows + `,"by":"me"}`, "", "", want, `ignoring keys ["by"]`},
 		{`{"data":` + rows + `}`, "", "row", "data=json|" + rows, ""},
 		{`{"data":` + rows, "", "", "", "truncated"},
 		{`{"train":` + rows + `,"test":[{}]}`, "", "", "train=json|" + rows + " test=json|[{}]", "Options.Field"},
 		{`{"x":{"test":[{}],"train":` + rows + `}}`, "x.train", "", want, ""},
-		{`{"train":` + rows + `}`, "test", "", "", `no key "test", but ["train"]`},
+		{`{"train":` + rows + `}`, "test", "", "", `key "test" not found (available keys: ["train"]`},
 		{`{"data":[` + strings.Join(numberedRows(50_000, `{"a":#}`), ",") + `]}`, "", "", "a=[0 1 2]", ""},
-		{"// note\n" + rows, "", "", "", "line 1: not JSON"},
+		{"// note\n" + rows, "", "", "", "line 1: invalid JSON"},
 		{rows, "", "sideways", "", "invalid Options.Orient"},
 	} {
 		checkJSON(t, jsonFolder(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)
@@ -199,15 +199,15 @@ func TestStrayWordInJSON(t *testing.T) {
 	numbers := strings.Repeat(`{"id":1,"x":1.5}`+"\n", 20)
 	stray := `{"id":1,"x":"n/a"}` + "\n"
 	dir := jsonFolder(t, ".jsonl", numbers, numbers+stray+stray, stray)
-	want := `column "x": "n/a" in line 21 of ` + filepath.Join(dir, "001.jsonl")
+	want := `column "x": value "n/a" in line 21 of ` + filepath.Join(dir, "001.jsonl")
 	checkWarning(t, dir, shards.Options{}, 43, want)
 	checkWarning(t, dir, shards.Options{Whole: true}, 43, want)
 	checkWarning(t, dir, shards.Options{Columns: []string{"id"}}, 43, "")
 	for text, want := range map[string]string{
-		`[{"a":{"b":1}},{"a":{"b":2}},` + "\n" + `{"a":{"b":"?"}}]`: `column "a.b": "?" in line 2 `,
-		`[{"a":[1,2]},{"a":[3]},{"a":"-"}]`:                         `column "a": "-" in line 1 `,
+		`[{"a":{"b":1}},{"a":{"b":2}},` + "\n" + `{"a":{"b":"?"}}]`: `column "a.b": value "?" in line 2 `,
+		`[{"a":[1,2]},{"a":[3]},{"a":"-"}]`:                         `column "a": value "-" in line 1 `,
 		`[{"a":[1,2]},{"a":[3]},{"a":[4,"N/A"]}]`:                   `column "a": string "N/A" in a list of numbers`,
-		`[{"a":"3"},{"a":1},{"a":2}]`:                               `column "a": "3" in line 1 `,
+		`[{"a":"3"},{"a":1},{"a":2}]`:                               `column "a": value "3" in line 1 `,
 		`[{"a":"one"},{"a":"two"},{"a":3}]`:                         "",
 		`[{"a":[]},{"a":[]},{"a":["x"]}]`:                           "",
 		`[{"a":1},{"a":2},{"a":{"b":"x"}}]`:                         "",
