@@ -56,7 +56,7 @@ func TestManyShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	for sample, name := range map[int]string{1: cut, 2: replaced, 4: gone} {
-		if _, err := s.Read(t.Context(), batch.Step{Samples: []int{sample, 119}}); err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "the file was truncated or replaced after it was opened") {
+		if _, err := s.Read(t.Context(), batch.Step{Samples: []int{sample, 119}}); err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "the file was truncated, replaced or touched after it was opened") {
 			t.Errorf("sample %d: %v", sample, err)
 		}
 	}

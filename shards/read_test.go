@@ -281,12 +281,12 @@ func TestManifestDisagrees(t *testing.T) {
 		{"a shard is missing", func(dir string) error { return os.Remove(filepath.Join(dir, "part-00001.arrow")) },
 			"part-00001.arrow", "file is missing, but is listed in DIR/index.json"},
 		{"a truncated shard", func(dir string) error { return os.Truncate(filepath.Join(dir, "part-00001.arrow"), 100) },
-			"part-00001.arrow", "truncated: it has "},
+			"part-00001.arrow", "truncated Arrow file: no footer "},
 		{"another shard with its name", func(dir string) error {
 			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
 		}, "part-00001.arrow", " according to DIR/index.json: it was truncated or replaced"},
 		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but expected 3 according to DIR/index.json"},
-		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
+		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in file DIR/index.json, but label int32 in file DIR/part-00000.arrow"},
 		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
 		{"no JSON", replace(`{`, `<`), "index.json", "malformed JSON: invalid character"},
 		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},

@@ -208,7 +208,7 @@ func TestMatrixOfOthers(t *testing.T) {
 		matrices map[string][]string
 		want     string
 	}{
-		{nil, map[string][]string{"a": {"b"}}, `batches have 2 columns "a"`},
+		{nil, map[string][]string{"a": {"b"}}, `batches would have 2 columns named "a"`},
 		{nil, map[string][]string{"x": nil, "y": nil}, `no unused columns remain for matrix "y"`},
 		{nil, map[string][]string{"x": {"c"}}, `the file has no column "c"`},
 		{[]string{"a", "x"}, map[string][]string{"x": {"a"}}, `column "a" is selected more than once`},
