@@ -1,14 +1,24 @@
-"""Say where the values of a pending tensor come from, through all operations that only move values.
+"""Track where a pending tensor's values come from as it is sliced, reshaped, flipped, repeated or stacked.
 
-A tensor is divided into boxes, called pieces, each of which takes its values from one part: an image, or an ordinary tensor. A stack of 32
-images has 32 pieces. For each dimension, a piece has the index at which its box starts, and some digits. The digits count through the box as
-those of a number do, with the last one fastest, and each takes steps along one axis of the part.
+A pending tensor is a tensor whose values have not been computed yet. The operations above only move values around, so
+this module updates an index mapping instead of touching any pixels. It uses these terms:
 
-So an image of 3×224×224 has one digit in each dimension. Cropping it changes their counts and the origin, and flipping it makes a step
-negative. Reshaping it to 3×14×16×14×16 splits two digits: 224 steps of 1 become 14 steps of 16, and 16 steps of 1. Permuting and reshaping
-that to 196 patches of 768 values only regroups the five digits. Repeating values adds a digit with steps of 0.
+- A part is a source of values: an image or an ordinary tensor.
+- A piece is a rectangular region (a box) of the pending tensor whose values all come from one part. A stack of 32
+  images has 32 pieces.
+- "Dimension" refers to the pending tensor, and "axis" refers to the part.
+- A digit is a loop that visits `length` indexes along one axis of the part, `step` apart. Each dimension of a piece is
+  described by nested loops, outermost first. They advance like the digits of an odometer, hence the name.
 
-The functions return None if their result can't be described in this way.
+For example, a 3×224×224 image starts with one digit per dimension. Its width is Digit(length=224, axis=2, step=1).
+
+- Cropping shortens the digit and moves the position where it starts.
+- Flipping negates the step.
+- Reshaping the width to 14×16 splits the digit in two: Digit(14, axis=2, step=16) and Digit(16, axis=2, step=1).
+- Permuting and merging dimensions, as when making 196 patches of 768 values, only regroups the digits.
+- Repeating adds a digit with step 0, which reads the same values again.
+
+Functions return None if their result cannot be represented this way.
 """
 
 from __future__ import annotations
@@ -19,52 +29,54 @@ from typing import Any, NamedTuple
 
 Shape = tuple[int, ...]
 
-_REMEMBERED = 256  # results of a function. After a resize, all samples repeat the same calls.
+# The number of results cached per function. After a resize, every sample makes the same calls.
+_CACHE_SIZE = 256
 
 
 class Digit(NamedTuple):
-    """Some steps along one axis of a part. Their number is at least 2."""
+    """A loop over `length` indexes along one axis of a part, `step` apart. length is at least 2."""
 
     length: int
     axis: int
     step: int
 
 
-Digits = tuple[Digit, ...]
+Digits = tuple[Digit, ...]  # the nested loops of one dimension, outermost first; empty if its size is 1
 
 
 class Piece(NamedTuple):
-    """A box of a tensor. origin is the index in the part of the box's first value."""
+    """A rectangular region of a tensor whose values all come from one part."""
 
-    part: Any
-    origin: Shape
-    starts: Shape
-    digits: tuple[Digits, ...]
+    part: Any  # the image or ordinary tensor that supplies the values
+    origin: Shape  # the index of the piece's first value in the part
+    starts: Shape  # the index of the piece's first value in the tensor
+    digits: tuple[Digits, ...]  # the loops for each dimension of the tensor
 
 
-_Box = tuple[Shape, Shape, tuple[Digits, ...]]  # a Piece without its part
+_Box = tuple[Shape, Shape, tuple[Digits, ...]]  # a Piece's origin, starts and digits, used as a cache key
 
 
 class Dimension(NamedTuple):
-    """A dimension of a view, which takes steps along a dimension of its base. With steps of 0 it repeats values."""
+    """How one dimension of a view maps to the base tensor that the view was taken from."""
 
     size: int
-    base: int
-    step: int
+    base: int  # the corresponding dimension of the base tensor
+    step: int  # the step along that dimension; 0 repeats the same values, as expand() does
 
 
 def whole(part: Any, shape: Sequence[int]) -> Piece:
-    """Return the only piece of a tensor that is a part of this shape."""
+    """Return a piece that covers an entire part of the given shape."""
     zeros = (0,) * len(shape)
     return Piece(part, zeros, zeros, tuple([_digit(size, axis, 1) for axis, size in enumerate(shape)]))
 
 
 def _digit(length: int, axis: int, step: int) -> Digits:
+    """Return a tuple of one digit, or an empty tuple if the length is too short to need a loop."""
     return (Digit(length, axis, step),) if length > 1 else ()
 
 
 def extent(digits: Digits) -> int:
-    """Return the size of a box in one dimension."""
+    """Return the size of a piece in the dimension that these digits describe."""
     size = 1
     for digit in digits:
         size *= digit.length
@@ -82,7 +94,10 @@ def row_major(shape: Sequence[int]) -> Shape:
 
 
 def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension]) -> list[Piece] | None:
-    """Return the pieces of a view that slices, selects, permutes or expands. first is the index in the base of its first value."""
+    """Return the pieces of a view that slices, selects, permutes or expands a base tensor.
+
+    first is the index of the view's first value in the base tensor.
+    """
     result = []
     for piece in pieces:
         boxes = _viewed(piece[1:], first, tuple(dimensions))
@@ -92,53 +107,82 @@ def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension
     return result
 
 
-@functools.lru_cache(_REMEMBERED)
+@functools.lru_cache(_CACHE_SIZE)
 def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[_Box] | None:
-    """Return the box in the view, or no box if it is outside."""
-    ranges = [range(start, start + 1) for start in first]
+    """Map a box of the base tensor into a view. Return a list of one box, or [] if the view excludes the box."""
+    old_origin, old_starts, old_digits = box
+
+    # Find the indexes that the view selects in each dimension of the base tensor.
+    selected = [range(start, start + 1) for start in first]
     for size, base, step in dimensions:
         if step:
-            ranges[base] = range(first[base], first[base] + size * step, step)
-    old_origin, old_starts, old_digits = box
-    insides = [_inside(wanted, start, extent(digits)) for wanted, start, digits in zip(ranges, old_starts, old_digits)]
-    if not all(indexes for _, indexes in insides):
-        return []
+            selected[base] = range(first[base], first[base] + size * step, step)
+
+    # Keep only the indexes that fall inside the box.
+    view_starts = []
+    overlaps = []
+    for wanted, start, digits in zip(selected, old_starts, old_digits):
+        view_start, overlap = _intersect(wanted, start, extent(digits))
+        if not overlap:
+            return []
+        view_starts.append(view_start)
+        overlaps.append(overlap)
+
+    # Restrict the digits to those indexes. _sliced also updates origin.
     origin = list(old_origin)
-    sliced: list[Any] = [_sliced(digits, indexes, origin) for digits, (_, indexes) in zip(old_digits, insides)]
+    sliced: list[Any] = [_sliced(digits, overlap, origin) for digits, overlap in zip(old_digits, overlaps)]
     if None in sliced:
         return None
-    starts = tuple([insides[base][0] if step else 0 for _, base, step in dimensions])
-    digits = tuple([sliced[base] if step else _digit(size, 0, 0) for size, base, step in dimensions])
-    return [(tuple(origin), starts, digits)]
+
+    # Arrange the results in the order of the view's dimensions.
+    new_starts = []
+    new_digits = []
+    for size, base, step in dimensions:
+        if step:
+            new_starts.append(view_starts[base])
+            new_digits.append(sliced[base])
+        else:  # An expanded dimension repeats the same values.
+            new_starts.append(0)
+            new_digits.append(_digit(size, axis=0, step=0))
+    return [(tuple(origin), tuple(new_starts), tuple(new_digits))]
 
 
-def _inside(wanted: range, start: int, size: int) -> tuple[int, range]:
-    """Return how many of the wanted indexes are before a box, and those that are in it, counted from its start."""
+def _intersect(wanted: range, start: int, size: int) -> tuple[int, range]:
+    """Intersect the wanted indexes with the interval [start, start + size).
+
+    Return the number of wanted indexes before the interval, and the indexes inside it, relative to start.
+    """
     before = len(range(wanted.start, start, wanted.step))
     rest = wanted[before:]
     return before, range(rest.start - start, min(rest.stop - start, size), rest.step)
 
 
 def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
-    """Return the digits that count through some indexes of a box, and move the origin to the first of them."""
+    """Restrict one dimension's digits to the given indexes, and move origin in place to the first of them."""
     if not digits:
         return ()
     _, axis, step = digits[0]
-    rest = digits[1:]
-    unit = extent(rest)
-    skipped, start = divmod(indexes.start, unit)
-    origin[axis] += skipped * step
-    if not rest:
+    inner = digits[1:]
+    inner_size = extent(inner)
+    outer_start, inner_start = divmod(indexes.start, inner_size)
+    origin[axis] += outer_start * step
+    if not inner:
         return _digit(len(indexes), axis, step * indexes.step)
-    if indexes[-1] // unit == skipped:
-        return _sliced(rest, range(start, indexes[-1] % unit + 1, indexes.step), origin)
-    if start or indexes.step != 1 or len(indexes) % unit:
+
+    # If the slice lies within one iteration of the outer loop, that loop is no longer needed.
+    outer_last, inner_last = divmod(indexes[-1], inner_size)
+    if outer_last == outer_start:
+        return _sliced(inner, range(inner_start, inner_last + 1, indexes.step), origin)
+
+    # Otherwise, the slice must consist of complete, consecutive iterations of the outer loop.
+    is_aligned = inner_start == 0 and len(indexes) % inner_size == 0
+    if not is_aligned or indexes.step != 1:
         return None
-    return (Digit(len(indexes) // unit, axis, step), *rest)
+    return (Digit(len(indexes) // inner_size, axis, step), *inner)
 
 
 def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | None:
-    """Return the pieces of a tensor with another shape, whose values have the same order."""
+    """Return the pieces of a tensor after reshaping it from shape old to shape new."""
     result = []
     for piece in pieces:
         regrouped = _regrouped(piece.starts, piece.digits, old, new)
@@ -148,50 +192,62 @@ def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | N
     return result
 
 
-@functools.lru_cache(_REMEMBERED)
+@functools.lru_cache(_CACHE_SIZE)
 def _regrouped(
     old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape
 ) -> tuple[Shape, tuple[Digits, ...]] | None:
-    """Return the starts and the digits of a piece in another shape."""
+    """Return the starts and digits of a piece after its tensor is reshaped.
+
+    Reshaping does not move values in the flattened tensor. So this function lists all digits with their strides in the
+    flattened tensor, and then assigns them to the new dimensions, from the innermost to the outermost.
+    """
     old_strides = row_major(old_shape)
-    position = sum([start * stride for start, stride in zip(old_starts, old_strides)])
-    left = with_strides(old_digits, old_strides)
+    flat_start = sum([start * stride for start, stride in zip(old_starts, old_strides)])
+    unassigned = with_strides(old_digits, old_strides)
     starts: list[int] = []
     regrouped: list[Digits] = []
-    stride = 1
+    stride = 1  # the stride of the current new dimension
     for size in reversed(shape):
         digits: Digits = ()
-        covered = 1
-        while left and left[-1][1] < stride * size:
-            digit, digit_stride = left.pop()
+        covered = 1  # how many indexes of this dimension its digits cover so far
+        while unassigned:
+            digit, digit_stride = unassigned[-1]
+            if digit_stride >= stride * size:
+                break  # The digit belongs to an outer dimension.
+            unassigned.pop()
             if digit_stride != stride * covered:
-                return None
-            if covered * digit.length > size:  # the rest of the digit belongs to earlier dimensions
-                room = size // covered
-                if size % covered or digit.length % room:
-                    return None
-                left.append((Digit(digit.length // room, digit.axis, digit.step * room), digit_stride * room))
-                digit = Digit(room, digit.axis, digit.step)
+                return None  # The piece would have gaps in this dimension.
+            if covered * digit.length > size:
+                # The digit is too long for this dimension. Split it, and leave the outer loop for the next one.
+                inner_length = size // covered
+                if size % covered or digit.length % inner_length:
+                    return None  # The digit does not split evenly.
+                outer = Digit(digit.length // inner_length, digit.axis, digit.step * inner_length)
+                unassigned.append((outer, digit_stride * inner_length))
+                digit = Digit(inner_length, digit.axis, digit.step)
             covered *= digit.length
-            digits = _joined(digit, digits)
-        start = position // stride % size
+            digits = _prepend(digit, digits)
+        start = flat_start // stride % size
         if start + covered > size:
-            return None
+            return None  # The piece would wrap around the end of this dimension.
         starts.append(start)
         regrouped.append(digits)
         stride *= size
     return tuple(reversed(starts)), tuple(reversed(regrouped))
 
 
-def _joined(digit: Digit, faster: Digits) -> Digits:
-    """Put a digit before others. If it only goes on where the first of them ends, the two become one."""
-    if faster and digit.axis == faster[0].axis and digit.step == faster[0].length * faster[0].step:
-        return (Digit(digit.length * faster[0].length, digit.axis, faster[0].step), *faster[1:])
-    return (digit, *faster)
+def _prepend(outer: Digit, digits: Digits) -> Digits:
+    """Add an outer loop to digits. Merge it with the next loop if together they visit evenly spaced indexes."""
+    if not digits:
+        return (outer,)
+    inner = digits[0]
+    if outer.axis == inner.axis and outer.step == inner.length * inner.step:
+        return (Digit(outer.length * inner.length, outer.axis, inner.step), *digits[1:])
+    return (outer, *digits)
 
 
 def with_strides(dimensions: Sequence[Digits], strides: Sequence[int]) -> list[tuple[Digit, int]]:
-    """Return each digit of a piece, and how far its steps go in a tensor with these strides."""
+    """Return all digits of a piece, outermost first, each with its stride in a tensor that has the given strides."""
     result = []
     for digits, stride in zip(dimensions, strides):
         stride *= extent(digits)
@@ -202,7 +258,7 @@ def with_strides(dimensions: Sequence[Digits], strides: Sequence[int]) -> list[t
 
 
 def flipped(piece: Piece, dimension: int, size: int) -> Piece:
-    """Return a piece of a tensor that is reversed in a dimension of this size."""
+    """Return a piece after its tensor is flipped along a dimension. size is the tensor's size in that dimension."""
     origin = list(piece.origin)
     digits = piece.digits[dimension]
     for length, axis, step in digits:
@@ -218,32 +274,32 @@ def flipped(piece: Piece, dimension: int, size: int) -> Piece:
 
 
 def repeated(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> list[Piece] | None:
-    """Return the pieces of a tensor that is repeated as a whole along each dimension."""
+    """Return the pieces of a tensor after Tensor.repeat(*repeats)."""
     result = []
     for piece in pieces:
-        if any(times > 1 and extent(digits) != size for times, digits, size in zip(repeats, piece.digits, shape)):
-            return None
-        result.append(
-            piece._replace(digits=tuple([_digit(times, 0, 0) + digits for times, digits in zip(repeats, piece.digits)]))
-        )
+        new_digits = []
+        for times, digits, size in zip(repeats, piece.digits, shape):
+            if times > 1 and extent(digits) != size:
+                return None  # The piece does not span the dimension, so its copies would not be adjacent.
+            new_digits.append(_digit(times, axis=0, step=0) + digits)
+        result.append(piece._replace(digits=tuple(new_digits)))
     return result
 
 
 def moved(piece: Piece, dimension: int, distance: int) -> Piece:
-    """Return a piece whose box starts later."""
-    return Piece(
-        piece.part, piece.origin, replaced(piece.starts, dimension, piece.starts[dimension] + distance), piece.digits
-    )
+    """Return a piece shifted by distance along one dimension of its tensor."""
+    starts = replaced(piece.starts, dimension, piece.starts[dimension] + distance)
+    return Piece(piece.part, piece.origin, starts, piece.digits)
 
 
 def stacked(piece: Piece, dimension: int, index: int) -> Piece:
-    """Return a piece with a new dimension, in which it has one index."""
+    """Return a piece placed at the given index of a newly inserted dimension, as in torch.stack."""
     part, origin, starts, digits = piece
-    return Piece(
-        part, origin, (*starts[:dimension], index, *starts[dimension:]), (*digits[:dimension], (), *digits[dimension:])
-    )
+    starts = (*starts[:dimension], index, *starts[dimension:])
+    digits = (*digits[:dimension], (), *digits[dimension:])
+    return Piece(part, origin, starts, digits)
 
 
 def replaced(values: Sequence[Any], index: int, value: object) -> tuple[Any, ...]:
-    """Return some values, one of which is another."""
+    """Return values as a tuple, with the item at index replaced by value."""
     return (*values[:index], value, *values[index + 1 :])
