@@ -51,7 +51,10 @@ def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
 
 
 def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[str]) -> str:
-    """Say why a binary doesn't fit its wheel, or return "". auditwheel 6.8 fails on the section .gnu.version_r of the Go program."""
+    """Return why a binary is incompatible with its wheel, or "".
+
+    auditwheel 6.8 cannot be used, because it fails on the Go program's .gnu.version_r section.
+    """
     content = file.read_bytes()
     if int.from_bytes(content[18:20], "little") != target.number:
         return "was built for a different CPU"

@@ -1,4 +1,7 @@
-"""Read what a program or a library for macOS needs, from the load commands of its Mach-O file. Apple's mach-o/loader.h has the layout."""
+"""Read the requirements of a macOS program or library from its Mach-O load commands.
+
+The layout is defined in Apple's mach-o/loader.h.
+"""
 
 from __future__ import annotations
 

@@ -64,7 +64,10 @@ def from_conda_forge(prefix: Path, *arguments: str) -> None:
 
 
 def new_venv(python: Path, folder: Path, *arguments: str | Path, inherits: bool = False) -> Path:
-    """Make a virtual environment, run pip install in it, and return its Python. It may inherit the packages of python."""
+    """Create a virtual environment, run pip install in it, and return its interpreter.
+
+    The environment may inherit the packages of python.
+    """
     run(python, "-m", "venv", *(["--system-site-packages"] if inherits else []), folder)
     run(folder / "bin" / "python", "-m", "pip", "install", "--no-compile", *arguments)
     return folder / "bin" / "python"

@@ -63,7 +63,10 @@ def spdl_decoder(crop: str, width: int, height: int) -> Callable[[Iterable[bytes
 
 
 def dali_batches(size: int, outputs: Callable[[Any], Iterable[Any]], conditionals: bool = False) -> Iterator[Any]:
-    """Yield the batches of a pipeline on the CPU. outputs defines it with DALI's module fn. RandAugment needs conditionals."""
+    """Yield the batches of a DALI pipeline on the CPU.
+
+    outputs defines the pipeline using DALI's fn module. RandAugment requires conditionals.
+    """
     from nvidia.dali import fn, pipeline_def
 
     def graph() -> Any:

@@ -61,7 +61,10 @@ def lacking(needs: tuple[str, ...]) -> dict[str, str]:
 def enter(
     recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack
 ) -> tuple[Runner, dict[str, Any]]:
-    """Return a runner with the system's best setting, and a record of the search. An earlier record that still applies is reused."""
+    """Return a runner with the system's best setting, and a record of the search.
+
+    An earlier record is reused if it still applies.
+    """
     try:
         version = "" if system.package == "shardfeed" else importlib.metadata.version(system.package)
         if system.module:

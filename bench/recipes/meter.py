@@ -23,7 +23,8 @@ except ImportError:  # python/bench.py and bench/peers run without it: they prin
 def hardware() -> str:
     """Describe the cores that this process may use, and the machine's memory."""
     model = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())  # Linux on ARM has no such line
-    return f"{CORES} cores ({model[1] if model else platform.machine()}) and {psutil.virtual_memory().total / 2**30:.0f} GiB of memory"
+    memory = psutil.virtual_memory().total / 2**30
+    return f"{CORES} cores ({model[1] if model else platform.machine()}) and {memory:.0f} GiB of memory"
 
 
 def family(pid: int | None = None) -> list[Any]:
@@ -87,7 +88,10 @@ def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
 
 
 def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
-    """Time an endless iterator for job.seconds in each turn, and yield its speed. A batch has size things, which noun names."""
+    """Time an endless iterator for job.seconds per turn, and yield its speed.
+
+    size is the number of items per batch, and noun is their unit.
+    """
     batches = pinned(batches)
     consume(batches, job.seconds / 3)  # batches that are ready already don't count
     while True:

@@ -16,9 +16,8 @@ from .recipe import Job
 from .runner import Failure
 
 FLAGS = os.environ.get("SHARDFEED_BENCH_MOUNT", "-latency 5ms")
-PATH = os.pathsep.join(
-    [*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")]
-)  # bench/peers/setup puts versitygw there
+# bench/peers/setup puts versitygw there.
+PATH = os.pathsep.join([*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")])
 CLONE_NEWNS, MS_REC, MS_PRIVATE = 0x20000, 0x4000, 0x40000
 
 
@@ -35,7 +34,8 @@ def build(job: Job) -> None:
 def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, Callable[[], int]]]:
     """Yield a cold view of a folder, and a function that returns the bytes read since its last call.
 
-    This process moves to a mount namespace of its own. The kernel removes that with its last process, also after a kill.
+    This process moves to a mount namespace of its own. The kernel removes the namespace when its last process exits,
+    even if it is killed.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS) or libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None):

@@ -63,7 +63,10 @@ def loop(
 
 
 def too_few_workers(dataset: Open, **options: Any) -> dict[str, Work]:
-    """Return each system's loop over a Dataset that mostly waits. Fixed counts learn nothing, so their loops are shorter."""
+    """Return each system's loop over an I/O-bound Dataset.
+
+    Fixed worker counts need no time to adapt, so their loops are shorter.
+    """
     return {
         "shardfeed": loop(dataset, OURS, 80, warm=10, workers="auto", **options),
         f"shardfeed with {WORKERS} workers": loop(dataset, OURS, 20, **options),

@@ -44,7 +44,10 @@ def processor() -> Any:
 
 
 def process(row: dict[str, int]) -> dict[str, Any]:
-    """Resize, normalize and cut up a chat's image as Qwen2-VL does. The tokens of the text and the image's blue tell the chat's id."""
+    """Resize, normalize and split a chat's image into patches, as Qwen2-VL does.
+
+    Both the text tokens and the image's blue channel encode the chat's id.
+    """
     side = row["side"]
     images = {"pixel_values": np.zeros((0, PATCH), "float32"), "image_grid_thw": np.zeros((0, 3), "int64")}
     if side:
@@ -116,7 +119,8 @@ def prepare(job: Job) -> None:
 SYSTEMS = [
     ours(partial(of_shardfeed, True)),
     System("shardfeed, padded", "shardfeed", partial(of_shardfeed, False), module="shardfeed"),
-    # These are two systems, because a search would keep only the one without workers, which sends no pixels between processes.
+    # These are separate systems, because a search would keep only the one without workers, which sends no pixels
+    # between processes.
     System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
     System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
 ]

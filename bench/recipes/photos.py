@@ -118,7 +118,7 @@ def check_training(batches: Iterable[Any]) -> None:
 
 
 def check_augmented(batches: Iterable[Any]) -> None:
-    """Check about 256 images for the traces of RandAugment and RandomErasing. Augmentation hides the crop and the class."""
+    """Check about 256 images for signs of RandAugment and RandomErasing, which hide the crop and the class."""
     erased, warped = [], []
     for images, labels in batches:
         images, labels = np.asarray(images), np.asarray(labels).reshape(-1)

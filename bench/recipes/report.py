@@ -49,7 +49,7 @@ def medians(results: list[dict[str, Any]], gains: dict[str, float]) -> str:
 
 
 def costs(results: list[dict[str, Any]]) -> list[str]:
-    """Return a table of the recipes that compare the CPU times of two systems, and the medians of the shapes among them."""
+    """Return a table of the recipes that compare two systems' CPU times, with the medians of the shape recipes."""
     rows, gains = [], {}
     for result in results:
         figures = {row["figure"]: row["systems"] for row in result["rows"]}

@@ -66,7 +66,7 @@ def rand_augment_albumentations() -> Any:
 
 
 def augmented_albumentations(job: Job, workers: int) -> Iterator[Turn]:
-    """Decode with OpenCV in the workers of PyTorch's DataLoader. OpenCV's bilinear filter doesn't antialias, which saves time."""
+    """Decode with OpenCV in PyTorch's DataLoader workers. Its bilinear filter saves time by not antialiasing."""
     import albumentations as a
     import cv2
     from torch.utils.data import DataLoader
@@ -128,7 +128,10 @@ def evaluation_dali(job: Job, decodes: str) -> Iterator[Turn]:
 
 
 def evaluation_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
-    """Crop with numpy, since TurboLoader's fast path only resizes to a fixed size. That works because all photos have the same size."""
+    """Crop with numpy, since TurboLoader's fast path only resizes to a fixed size.
+
+    This works because all images have the same size.
+    """
     width = WIDTH * RESIZE // HEIGHT
     top, left = (RESIZE - SIZE) // 2, (width - SIZE) // 2
     resized = turboloader_pairs(job, image_size=(RESIZE, width), antialias=antialias)

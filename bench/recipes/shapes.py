@@ -1,4 +1,7 @@
-"""Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's, on the Datasets of shape_datasets.py and tensor_datasets.py."""
+"""Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's DataLoader.
+
+The Datasets are defined in shape_datasets.py and tensor_datasets.py.
+"""
 
 from __future__ import annotations
 

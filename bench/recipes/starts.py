@@ -18,7 +18,7 @@ WORKERS = 4
 
 
 def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
-    """Measure epochs in which each new worker makes only its first batch. All processes count, from their start to their end."""
+    """Measure epochs in which each new worker loads only one batch, counting every process from start to exit."""
     one_thread()
     dataset = datasets.own(job)
     if module == "shardfeed":

@@ -139,5 +139,6 @@ def print_rounds(job: Job, rounds: int) -> None:
                 for one in on_saved(name).systems
             )
             print(
-                f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: {fast / slow:.0f} times as fast"
+                f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: "
+                f"{fast / slow:.0f} times as fast"
             )

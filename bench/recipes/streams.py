@@ -29,8 +29,9 @@ Tokenize = Callable[[list[str]], list[Any]]
 def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job, **setting: Any) -> Iterator[Turn]:
     """Yield the speed of a system whose endless batches come from start.
 
-    Systems work ahead in bursts of up to millions of tokens, so the batches of a few seconds say little.
-    A turn therefore counts the tokens as they leave the tokenizer, and lasts until the loop has taken all that were ahead.
+    Systems work ahead in bursts of up to millions of tokens, so the batches of a few seconds say little. A turn
+    therefore counts the tokens as they leave the tokenizer, and lasts until the training loop has consumed all
+    prefetched tokens.
     """
     counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
     batches = pinned(start(job, counted, **setting))
@@ -100,7 +101,10 @@ def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
 
 
 def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
-    """Yield batches of the tokens and positions that share(index, count) yields in DataLoader's workers, or here if there are none."""
+    """Yield batches of the tokens and positions from share(index, count).
+
+    share runs in the DataLoader's workers, or in this process if there are none.
+    """
     import torch
 
     class Rows(torch.utils.data.IterableDataset[Any]):
@@ -141,9 +145,8 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
             accumulator=lambda: CountingAccumulator(max_batch=CHUNK),
             preserves_cursor_order=True,
         )
-        rows = rows.pack_flat(
-            LENGTH, algorithm="wrap", tokens_field="input_ids"
-        )  # first_fit and best_fit drop long documents
+        # first_fit and best_fit drop long documents.
+        rows = rows.pack_flat(LENGTH, algorithm="wrap", tokens_field="input_ids")
         # The runners "threads" and "process" are slower. The validation would call the tokenizer with texts of its own.
         for batch in rows.batch(BATCH).options(runner="inline", auto_validation="off"):
             arrays = batch.to_training(dtype=np.int32)
@@ -171,9 +174,8 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
 
     flags.FLAGS.mark_as_parsed()
     allow_threads(not workers)
-    tables = (
-        grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)
-    )  # Grain has no reader for JSON lines
+    # Grain has no reader for JSON lines.
+    tables = grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)
     texts = tables.random_map(good_texts).to_iter_dataset(grain.ReadOptions(0, 0))
     documents = flat_map(
         flat_map(texts, lambda texts: [texts[i : i + CHUNK] for i in range(0, len(texts), CHUNK)]), split

@@ -120,9 +120,8 @@ def shuffled_rows(job: Job) -> Iterator[Any]:
 def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
     arrays, _ = in_memory({"x": NAMES}, job)
     matrix = arrays["x"]
-    options: dict[str, Any] = (
-        {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}
-    )  # "raise" would copy twice
+    # "raise" would copy twice.
+    options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}
     return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
 
 

@@ -31,7 +31,10 @@ MANY = 20_000  # documents, of which about 10 are longer than a row
 
 
 def vocabulary() -> Any:
-    """Return the words of Python's help texts, with repeats. None has "!", which is GPT-2's token 0, and so looks like padding."""
+    """Return the words of Python's help texts, including duplicates.
+
+    No word contains "!", which is GPT-2's token 0 and would look like padding.
+    """
     from pydoc_data.topics import topics
 
     words = re.findall(r"\S+(?:\n\n)?", " ".join(topics.values()))

@@ -36,7 +36,10 @@ def repeat(file: Path, count: int) -> None:
 
 
 def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
-    """Write photos that have so few pixels that decoding costs next to nothing. Before these, two segments have padding bytes in all."""
+    """Write images so small that decoding them is almost free.
+
+    Two segments before the pixel data add a total of padding bytes.
+    """
     segment = b"\xff\xef" + (2 + padding // 2).to_bytes(2, "big") + np.random.default_rng(0).bytes(padding // 2)
     for label in range(CLASSES):
         file = folder / str(label) / "00000.jpg"

@@ -53,7 +53,10 @@ def train(
     bytes_read: Callable[[], int],
     **setting: int,
 ) -> Turn:
-    """Time the first batch, and the waits of the following steps. The time lost in all comes first, so the best setting minimizes it."""
+    """Time the first batch and the data stalls of the following steps.
+
+    The total time lost is reported first, so that the search for the best setting minimizes it.
+    """
     parent = psutil.Process().parent()  # it shares the pages of the imports
     of_mount = family()[1:]
     before = memory([parent, psutil.Process()]).value
@@ -114,9 +117,8 @@ def of_grain(dataset: Open, size: int, folder: Path, threads: int, **options: in
         .to_iter_dataset(grain.ReadOptions(threads))
         .batch(size)
     )
-    return grain.experimental.ThreadPrefetchIterDataset(
-        batches, prefetch_buffer_size=4
-    )  # or else the loop stacks the rows
+    # Without prefetching, the training loop would stack the rows itself.
+    return grain.experimental.ThreadPrefetchIterDataset(batches, prefetch_buffer_size=4)
 
 
 def peers(dataset: Open, size: int) -> dict[str, Open]:
@@ -127,7 +129,10 @@ def peers(dataset: Open, size: int) -> dict[str, Open]:
 def loops(
     dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any
 ) -> dict[str, Work]:
-    """Return each system's loop over a Dataset. With options, shardfeed reads the files with a Loader instead. setting is for its DataLoader."""
+    """Return each system's loop over a Dataset.
+
+    If options is set, shardfeed reads the files with a Loader instead. setting configures shardfeed's DataLoader.
+    """
     loaders: dict[str, Open] = {
         "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting)
         if options is None
@@ -160,7 +165,10 @@ def scenario(
     mounted: bool = True,
     client: str = "",
 ) -> Recipe:
-    """Return a recipe in which each system works on the folder that write fills. client replaces the simulated mount."""
+    """Return a recipe in which each system uses the directory that write fills.
+
+    client replaces the simulated mount.
+    """
     flags = mount.FLAGS
     if client:
         name += f"-{client}"
@@ -169,9 +177,8 @@ def scenario(
     def prepare(job: Job) -> None:
         for program in PROGRAMS.get(client, ()):
             if not shutil.which(program, path=mount.PATH):
-                raise ImportError(
-                    f"install the program {program}", name=program
-                )  # so the recipe is left out, as for a package
+                # ImportError skips the recipe, as for a missing package.
+                raise ImportError(f"required program {program} is not installed", name=program)
         if mounted:
             mount.build(job)
         (job.scratch / "data").mkdir()

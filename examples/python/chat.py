@@ -16,7 +16,8 @@ from transformers import AutoModelForCausalLM, AutoTokenizer, DataCollatorForSeq
 from shardfeed import Loader
 
 MODEL = "distilbert/distilgpt2"
-TEMPLATE = "{% for message in messages %}{{ message.role }}: {{ message.content }}{{ eos_token }}{% endfor %}"  # GPT-2 has none
+# GPT-2 has no chat template of its own.
+TEMPLATE = "{% for message in messages %}{{ message.role }}: {{ message.content }}{{ eos_token }}{% endfor %}"
 
 
 def tokenize(tokenizer: Any, row: dict[str, Any]) -> dict[str, list[int]]:

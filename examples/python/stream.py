@@ -87,9 +87,8 @@ def torchrun(web: str, code: str, folder: Path, ranks: int, kill: bool) -> dict[
     assert (folder / "killed").exists() if kill else done.returncode == 0, done.stderr
     steps: dict[int, list[list[int]]] = defaultdict(list)
     for rank in range(ranks):
-        for line in (
-            (folder / f"{ranks}-ranks-{rank}.jsonl").read_text().split("\n")[:-1]
-        ):  # the kill may cut the last line
+        # The kill may cut the last line.
+        for line in (folder / f"{ranks}-ranks-{rank}.jsonl").read_text().split("\n")[:-1]:
             index, rows = json.loads(line)
             steps[index] += rows
     return {index: rows for index, rows in steps.items() if len(rows) == GLOBAL_BATCH}

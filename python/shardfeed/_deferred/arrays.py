@@ -1,9 +1,10 @@
 """Stand in for the numpy array of a deferred image, within an image processor of transformers (processors.py).
 
-A real array has memory, so it can't be deferred. A StandIn has only a shape and a dtype, and passes for an array in isinstance.
-It knows its values in two ways. Its spec and its Steps describe them to Go, which computes the tensor that the processor returns.
-And it remembers the library's call that has made it. Any use that isn't recorded repeats that call with a real array, so
-the result has the library's values and strides, and the StandIn passes everything on to it from then on.
+A real array has memory, so it can't be deferred. A StandIn has only a shape and a dtype, and passes for an array in
+isinstance. Its values are described in two ways. Its spec and its Steps describe them to Go, which computes the tensor
+that the processor returns. It also stores the library call that created it. Any use that isn't recorded repeats that
+call with a real array, so the result has the library's values and strides, and the StandIn forwards everything to that
+result from then on.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _TYPES = ("uint8", "float16", "float32", "float64")
 
 
 class Steps:
-    """Calls that turn an RGB image into an array, and that treat all pixels alike. They may move the axis of the channels."""
+    """Calls that convert an RGB image to an array and treat all pixels alike. They may move the channel axis."""
 
     def __init__(
         self, apply: Callable[[Image], Array], dtype: numpy.dtype[Any], is_planar: bool, keeps_values: bool
@@ -122,7 +123,10 @@ class StandIn:
         return self._array is None
 
     def get(self) -> Array:
-        """Return the real array. The whole family becomes real, since the caller may change memory that the others share or come from."""
+        """Return the real array.
+
+        All related arrays are computed too, since the caller may modify memory that they share or derive from.
+        """
         for reference in self._family:
             if (member := reference()) is not None and member._array is None:
                 member._array = member._make()

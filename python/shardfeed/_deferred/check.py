@@ -1,4 +1,4 @@
-"""Run each kind of operation both in Go and in Pillow, before deferred images are trusted with these versions of the libraries."""
+"""Compare each kind of operation in Go and Pillow before using deferred images with the installed libraries."""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
-"""Tell, by counting, whether recording a batch is certain to save time or to lose it. trials.py measures all cases in between.
+"""Estimate from counts whether recording a batch is certain to save or to lose time.
 
-A program that resizes photos and returns tensors gains. One that crops a photo into small patches, and hands each to numpy, pays
-a call to Go for work that takes Pillow no time. The unit is the time of one pixel in a function of Pillow, which is some nanoseconds.
+trials.py measures the cases in between.
+
+A program that resizes images and returns tensors gets faster. One that crops an image into small patches, and hands
+each to numpy, pays a call to Go for work that takes Pillow no time. The unit is the time that a Pillow function spends
+on one pixel, which is a few nanoseconds.
 """
 
 from __future__ import annotations
@@ -11,9 +14,8 @@ from .specs import ImageSpec, Size, SourceImage
 _STEP = 6_000  # to make an image or a tensor deferred, and to describe it to Go
 _CALL = 60_000  # for one call to Go, with its copies and cold caches
 _MOST_LOSS = 400_000  # after which the rest of a batch isn't recorded
-_FREE_OPERATIONS = frozenset(
-    {"crop", "pad", "rgb", "transpose"}
-)  # which take Pillow about as long as recording them takes
+# Pillow runs these operations about as fast as they can be recorded.
+_FREE_OPERATIONS = frozenset({"crop", "pad", "rgb", "transpose"})
 
 
 class CostEstimate:
@@ -78,7 +80,7 @@ class CostEstimate:
         self._is_interrupted = True
 
     def add_call(self, sources: list[SourceImage], repeated: list[SourceImage]) -> None:
-        """Count a call to Go. repeated has those of its sources that Go has computed before, and may have to decode again."""
+        """Count a call to Go. repeated lists the sources that Go computed before and may have to decode again."""
         self._added += _CALL
         self._added += sum(
             area(each.size) for each in repeated if isinstance(each.data, bytes) and each is not self._last_file
@@ -91,7 +93,10 @@ class CostEstimate:
         self._is_interrupted = True
 
     def _add_step(self, most_saved: int) -> None:
-        """Count a recorded call. It may save more than it adds even for a tiny image, since the library's own call takes time too."""
+        """Count a recorded call.
+
+        Recording can pay off even for a tiny image, since the library's own call also has overhead.
+        """
         self._added += _STEP
         self._most_saved += 2 * _STEP + most_saved
 

@@ -1,7 +1,10 @@
-"""Record the decoders of torchvision and torchcodec. The tensor of a plain JPEG file is pending, and its source is the file.
+"""Record calls to the decoders of torchvision and torchcodec.
 
-decode_image and decode_jpeg check their arguments, may warn, and then call an operator of torch. A handler passes them the file's bytes in
-a subclass of Tensor, whose hook gets that last call. So all the rest runs as usual, in each version of the libraries.
+A plain JPEG file becomes a pending tensor whose source is the file.
+
+decode_image and decode_jpeg check their arguments, may warn, and then call a torch operator. A handler passes them the
+file's bytes in a subclass of Tensor, whose hook gets that last call. So all the rest runs as usual, in each version of
+the libraries.
 """
 
 from __future__ import annotations
@@ -52,7 +55,10 @@ def _ordinary(argument: Any) -> Any:
 
 
 def decode(recording: Recording, original: Callable[..., object], data: Any, *args: object, **kwargs: object) -> object:
-    """Return the result of decode_image or decode_jpeg, or NotImplemented. original is that function, which may take a path too."""
+    """Return the result of decode_image or decode_jpeg, or NotImplemented.
+
+    original is the library's function, which may also accept a path.
+    """
     if recording.cost.is_hopeless() or not tensors.may_be_pending():
         return NotImplemented
     if type(data) not in (list, tuple) and "_source_to_tensor" in original.__globals__:  # torchcodec also takes bytes

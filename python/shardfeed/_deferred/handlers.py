@@ -1,10 +1,11 @@
 """The functions of Pillow and torchvision that are recorded.
 
-Each handler has the parameters of its function. It returns NotImplemented for all arguments but the plainest, and the function
-then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose and most of
-torchvision, end in these, so they need no handler.
+Each handler has the parameters of its function. It returns NotImplemented for all but the simplest arguments, and the
+function then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose
+and most of torchvision, end in these, so they need no handler.
 
-Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
+Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an
+ordinary image.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     An ordinary image gets a spec only if that work is worth a copy of its pixels.
     """
     cls: Any = type(image)
-    # The cache of _is_pillows must not keep the class of a pending tensor, or the batch would end with a search for strays.
+    # The cache of _is_pillows must not keep a pending tensor's class alive, or the batch would end with a search for
+    # leftover tensors.
     if not issubclass(cls, pillow().Image) or not _is_pillows(cls) or recording.cost.is_hopeless():
         return None
     pixels = images.pixels_of(image)
@@ -132,7 +134,7 @@ def _load(recording: Recording, self: Image) -> object:
 
 
 def _load_file(recording: Recording, self: Any) -> object:
-    """Read the bytes of a JPEG file, and give the image their spec. Its other attributes become what loading would make them."""
+    """Read a JPEG file's bytes and attach their spec to the image. Set its other attributes as loading would."""
     if has_core(self):
         return _load(recording, self)
     mode, size = self.mode, self.size
@@ -153,9 +155,8 @@ def _load_file(recording: Recording, self: Any) -> object:
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
-    if (
-        not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END)
-    ):  # the caller may read on
+    # The caller may continue reading from the file.
+    if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):
         return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
         if self._exclusive_fp and type(file) is bytes:  # Pillow decodes what we have read
@@ -177,9 +178,8 @@ def _load_file(recording: Recording, self: Any) -> object:
 def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object) -> object:
     """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
     pixels = images.pixels_of(self)
-    if pixels is not None and (
-        args or kwargs
-    ):  # a raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute
+    # A raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute.
+    if pixels is not None and (args or kwargs):
         recording.replay(pixels, "PIL.Image.tobytes")
         return NotImplemented
     spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
@@ -278,9 +278,8 @@ def _transform(
     ):
         return NotImplemented
     mode = self.mode
-    unloaded = self._new(
-        pillow().core.new("L", (1, 1))
-    )  # Pillow copies the info before it loads the image, which may add to it
+    # Pillow copies the info before it loads the image, which may add to it.
+    unloaded = self._new(pillow().core.new("L", (1, 1)))
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
@@ -322,7 +321,7 @@ def _filter(recording: Recording, self: Image, filter: Any) -> object:
 
 
 def _enhancer(op: str) -> Handler:
-    """Return the handler of an enhancer's __init__. That makes the image for the factor 0, with which enhance later blends."""
+    """Return the handler for an enhancer's __init__, which creates the factor-0 image that enhance blends with."""
 
     def initialize(recording: Recording, self: Any, image: Image) -> object:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
@@ -539,12 +538,13 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
         "to_tensor": _to_tensor("to_tensor"),
     },
 }
-# A model may call these too, and torch.compile would compile it again for their other code. Pending tensors do without them.
+# A model may call these too, and replacing their code would make torch.compile recompile it. Pending tensors work
+# without them.
 _ONLY_IN_WORKERS = frozenset({"normalize"})
 
 
 def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
-    """Return the diversions of the functions that aren't patched. Also say which one is patched or missing, or return ""."""
+    """Return the diversions of the unpatched functions, and a reason naming a patched or missing one, or ""."""
     possible, obstacle = [], ""
     for module, path in _diverted(has_torchvision()):
         if path in _ONLY_IN_WORKERS and not in_worker:

@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 class Pixels(Deferred):
-    """Stands in for the core of a deferred image, which is Pillow's C object with the pixels. It has what Image._new asks of a core."""
+    """A placeholder for a deferred image's core, which is Pillow's C object with the pixels.
+
+    It provides the attributes that Image._new uses.
+    """
 
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
@@ -34,7 +37,10 @@ class Pixels(Deferred):
 
 
 class Canvas:
-    """Stands in for the core of an image of one color, so that a photo can be pasted on it without any pixels. Pillow fills it."""
+    """A placeholder for the core of a solid-color image, which Pillow fills.
+
+    It lets another image be pasted on top without computing any pixels.
+    """
 
     def __init__(self, mode: str, size: Size, fill: object, color: tuple[int, ...]) -> None:
         self.mode = mode

@@ -1,7 +1,8 @@
 """Tell, without decoding it, whether Pillow will load a JPEG file.
 
-libjpeg fails for a bad header, for a file that ends early, and for a marker that it doesn't expect. Other damage within
-a scan only gives wrong pixels. So a file loads if libjpeg takes its header, and its only scan runs up to the last marker.
+libjpeg fails for a bad header, for a file that is truncated, and for a marker that it doesn't expect. Other corruption
+within a scan only gives wrong pixels. So a file loads if libjpeg accepts its header, and its only scan runs up to the
+last marker.
 """
 
 from __future__ import annotations
@@ -21,12 +22,8 @@ END = b"\xff\xd9"
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
 _EXIF = 0xE1
-_UPRIGHT = (
-    0x112,
-    3,
-    1,
-    1,
-)  # an entry of EXIF: the tag of the orientation, the type of 16 bits, one value, and that value
+# An EXIF entry: the orientation tag, the 16-bit type, a count of one, and the value.
+_UPRIGHT = (0x112, 3, 1, 1)
 _MODES = {1: "L", 3: "RGB"}  # by the number of components
 _SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
 _FIRST_RESTART = 0xD0  # of eight
@@ -56,7 +53,7 @@ def frame_of(file: bytes) -> Frame | None:
 
 
 def _is_upright(segment: bytes) -> bool:
-    """Report whether a segment is XMP, or well-formed EXIF whose first directory has no orientation but the usual one."""
+    """Report whether a segment is XMP, or valid EXIF whose first directory has the default orientation or none."""
     if segment.startswith(b"http://ns.adobe.com/"):
         return True
     order = {b"Exif\0\0II*\0": "<", b"Exif\0\0MM\0*": ">"}.get(segment[:10])
@@ -83,7 +80,7 @@ def _start_of_pixels(file: bytes) -> int:
 
 
 def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
-    """Yield the marker of each segment of the header, and where its content starts and ends. Stop early at an unusual one."""
+    """Yield each header segment's marker, and the start and end of its content. Stop at an unusual segment."""
     position = 2
     while position + 4 <= len(file) and file[position] == 0xFF:
         marker = file[position + 1]

@@ -11,7 +11,10 @@ _Result = TypeVar("_Result")
 def recall(
     results: dict[object, _Result], most: int, key: object, compute: Callable[..., _Result], *args: Any
 ) -> _Result:
-    """Return the result for a key, or else compute(*args). None is computed again. Keys may be random, so results is emptied when it is full."""
+    """Return the cached result for a key, or else compute(*args).
+
+    A result of None is recomputed. Keys may be random, so the cache is cleared when it is full.
+    """
     result = results.get(key)
     if result is None:
         if len(results) >= most:

@@ -1,8 +1,9 @@
 """Ask torch for the strides and the dtype of a result, without computing the result.
 
-torch has many rules for the strides of a new tensor, and they change between versions. But they only depend on the order of the input's
-strides, on whether it has gaps, and on which sizes are 1. A miniature is a tensor with at most 3 values in each dimension that agrees with
-the input in all of this. torch runs the operation on the miniature, and the strides of its result are scaled back up.
+torch has many rules for the strides of a new tensor, and they change between versions. But they only depend on the
+order of the input's strides, on whether it has gaps, and on which sizes are 1. A miniature is a tensor with at most 3
+values in each dimension that agrees with the input in all of this. torch runs the operation on the miniature, and the
+strides of its result are scaled back up.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
 
 
 def outcome(key: object, function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:
-    """Return what a function makes of some miniatures, or None if it fails. The key must say all that the function does."""
+    """Apply a function to miniatures, or return None if it fails. The key must fully describe the function."""
     key = key, *inputs, torch.get_default_dtype()
     return recall(_outcomes, _MOST_OUTCOMES, key, _run, function, inputs)
 

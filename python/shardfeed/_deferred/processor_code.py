@@ -1,7 +1,8 @@
 """Find the code that a method of an image processor can run, to tell whether all of it is the library's own.
 
-The search begins with the method, and follows each name in its code to the processor's methods and to the module's functions.
-It stays within the modules that work on images. A name may have other meanings, so it finds more than what runs.
+The search begins with the method, and follows each name in its code to the processor's methods and to the module's
+functions. It stays within the modules that work on images. A name may have other meanings, so it finds more than what
+runs.
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ from typing import Any
 _PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}) - {
     "unittest"
 }
-_SHARED_STEPS = (
-    "transformers.image_transforms",
-    "transformers.image_utils",
-)  # which give other libraries only arrays that they have made
+# These modules pass other libraries only arrays that they created themselves.
+_SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")
 
 
 def names_used(cls: type, method: FunctionType) -> set[str] | None:
-    """Return the names in the code that a method can reach, apart from the shared steps. Return None if it can reach the program's code."""
+    """Return the names used by the code that a method can reach, excluding the shared steps.
+
+    Return None if the method can reach user code.
+    """
     members: dict[str, list[object]] = {}
     for base in cls.__mro__[:-1]:
         for name, member in vars(base).items():

@@ -1,14 +1,16 @@
 """The functions of transformers that are recorded, so that its image processors keep an image deferred.
 
-A processor begins with numpy.array(image), which needs the pixels. All processors share that conversion and most later steps,
-so those are diverted, and nothing here knows any one model. _frameworks/patches.py declares them.
+A processor begins with numpy.array(image), which needs the pixels. All processors share that conversion and most later
+steps, so those are diverted, and nothing here knows any one model. _frameworks/patches.py declares them.
 
-The torchvision backend of transformers 5 goes on with tensors. Its conversion returns a pending tensor, and tensors.py does the rest.
+The torchvision backend of transformers 5 continues with tensors. Its conversion returns a pending tensor, and
+tensors.py does the rest.
 
-The processors of transformers 4, and the PIL backend of 5, go on with arrays. Their conversion returns a StandIn (arrays.py).
-resize and center_crop add to its spec, the other steps add to its Steps, and BatchFeature makes a pending tensor of it. A StandIn
-isn't good enough for the program's code or for C++ code. So it exists only while the processor's method preprocess runs, and only
-if that can reach neither (processor_code.py). Stand-ins in the result of preprocess are replaced by real arrays.
+The processors of transformers 4, and the PIL backend of 5, continue with arrays. Their conversion returns a StandIn
+(arrays.py). resize and center_crop add to its spec, the other steps add to its Steps, and BatchFeature makes a pending
+tensor of it. A StandIn cannot be passed to user code or C++ code. So it exists only while the processor's method
+preprocess runs, and only if that can reach neither (processor_code.py). Stand-ins in the result of preprocess are
+replaced by real arrays.
 """
 
 from __future__ import annotations
@@ -84,7 +86,7 @@ def _findings_of(recording: Recording) -> _Findings:
 
 
 def _names_used(recording: Recording, processor: object, method: FunctionType) -> set[str] | None:
-    """Return the names that a processor's method can use, or None if it can reach the program's code or mustn't be recorded."""
+    """Return the names a processor's method can use, or None if it can reach user code or must not be recorded."""
     findings = _findings_of(recording)
     if not findings.is_trusted or any(map(callable, vars(processor).values())):
         return None
@@ -106,7 +108,10 @@ def _preprocess(method: FunctionType, recording: Recording, self: object, /, *ar
 
 
 def _spec_of(recording: Recording, image: Any, converts: object = False) -> ImageSpec | None:
-    """Return the spec of an image that is RGB, or that a backend converts to RGB. Return None if the library should make the array."""
+    """Return the spec of an image that is RGB, or that a backend converts to RGB.
+
+    Return None if the library should create the array.
+    """
     spec = handlers.spec_to_convert(recording, image)
     if spec is None or min(spec.size) < _SHORTEST_SIDE or (converts and "transparency" in image.info):
         return None
@@ -160,7 +165,7 @@ def _layout(array: StandIn) -> str:
 
 
 def _is_deferred(recording: Recording, array: Any, layout: object = None) -> bool:
-    """Report whether a value is a stand-in that is still deferred, and that has the layout that the caller names, if any."""
+    """Report whether a value is a stand-in that is still deferred and has the requested layout, if any."""
     return (
         type(array) is StandIn
         and array.recording is recording
@@ -180,7 +185,10 @@ def _after(array: StandIn, function: Callable[..., Any], options: dict[str, obje
 
 
 def _by_pixel(name: str) -> Handler:
-    """Return the handler of a step that treats all pixels alike. pad does so if it adds nothing, which is usual for a single image."""
+    """Return the handler for a step that treats all pixels alike.
+
+    pad qualifies if it adds nothing, which is usual for a single image.
+    """
 
     def handle(recording: Recording, image: Any, *args: object, **kwargs: object) -> object:
         if not _is_deferred(recording, image):
@@ -256,14 +264,16 @@ def _center_crop(
 def _convert_to_tensors(
     recording: Recording, self: Any, tensor_type: object = None, skip_tensor_conversion: Any = None
 ) -> object:
-    """Replace each list of stand-ins by a stack of pending tensors, and other stand-ins by arrays. The library converts the rest."""
+    """Replace each list of stand-ins with a stack of pending tensors, and other stand-ins with arrays.
+
+    The library converts the remaining values.
+    """
     if not _scope.has_stand_ins or tensor_type is None:
         return NotImplemented
     torch = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
-    if (
-        torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu
-    ):  # the program may have another default device
+    # The program may have another default device.
+    if torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu:
         for key, value in list(self.items()):
             is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
             if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:
@@ -287,7 +297,10 @@ HANDLERS: dict[str, dict[str, Handler]] = {
 
 
 def diversions() -> list[Diversion]:
-    """Return the diversions of the shared steps, and of each imported processor's preprocess. Return none if a step is patched or missing."""
+    """Return the diversions of the shared steps and of each imported processor's preprocess method.
+
+    There are no diversions if a step is patched or missing.
+    """
     try:
         steps = [
             _diversion(module, path)
@@ -312,7 +325,10 @@ def _diversion(module: str, path: str) -> Diversion:
 
 @functools.cache
 def _scope_of(method: FunctionType) -> Diversion | None:
-    """Return the diversion of a method preprocess of the library. One that calls super has a closure, and leaves the work to its base."""
+    """Return the diversion of one of the library's preprocess methods.
+
+    A method that calls super has a closure, and leaves the work to its base class.
+    """
     function = inspect.unwrap(method, stop=lambda each: not getattr(each, "__closure__", None))
     if (
         type(function) is not FunctionType

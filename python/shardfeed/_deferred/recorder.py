@@ -55,8 +55,8 @@ class _Outcome:
 class Recorder:
     """Records the batches of one reader, and shares its NativeRunner.
 
-    Recording costs time too. After a batch that is certain to have gained nothing, the recorder pauses for one batch, then for
-    two, four and so on. Trials decides about all other batches. The results are the same either way.
+    Recording costs time too. After a batch that is certain to have gained nothing, the recorder pauses for one batch,
+    then for two, four and so on. Trials decides about all other batches. The results are the same either way.
     """
 
     def __init__(self, runner: NativeRunner) -> None:
@@ -74,7 +74,8 @@ class Recorder:
     def batch(self, rows: int) -> AbstractContextManager[None]:
         """Return the context in which to make a batch.
 
-        At its end, all deferred images and tensors that are alive are computed. So drop the samples before, and keep only the batch.
+        When the batch ends, all deferred images and tensors that are alive are computed. So release the samples first,
+        and keep only the batch.
         """
         if thread.recording is not None:
             reason = "the loader is being iterated inside another loader's Dataset"
@@ -93,7 +94,10 @@ class Recorder:
         return self._record(min_file_pixels) if self._trials.should_record() else self._measure()
 
     def report(self, report: Report | None = None) -> Report:
-        """Return the NativeRunner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
+        """Return the NativeRunner's report, including the deferred images of the last batch.
+
+        If you have already taken the report from the runner, pass it in.
+        """
         report = report or self._runner.take_report()
         last, self._last = self._last, _Outcome()
         report.has_images = bool(self._has_seen_calls or report.reason or report.transforms)
@@ -107,9 +111,8 @@ class Recorder:
         deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        if deferred and not (
-            last.reason or last.has_failed
-        ):  # Go has computed the images, so the reason against a plan is none for work in Python
+        # Go computed the images, so the reason for having no plan does not mean that Python did the work.
+        if deferred and not (last.reason or last.has_failed):
             report.reason = ""
         report.reason = report.reason or last.reason
         report.refused = report.refused or last.refused
@@ -208,7 +211,7 @@ class Recorder:
 
 
 def all_diversions(in_worker: bool) -> tuple[list[Diversion], str]:
-    """Return what handlers.diversions does, with the diversions of transformers if the program has imported its image processors."""
+    """Return handlers.diversions, plus the diversions of transformers if its image processors are imported."""
     possible, obstacle = handlers.diversions(in_worker)
     if is_imported("transformers.image_processing_utils"):
         from . import processors

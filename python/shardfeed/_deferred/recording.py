@@ -24,9 +24,8 @@ Holder = Any  # a deferred Pillow image or a pending tensor
 BySource = dict[SourceImage, list[Output]]
 
 _MOST_WAITING = 32 << 20  # bytes of files and copied pixels that wait for Go
-_MOST_IN_CALL = (
-    8 << 20
-)  # bytes of files, and of results without memory of their own, that one call to Go needs in shared memory
+# The shared memory limit for one call to Go, in bytes. It covers files, and results without their own memory.
+_MOST_IN_CALL = 8 << 20
 
 
 class Deferred(ABC):
@@ -65,18 +64,17 @@ class Deferred(ABC):
 class Recording:
     """The deferred values of one batch. It holds weak references, so a value that the program drops is never computed.
 
-    Go computes only for the thread that has the recording. For other threads, and after the batch, Pillow replays the specs.
-    find_obstacle says why recording isn't safe, or returns "". It is asked late, so that Datasets without images never pay for
-    the answer.
+    Go computes only for the thread that has the recording. For other threads, and after the batch, Pillow replays the
+    specs. find_obstacle says why recording isn't safe, or returns "". It is called lazily, so that Datasets without
+    images never pay for the answer.
     """
 
     def __init__(self, runner: NativeRunner, find_obstacle: Callable[[], str], obstacle: str = "") -> None:
         self.runner = runner
         self.obstacle = obstacle  # why nothing may be deferred, as far as that is known
         self.lasting_obstacle = ""  # why the reader mustn't record again
-        self.differing: frozenset[str] = (
-            frozenset()
-        )  # the operations that Pillow must run. It is known once permit has agreed.
+        # The operations that Pillow must run. It is known once permit has agreed.
+        self.differing: frozenset[str] = frozenset()
         self.min_file_pixels = 0  # the size below which the library decodes a file
         self.has_skipped_small_file = False  # whether a file was below that size
         self.is_collating = False
@@ -163,7 +161,7 @@ class Recording:
             self.compute([deferred])
 
     def replay(self, deferred: Deferred, call: str) -> None:
-        """Have Pillow compute a value, and all others that are alive and have its source. So the source is decoded only once."""
+        """Compute a value with Pillow, along with all live values that share its source, to decode it only once."""
         with interception.lock:
             if deferred.value is None:
                 self.forced[call] += 1
@@ -261,7 +259,10 @@ def _in_calls(by_source: BySource) -> Iterator[BySource]:
 
 
 def _name_of(call: str) -> str:
-    """Name a call that needs pixels, and the function of torchvision that has made it. Without a call, name Pillow's function."""
+    """Name a call that needs pixels, and the torchvision function that made it.
+
+    If no call is given, name the Pillow function.
+    """
     frame: FrameType | None = sys._getframe()
     of_pillow = "PIL.Image.load"
     within = ""

@@ -20,7 +20,7 @@ PIXEL = 4  # how far the source of an Axis moves from one pixel to the next
 
 
 class Axis(NamedTuple):
-    """One loop of a strided copy, as in Go's deferred.Axis: its number of steps, and how far each goes in the source and the target."""
+    """One loop of a strided copy: its length, and its strides in the source and target. See Go's deferred.Axis."""
 
     length: int
     source: int
@@ -37,7 +37,7 @@ class Axis(NamedTuple):
 
 
 class Output:
-    """An image for Go to compute, and the memory for it. form, table, origin and axes are as in Go's deferred.Result."""
+    """An image for Go to compute, and its output memory. See Go's deferred.Result for form, table, origin and axes."""
 
     def __init__(
         self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer, origin: int = 0, axes: Sequence[Axis] = ()

@@ -1,11 +1,13 @@
 """Find the operations in which this build of Pillow gives other pixels than Go.
 
-A C compiler may fuse a product with a sum, which changes the last bit, and so now and then a pixel. Go follows Pillow's wheels for
-Linux, which are fused on arm64 and not on x86-64. Another build may deviate, or have another JPEG library. That is no fault, so
-there is no warning: Pillow then runs those operations, and Go all others. Both deferred images and plans ask here.
+A C compiler may fuse a product with a sum, which changes the last bit, and occasionally a pixel. Go follows Pillow's
+wheels for Linux, which are fused on arm64 and not on x86-64. Another build may deviate, or use a different JPEG
+library. That is not an error, so there is no warning: Pillow then runs those operations, and Go all others. Both
+deferred images and plans use this module.
 
-Most arguments give the same pixels however they are rounded. Those below put many values exactly on a boundary, so that a single
-product which is fused differently shows. tests/images/test_other_processor.py holds that, with Go and Pillow on different processors.
+Most arguments give the same pixels however they are rounded. Those below put many values exactly on a boundary, so that
+a single product which is fused differently is detected. tests/images/test_other_processor.py verifies this, with Go and
+Pillow on different processors.
 """
 
 from __future__ import annotations
@@ -37,7 +39,10 @@ def differing(runner: NativeRunner) -> frozenset[str]:
 
 
 def name_of(operation: ImageOperation) -> str:
-    """Return the name under which an operation is compared. Choosing the nearest pixel shares no arithmetic with the other filters."""
+    """Return the name under which an operation is compared.
+
+    Nearest-neighbor sampling has its own name, since it shares no arithmetic with the other filters.
+    """
     op, args, _ = operation
     is_nearest = (op == "resize" and args[2] == _NEAREST) or (op == "affine" and args[8] == _NEAREST)
     return f"nearest {op}" if is_nearest else op
@@ -101,10 +106,8 @@ def _operations() -> Iterator[tuple[ImageOperation, Size]]:
     yield ImageOperation("gaussian_blur", (1.82925, 1.82925)), _SIZE
     for resample in range(6):
         yield ImageOperation("resize", (81, 19, resample)), (81, 19)
-    yield (
-        ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)),
-        (10, 57),
-    )  # centers of pixels fall on the edges of the filter
+    # Centers of pixels fall on the edges of the filter.
+    yield (ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)), (10, 57))
     for matrix in (0.6, -0.2, 0.3, 0.2, 0.6, 0.1), (1 / 3, 0, 0, 0, 1 / 3, 0):
         for resample in _NEAREST, _BILINEAR, _BICUBIC:
             yield ImageOperation("affine", (*_SIZE, *matrix, resample, 0, 0, 0)), _SIZE

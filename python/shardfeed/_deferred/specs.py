@@ -35,7 +35,10 @@ _MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make th
 
 @dataclass(eq=False)
 class SourceImage:
-    """The bytes of a JPEG file, or a copy of an image's pixels. decoder is None unless another library than Pillow reads the file."""
+    """The bytes of a JPEG file, or a copy of an image's pixels.
+
+    decoder is None unless a library other than Pillow reads the file.
+    """
 
     data: bytes | Buffer
     mode: str
@@ -44,7 +47,7 @@ class SourceImage:
 
 
 class ImageOperation(NamedTuple):
-    """An operation, as Go's package internal/deferred lists them. Only Python knows rgb, which makes a gray image RGB."""
+    """An operation of Go's internal/deferred package, or the Python-only rgb, which converts grayscale to RGB."""
 
     op: str
     args: tuple[float, ...] = ()
@@ -124,8 +127,8 @@ def decode(source: SourceImage) -> Image:
 def replay(source: SourceImage, chains: Sequence[Operations]) -> Iterator[Image]:
     """Yield a new image for each chain of operations on a source. The thread must have no recording.
 
-    The source is decoded once, and the operations with which several chains begin run once. Only the images at which chains
-    part are kept.
+    The source is decoded once, and a prefix of operations shared by several chains runs once. Only the images at which
+    chains diverge are kept.
     """
     uses = Counter(chain[:end] for chain in chains for end in range(len(chain) + 1))
     kept: dict[Operations, Image] = {}

@@ -1,8 +1,9 @@
 """Say what each value of a pixel becomes in a tensor.
 
-Between an image and the model, programs convert the values, scale them and normalize them. Each of these operations treats
-all pixels alike. So a table stands for all of them: the tensor that the program would have if its image had 16×16 pixels
-with the values 0 to 255. torch itself runs the operations on the table. That gives its own rounding, and Go only looks each pixel up.
+Between an image and the model, programs convert the values, scale them and normalize them. Each of these operations
+treats all pixels alike. So a table stands for all of them: the tensor that the program would have if its image had
+16×16 pixels with the values 0 to 255. torch itself runs the operations on the table. That gives its own rounding, and
+Go only looks each pixel up.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ _MOST_RESULTS = 16  # that a table remembers. Operands may be random.
 
 
 class LookupTable:
-    """The tensor of an image with all 256 values. It never changes, and caches the results of operations, which all samples repeat."""
+    """The tensor of an image that contains all 256 values.
+
+    It is immutable and caches the results of operations, since every sample repeats them.
+    """
 
     def __init__(self, tensor: torch.Tensor) -> None:
         self._tensor = tensor

@@ -1,4 +1,6 @@
-"""Record the functions of torch that treat all pixels of a channel alike. They change the tables of a tensor's images (tables.py).
+"""Record torch functions that treat all pixels of a channel alike.
+
+They change the lookup tables of a tensor's images (see tables.py).
 
 These functions round each value once, so a result doesn't depend on the value's position in a vector.
 """
@@ -88,7 +90,7 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 
 def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
+    """Record torchvision's normalize in one step, which is faster than recording each of its operations."""
     args = tuple([list(each) if is_sequence(each) else each for each in args])
     mean, std, in_place = args
     if type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):

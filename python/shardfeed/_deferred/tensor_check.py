@@ -1,7 +1,8 @@
 """Compare Go with torch and torchvision, where their results depend on the machine or on how they were built.
 
-torch resizes bytes with other rounding without AVX2, and a decoder may have another libjpeg than Pillow. Neither is a fault, so there
-is no warning: the library then runs that one call. Each comparison runs when a reader first needs it.
+torch rounds differently when resizing uint8 tensors without AVX2, and a decoder may use a different libjpeg than
+Pillow. Neither is an error, so there is no warning: the library then runs that one call. Each comparison runs when a
+reader first needs it.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
 """Give pending tensors classes that pass for the ordinary ones.
 
-torch calls hooks only for a subclass of Tensor, so a pending tensor can't have the class that it will have later. But libraries
-look up type(tensor) in dictionaries and registries: torchvision for a fill or a dtype, and default_collate for its function.
-So each pending class has the name, the hash and the equality of its ordinary class, and counts that one's tensors as its own
-instances. Only the operator `is` tells the two apart.
+torch calls hooks only for a subclass of Tensor, so a pending tensor can't have the class that it will have later. But
+libraries look up type(tensor) in dictionaries and registries: torchvision for a fill or a dtype, and default_collate
+for its function. So each pending class has the name, the hash and the equality of its ordinary class, and counts the
+ordinary class's tensors as its own instances. Only the operator `is` tells the two apart.
 
-Code can also give the class to another tensor, as torchvision's wrap does with other.as_subclass(type(pending)). torch has no
-hook for that, so no Recording watches such a stray. But each instance holds a reference to its class. If the class has more
-references after a batch than it had before, the garbage collector's list of objects has the strays.
+Code can also give the class to another tensor, as torchvision's wrap does with other.as_subclass(type(pending)). torch
+has no hook for that, so no Recording watches such a tensor, which is called a stray. But each instance holds a
+reference to its class. If the class has more references after a batch than it had before, the garbage collector's list
+of objects has the strays.
 """
 
 from __future__ import annotations

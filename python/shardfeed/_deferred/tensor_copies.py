@@ -100,7 +100,10 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
 
 
 def _with_repeats(found: list[Piece], dimension: int) -> list[Piece]:
-    """Make one piece of neighbors that have the same values, such as the frames of a still video. Only that can be cut into patches."""
+    """Merge adjacent pieces with the same values, such as the frames of a still video.
+
+    Only the merged piece can be split into patches.
+    """
     result: list[Piece] = []
     last: dict[object, int] = {}  # the index in result of the last piece with some values
     for piece in found:
@@ -206,7 +209,10 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
 
 
 def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record a constant padding. Images of bytes grow, so that they can still be resized. Otherwise the margins are pieces of their own."""
+    """Record constant padding.
+
+    uint8 images are enlarged, so that they can still be resized. Otherwise, the margins become separate pieces.
+    """
     margins: Any = kwargs.get("pad", args[0] if args else None)
     value = kwargs.get("value")
     if (

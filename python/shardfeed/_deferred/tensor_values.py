@@ -1,7 +1,8 @@
 """The values of pending tensors: what Go must compute for them, and how the result becomes a tensor.
 
-As in torch, a tensor is a View of a Storage, and all views of a storage see each other's changes. Both have pieces (pieces.py). Those of a
-storage say how to fill its memory. Those of a view say how to fill a copy of it, so that a storage which is only copied is never computed.
+As in torch, a tensor is a View of a Storage, and all views of a storage see each other's changes. Both have pieces
+(pieces.py). A storage's pieces describe how to fill its memory. A view's pieces describe how to fill a copy of it, so
+that a storage which is only copied is never computed.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ _FLIPS = {_X: ImageOperation("transpose", (0,)), _Y: ImageOperation("transpose",
 
 @dataclass(eq=False)
 class ImagePart:
-    """An image as channels × height × width values. One storage owns it, and its views share it. Other parts are ordinary tensors."""
+    """An image as channels × height × width values.
+
+    One storage owns the image, and its views share it. All other parts are ordinary tensors.
+    """
 
     spec: ImageSpec
     table: LookupTable
@@ -62,7 +66,10 @@ def is_whole_image(piece: Piece) -> bool:
 
 
 def copied(piece: Piece) -> Piece:
-    """Return a piece for another storage. Its image is cropped to the pixels that it uses, and flipped if it reads them backwards."""
+    """Return a piece for use in a different storage.
+
+    The image is cropped to the pixels that the piece uses, and flipped if the piece reads them backwards.
+    """
     part = piece.part
     if type(part) is not ImagePart:
         return piece
@@ -182,7 +189,7 @@ class Storage(Deferred):
 
 
 def _ask_for_huge_pages(address: int, size: int) -> None:
-    """Do what numpy does for its own large arrays. Otherwise, the faults of new pages take longer than the copy into them."""
+    """Treat the memory as numpy treats its large arrays. Otherwise, page faults take longer than the copy itself."""
     if is_linux() and hasattr(mmap, "MADV_HUGEPAGE"):
         skipped = -address % mmap.PAGESIZE
         whole_pages = (size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE
@@ -210,7 +217,10 @@ def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -
 
 
 class _NewSources(Deferred):
-    """The images of a storage, which become their sources. They are smaller than floats, and Go can still fill the stack."""
+    """The images of a storage, which become their sources.
+
+    They are smaller than floats, and Go can still fill the stacked tensor.
+    """
 
     def __init__(self, recording: Recording, parts: list[ImagePart]) -> None:
         super().__init__(recording)
@@ -226,7 +236,10 @@ class _NewSources(Deferred):
 
 
 class View:
-    """The values of a pending tensor. pieces is None if it is unknown where they come from, and a copy then computes the storage."""
+    """The values of a pending tensor.
+
+    pieces is None if their origin is unknown. In that case, making a copy computes the storage.
+    """
 
     __slots__ = ("_value", "dtype", "ndim", "offset", "pieces", "shape", "storage", "strides")
 

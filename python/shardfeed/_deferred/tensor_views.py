@@ -1,7 +1,8 @@
 """Record the functions of torch that return views, such as indexing, permute and reshape.
 
-torch itself runs them on tensors of the device meta, which have strides and no memory. That checks the arguments, and gives the view's shape
-and strides. A second run, on a probe whose strides all differ, shows which dimension of the input each dimension of the view follows.
+torch itself runs them on tensors on the meta device, which have strides and no memory. That checks the arguments, and
+gives the view's shape and strides. A second run, on a probe whose strides all differ, shows which dimension of the
+input each dimension of the view follows.
 """
 
 from __future__ import annotations
@@ -135,7 +136,7 @@ def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:
 
 
 def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
-    """Record a function that gives the values another shape. It returns a view if it can, and otherwise a copy or an error."""
+    """Record a reshaping function, which returns a view if possible, and otherwise copies or raises."""
     if not are_integers([*args, *kwargs.values()]):
         return None
     meta = _META.as_strided(view.shape, view.strides, view.offset)
@@ -203,7 +204,10 @@ def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords)
 
 
 def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Piece] | None) -> View | None:
-    """Return a new tensor with some pieces, and otherwise like a view. Return None if it is unknown, huge, or has no work for Go."""
+    """Return a new tensor with the given pieces and the other properties of a view.
+
+    Return None if the tensor is unknown, is huge, or has no work for Go.
+    """
     if (
         strides is None
         or found is None

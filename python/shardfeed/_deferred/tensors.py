@@ -1,9 +1,10 @@
 """Pending tensors: torchvision's tensors of deferred images.
 
-A pending tensor has a shape, strides and no memory. Its View (tensor_values.py) says from which images its values come. The functions in
-_RECORDERS give another pending tensor. Any other operation computes it first, and turns it into an ordinary tensor in place. C++ code that
-bypasses Python's hook gets the values through the dispatcher, or when it asks for the tensor's device. If it asks for the memory first, it
-gets an error. tensor_classes.py has the class of a pending tensor.
+A pending tensor has a shape, strides and no memory. Its View (tensor_values.py) says from which images its values come.
+The functions in _RECORDERS return a new pending tensor. Any other operation computes it first, and turns it into an
+ordinary tensor in place. C++ code that bypasses Python's hook gets the values through the dispatcher, or when it asks
+for the tensor's device. If it asks for the memory first, it gets an error. tensor_classes.py has the class of a pending
+tensor.
 """
 
 from __future__ import annotations
@@ -36,9 +37,8 @@ _NO_MEMORY = (
     "C++ code tried to access the memory of a tensor that shardfeed has not computed yet. Set SHARDFEED_NATIVE=0 to "
     "disable deferred computation."
 )
-_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(
-    torch._C, "_set_storage_access_error_msg"
-)  # since PyTorch 2.3
+# These functions were added in PyTorch 2.3.
+_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")
 
 _Tensor: Any = torch.Tensor
 without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
@@ -65,7 +65,8 @@ def _functions(methods: str, functions: str = "") -> list[Function]:
 
 
 _SELECTING = "chunk movedim moveaxis narrow permute select split squeeze swapaxes transpose unbind unsqueeze"
-# Each gets the function, the View of its first argument, and the other arguments. It returns the View of the result, or None.
+# Each handler receives the function, the View of its first argument, and the other arguments. It returns the View of
+# the result, or None.
 _RECORDERS: dict[Function, Callable[..., View | tuple[View, ...] | None]] = {
     **dict.fromkeys(
         _functions("bfloat16 byte clone contiguous cpu double float half int long to", "clone"),
@@ -117,8 +118,9 @@ def _plain_answer(name: str, answer: Callable[[View], object]) -> Any:
 class PendingTensor(torch.Tensor):
     """The hooks of a tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed.
 
-    If _shardfeed_values is None, the tensor has memory already: it is a stray, or C++ code has needed its values.
-    As in torch, a view keeps its base alive, in _shardfeed_base. The base has weak references to its views in _shardfeed_views.
+    If _shardfeed_values is None, the tensor has memory already: it is a stray, or C++ code has needed its values. As in
+    torch, a view keeps its base alive, in _shardfeed_base. The base has weak references to its views in
+    _shardfeed_views.
     """
 
     _shardfeed_values: Any = None
@@ -165,9 +167,8 @@ class PendingTensor(torch.Tensor):
             if sys._getframe(1).f_globals.get("__name__") != "torchvision.tv_tensors._tv_tensor":
                 _give_memory(args[0], "C++ code")
             return CPU
-        if torch.Tag.inplace_view in function.tags and isinstance(
-            args[0], PendingTensor
-        ):  # it changes the C++ tensor itself
+        # An in-place view operation changes the C++ tensor itself.
+        if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):
             tree_map(lambda value: _give_memory(value, str(function)), (args, kwargs))
             with without_subclass_hooks(), _without_dispatch():
                 return function(*args, **kwargs or {})
@@ -192,7 +193,7 @@ class PendingTensor(torch.Tensor):
 
 
 def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
-    """Return the tensor that a library's function convert makes of an image. Both of its sides must be longer than 1."""
+    """Return the tensor that the library function convert creates from an image. Width and height must exceed 1."""
     _watch_compiler(sys.modules.get("torch._dynamo"))
     table = first_table(convert, spec.mode, torch.get_default_dtype())
     shape = len(spec.mode), spec.size[1], spec.size[0]
@@ -379,7 +380,10 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
 
 
 def _give_memory(tensor: Any, call: str) -> None:
-    """Compute a pending tensor, and give its C++ tensor the memory. Unlike make_ordinary, this is safe while C++ code uses it."""
+    """Compute a pending tensor and attach the memory to its C++ tensor.
+
+    Unlike make_ordinary, this is safe while C++ code is using the tensor.
+    """
     values = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
     if values is not None:
         value = values.get(call)
@@ -389,7 +393,10 @@ def _give_memory(tensor: Any, call: str) -> None:
 
 
 def make_ordinary(tensor: object, call: str = "") -> None:
-    """Compute a pending tensor, and make it ordinary in place. So do its base and the other views of that, which autograd links."""
+    """Compute a pending tensor and turn it into an ordinary one in place.
+
+    Its base and the base's other views are converted too, because autograd links them.
+    """
     if not isinstance(tensor, PendingTensor):
         return
     make_ordinary(vars(tensor).get("_shardfeed_base"), call)
@@ -418,9 +425,8 @@ def _become_view(tensor: Any, base: torch.Tensor) -> None:
 
 def _become(tensor: Any, ordinary: Any) -> None:
     """Exchange the contents of a pending tensor and an ordinary one."""
-    ordinary._shardfeed_values = vars(tensor).pop(
-        "_shardfeed_values", None
-    )  # C++ code may still refer to the pending tensor
+    # C++ code may still refer to the pending tensor.
+    ordinary._shardfeed_values = vars(tensor).pop("_shardfeed_values", None)
     for name in "_shardfeed_base", "_shardfeed_views":
         vars(tensor).pop(name, None)
     tensor_classes.swap(tensor, ordinary)

@@ -1,11 +1,13 @@
 """Measure whether a reader is faster with recording or without it.
 
-The unit is a round: batches that are made in the same way, and are enough for a measurement. A trial is one round in the slower
-way. It gives a ratio: the CPU time of a row with recording over that without. Both ways should meet the same load on the machine.
-So the batches of a trial alternate with usual ones, and are compared with those. A trial of one batch is compared with the round
-before it. The median of some ratios evens out rows of different cost.
+The unit is a round: batches that are made in the same way, and are enough for a measurement. A trial is one round in
+the slower mode. It gives a ratio: the CPU time of a row with recording divided by the time without it. Both modes
+should run under the same load on the machine. So the batches of a trial alternate with usual ones, and are compared
+with those. A trial of one batch is compared with the round before it. The median of some ratios evens out rows of
+different cost.
 
-The rounds between two trials double for as long as the same way wins. They are also enough to keep the loss by trials small.
+The rounds between two trials double for as long as the same mode wins. There are always enough of them to keep the
+overhead of trials small.
 """
 
 from __future__ import annotations
@@ -43,8 +45,8 @@ class _Round:
 class Trials:
     """Chooses the way for each batch of one reader.
 
-    Recording counts as faster until at least two trials say otherwise. It can gain much more than it can lose, and a single trial may
-    have met cheap rows.
+    Recording counts as faster until at least two trials say otherwise. It can gain much more than it can lose, and a
+    single trial may have happened to get cheap rows.
     """
 
     def __init__(self) -> None:
@@ -63,7 +65,10 @@ class Trials:
         return self.recording_wins != self._is_trial
 
     def add(self, seconds: float, rows: int, has_gained: bool) -> None:
-        """Count a batch that was made as should_record said. has_gained means that it is certain to have gained from recording."""
+        """Count a batch that was loaded as should_record advised.
+
+        has_gained means that recording is certain to have saved time.
+        """
         if not self._is_warm or seconds <= 0:  # Go's process has started, or has started again
             self._is_warm = True
             return
@@ -97,9 +102,8 @@ class Trials:
         median = statistics.median(self._ratios)
         recording_wins = median < _LEAST_GAIN or len(self._ratios) == 1
         has_turned = recording_wins != self.recording_wins
-        loss = (
-            min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)
-        )  # that a trial is sure to cause, in rounds
+        # The minimum time that a trial loses, in rounds.
+        loss = min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)
         if has_turned or (ratio < _LEAST_GAIN) != recording_wins:  # the trials disagree, so look again soon
             self._wait = 2
         else:

@@ -1,7 +1,8 @@
 """Tell whether the program or a library is behind a change that keeps work in Python.
 
-A program's own patch is its choice, and appears only in the statistics. But nobody expects that an upgrade, or the import of
-some library, makes a run slower. So if the changed code is a library's, the reason is a LibraryObstacle, and gets a warning.
+A patch made by the user's program is intentional, and appears only in the statistics. But nobody expects that an
+upgrade, or the import of some library, makes a run slower. So if the changed code is a library's, the reason is a
+LibraryObstacle, and gets a warning.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ def of_libraries(reason: str, *libraries: str) -> LibraryObstacle:
 
 
 def of_code(reason: str, value: object) -> str:
-    """Return a reason whose cause is the code of a function, class, module or other object. None stands for a missing one.
+    """Return a reason caused by the code of a function, class, module or other object (None if it is missing).
 
-    A new version of a library may have removed a function, or given it a decorator of its own or of the standard library.
+    A new version of a library may have removed a function, or given it a decorator of its own or of the standard
+    library.
     """
     file = _file_of(value)
     for library in CHECKED:
@@ -67,7 +69,7 @@ def prefixed(prefix: str, reason: str) -> str:
 
 @functools.lru_cache(1024)
 def package_of(file: str) -> str:
-    """Return the name of the installed package that a file belongs to, or "". pip may have installed it into any folder."""
+    """Return the name of the installed package that contains a file, or "". The package may be in any directory."""
     for child in Path(file), *Path(file).parents:
         name = child.name.partition(".")[0]
         if child.parent.name in ("site-packages", "dist-packages"):

@@ -1,6 +1,7 @@
 """Start the Go process that decodes and augments images for one reader, and call it. Go's side is feed.ServeImages.
 
-A call is JSON on a socket. Files and pixels are in shared memory, whose descriptors the process gets before their first use.
+A call is JSON on a socket. Files and pixels are in shared memory, whose descriptors the process gets before their first
+use.
 """
 
 from __future__ import annotations
@@ -183,7 +184,9 @@ _idle: weakref.WeakKeyDictionary[object, _Idle] = weakref.WeakKeyDictionary()
 
 
 class Engine:
-    """Starts the process at the first call, and again if it has ended. The process ends with the Engine, unless leave_idle is called.
+    """Starts the process on the first call, and restarts it if it has exited.
+
+    The process exits with the Engine, unless leave_idle is called.
 
     Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
     """
@@ -196,7 +199,7 @@ class Engine:
         self._process: _Process | None = None
 
     def supported(self, ops: list[Json]) -> tuple[int, str, Shape]:
-        """Return how many of the leading operations Go can run, why it can't run the next, and the shape of their result."""
+        """Return how many leading operations Go can run, why it cannot run the next, and the shape of the result."""
         plan = json.loads(self._exchange({"Plan": ops}, []))
         return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
 
@@ -206,7 +209,10 @@ class Engine:
         return BatchArray(self.buffer(size), count, shape)
 
     def run(self, requests: Sequence[FileRequest], rows: BatchArray | None = None) -> list[FileResult]:
-        """Have Go decode and transform some files. It writes the results that have the shape of rows there, and returns the others."""
+        """Decode and transform files in Go.
+
+        Results that match the shape of rows are written there. The others are returned.
+        """
         self.end_batch()
         specs, forms, files, seeds, numbers = zip(*requests)
         distinct = {id(spec): spec for spec in specs}
@@ -235,7 +241,10 @@ class Engine:
     def series(
         self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool
     ) -> Series:
-        """Copy images to shared memory, for run_series. Each source has operations and images, and order has the source of each sample."""
+        """Copy images to shared memory for run_series.
+
+        Each source consists of operations and images. order lists the source of each sample.
+        """
         self.end_batch()
         generator = self.buffer(_STATE_SIZE)
         buffers = [generator]
@@ -277,9 +286,8 @@ class Engine:
         """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
         self.end_batch()
         inputs = self.pack(images)
-        outputs = [
-            self.buffer(size) for size in sizes
-        ]  # the loop gets an array without a copy only if it was allocated alone
+        # The loop gets an array without a copy only if it was allocated alone.
+        outputs = [self.buffer(size) for size in sizes]
         pairs = zip(inputs, outputs)
         requests = [
             {"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.is_fresh()}
@@ -321,7 +329,10 @@ class Engine:
         return 0.0 if self._process is None else self._process.cpu_time()
 
     def leave_idle(self, owner: object) -> None:
-        """Close, but leave the process to the next Engine with the same share. Until then, it ends with owner, or by end_idle."""
+        """Close the Engine, but keep its process for the next Engine with the same share.
+
+        While idle, the process exits with owner, or when end_idle is called.
+        """
         self._leave_parent()
         process, self._process = self._process, None
         if process is not None:

@@ -1,8 +1,9 @@
 """Divert the calls of a library's functions, for one thread and for a short time.
 
 A function is diverted by replacing its code, so it stays the same object. That reaches all names under which programs
-have imported it, and pickles and other patches don't notice. The new code calls a handler if the thread has a recording,
-and otherwise the old code. When the last thread has ended its recording, all functions get their old code back.
+have imported it, and pickles and other patches don't notice. The new code calls a handler if the thread has a
+recording, and otherwise the old code. When the last thread has ended its recording, all functions get their old code
+back.
 """
 
 from __future__ import annotations
@@ -34,8 +35,9 @@ _replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
 class Diversion:
     """A function without a closure, and its handler.
 
-    _frameworks.wrapping.wrap_in_place also replaces code, but for good, and it changes the function's defaults too. A Diversion
-    begins and ends with each batch while other threads may call the function, so it must switch with a single assignment.
+    _frameworks.wrapping.wrap_in_place also replaces code, but permanently, and it changes the function's defaults too.
+    A Diversion begins and ends with each batch while other threads may call the function, so it must switch with a
+    single assignment.
     """
 
     def __init__(self, function: FunctionType, handler: Handler) -> None:

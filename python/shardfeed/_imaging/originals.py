@@ -3,7 +3,8 @@
 A patch may be older than this package, and may copy the name of what it replaces. So we compare code objects with
 those that the module's loader reads from the file.
 
-That is slow in a new fork, which copies the page of each object that it touches. A Snapshot lets it rely on its parent's answer.
+That is slow in a new fork, which copies the page of each object that it touches. A Snapshot lets it rely on its
+parent's answer.
 """
 
 from __future__ import annotations
@@ -26,10 +27,8 @@ _LIBRARIES = frozenset(
 )
 _LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
 
-_ANNOTATORS = (
-    "__annotate__",
-    "__annotate_func__",
-)  # since Python 3.14, these functions compute the annotations of a module or class
+# Since Python 3.14, these functions compute the annotations of a module or class.
+_ANNOTATORS = ("__annotate__", "__annotate_func__")
 
 
 class Snapshot:
@@ -43,7 +42,10 @@ class Snapshot:
         self._codes = list(map(own_code, self._functions))
 
     def holds(self) -> bool:
-        """Report whether all are still the same objects. Only ints may differ, since Pillow keeps the state of its plug-ins in one."""
+        """Report whether all values are still the same objects.
+
+        Only ints may differ, since Pillow stores the state of its plugins in an int.
+        """
         members = list(itertools.chain.from_iterable(self._views))
         if list(map(len, self._views)) != self._sizes:
             return False
@@ -77,15 +79,14 @@ def _nested(code: CodeType | None) -> list[CodeType]:
 
 @functools.cache
 def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
-    """Return the code of the functions that the source of a module, or of one of its classes, defines under each name."""
+    """Return, by name, the code of the functions defined in the source of a module or one of its classes."""
     body = _module_code(module)
     if cls:
         body = next((each for each in _nested(body) if each.co_name == cls), None)
     found: dict[str, list[CodeType]] = {}
     for code in _nested(body):
-        if (
-            code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS
-        ):  # the body of a class doesn't have the flag
+        # The body of a class doesn't have the flag.
+        if code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS:
             found.setdefault(code.co_name, []).append(code)
     return found
 
@@ -126,9 +127,10 @@ def replaced(owner: type | ModuleType) -> list[str]:
 
 
 def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
-    """Return the globals of a module that no longer hold what it has imported under their names, such as F in torchvision.
+    """Return a module's imported globals that have since been replaced, such as F in torchvision.
 
-    only_packages asks only about imports like that of PIL.Image, which can be patched without a change of the module's globals.
+    only_packages asks only about imports like that of PIL.Image, which can be patched without a change of the module's
+    globals.
     """
     members = vars(module)
     imports = _imports_of_packages(module.__name__) if only_packages else _imports(module.__name__)
@@ -136,7 +138,7 @@ def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
 
 
 def _is_imported_from(value: object, name: str, path: str) -> bool:
-    """Report whether a global has the value that an import of a dotted path gives. Other libraries' functions aren't judged."""
+    """Report whether a global is what importing a dotted path yields. Other libraries' functions are not checked."""
     if type(value).__name__ == "lazy_import":  # since Python 3.15, an import may wait for its first use
         return True
     if sys.modules.get(path) is not None:
@@ -156,16 +158,15 @@ def _is_imported_from(value: object, name: str, path: str) -> bool:
 
 @functools.cache
 def _imports(module: str) -> list[tuple[str, str]]:
-    """Return the globals that the import statements of a module's source bind, each with the dotted path of what it imports."""
+    """Return the globals bound by a module's import statements, each with the dotted path that it imports."""
     found = []
     operands: list[Any] = [None, None]  # of the last two instructions: an import's level, and the names after "from"
     source = path = ""
     for instruction in _until_last_import(_module_code(module)):
         if instruction.opname == "IMPORT_NAME":
             level, names = operands
-            path = importlib.util.resolve_name(
-                "." * level + instruction.argval, importlib.util.find_spec(module).parent
-            )  # type: ignore[union-attr]
+            package = importlib.util.find_spec(module).parent  # type: ignore[union-attr]
+            path = importlib.util.resolve_name("." * level + instruction.argval, package)
             source = path if names else ""
         elif instruction.opname == "IMPORT_FROM" and source:
             path = f"{source}.{instruction.argval}"
@@ -195,7 +196,7 @@ def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
 
 
 def overridden(cls: type) -> list[str]:
-    """Return the names of the methods that were added to a class in place of inherited ones, and of added properties."""
+    """Return the names of properties added to a class, and of added methods that override inherited ones."""
     own = functions(cls.__module__, cls.__name__)
     names = []
     for name, value in vars(cls).items():
@@ -208,7 +209,7 @@ def overridden(cls: type) -> list[str]:
 
 
 def is_from_library(value: object) -> bool:
-    """Report whether a callable is an unchanged function, a class or a type hint of the libraries that torchvision uses."""
+    """Report whether a callable is an unmodified function, class or type hint of a library that torchvision uses."""
     if isinstance(value, BuiltinFunctionType):
         return True
     if type(value) is FunctionType:
@@ -220,7 +221,7 @@ def is_from_library(value: object) -> bool:
 
 
 def is_defined(cls: type) -> bool:
-    """Report whether a class is the one that its module's source defines, and not a subclass that has taken its name."""
+    """Report whether a class is the one defined in its module's source, rather than a subclass that replaced it."""
     body = _module_code(cls.__module__)
     if not any(code.co_name == cls.__qualname__ for code in _nested(body)):
         return False

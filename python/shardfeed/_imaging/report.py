@@ -46,7 +46,9 @@ class Verdict(NamedTuple):
 
 
 class SharedVerdicts:
-    """A file in memory through which forked workers share their verdicts. The first that needs one compares, and the others wait for it.
+    """An in-memory file through which forked workers share their verdicts.
+
+    The first worker that needs a verdict runs the comparison while the others wait.
 
     Each line has a key and its Verdict. Each key has a byte whose lock the kernel releases if its holder dies.
     """
@@ -89,9 +91,8 @@ class SharedVerdicts:
 class Settings(NamedTuple):
     """The loop's settings for a NativeRunner."""
 
-    obstacle: (
-        str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
-    )
+    # Why nothing may run natively, or "". The main process decides this, since a fork server has an older environment.
+    obstacle: str
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
     verdicts: dict[str, Verdict]  # of the plans that earlier readers have compared
@@ -109,9 +110,8 @@ class Report:
     transforms: list[str] = field(default_factory=list)  # that have run in Go
     reason: str = ""  # why a transform or a Dataset runs in Python
     refused: str = ""  # a file that Go has left to Python, and why
-    forced: dict[str, int] = field(
-        default_factory=dict
-    )  # how often each call has needed the pixels of a deferred image
+    # How often each call has needed the pixels of a deferred image.
+    forced: dict[str, int] = field(default_factory=dict)
     warning: str = ""
     verdicts: dict[str, Verdict] = field(default_factory=dict)  # that are new
     has_images: bool = False  # whether the reader has met any
@@ -133,7 +133,10 @@ class Tally:
         return Settings(obstacle, local_ranks, ranks_on_cores, dict(self._verdicts), earlier_samples=samples)
 
     def add(self, report: Report | None, begins_iteration: bool = False) -> None:
-        """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last iteration."""
+        """Add a report, and issue its warning unless it was issued before.
+
+        The transforms and the reason describe only the latest iteration.
+        """
         if report is None:
             return
         total = self.total = self.total or Report()

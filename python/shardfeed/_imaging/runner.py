@@ -55,7 +55,8 @@ class NativeRunner:
     def note_batch(self, epoch: object, number: int) -> bool:
         """Call begin_iteration if a batch is the first that this reader gets of an iteration, and report whether it is.
 
-        Workers aren't told when an iteration begins. They see it by another epoch, or by a batch number that hasn't grown.
+        Workers aren't told when an iteration begins. They detect it from a changed epoch, or from a batch number that
+        has not increased.
         """
         last = self._last_batch
         self._last_batch = epoch, number
@@ -65,7 +66,10 @@ class NativeRunner:
         return is_first
 
     def obstacle(self) -> str:
-        """Say why nothing runs natively in this iteration, or return "". The first answer of an iteration takes some milliseconds."""
+        """Return why nothing runs natively in this iteration, or "".
+
+        The first call in an iteration takes a few milliseconds.
+        """
         if self._obstacle is None:
             self._obstacle = self._find_obstacle()
         return self._obstacle
@@ -106,7 +110,10 @@ class NativeRunner:
         return None
 
     def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
-        """Decode images as Engine.decode_images does. Return the pixels of each, or None if it has failed, and the first error or ""."""
+        """Decode images like Engine.decode_images.
+
+        Return each image's pixels (None on failure), and the first error or "".
+        """
         try:
             arrays, errors = self.engine.decode_images(images, sizes)
         except (Unavailable, Ended, ValueError) as error:
@@ -114,7 +121,10 @@ class NativeRunner:
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
     def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
-        """Return the result of compare. It runs only if there is no Verdict for the key from this reader, an earlier one or another worker."""
+        """Return the result of compare.
+
+        compare runs only if neither this reader, an earlier one nor another worker has a Verdict for the key.
+        """
         if key not in self._verdicts:
             shared = self._settings.shared
             with recording_into(None):

@@ -1,4 +1,7 @@
-"""Find patches and settings of torch, torchvision and Pillow that Go would bypass. Without any, the libraries are "stock"."""
+"""Find patches and settings of torch, torchvision and Pillow that Go would bypass.
+
+If there are none, the libraries are called "stock".
+"""
 
 from __future__ import annotations
 
@@ -87,7 +90,7 @@ def search_before_forks() -> None:
 
 
 def changed() -> str:
-    """Name a patch or a setting that Go would bypass, or return "". It searches only the modules that are new or have changed."""
+    """Name a patch or setting that Go would bypass, or return "". Only new or changed modules are searched."""
     _findings.clear()  # the cache would miss a function whose code was replaced in place
     try:
         return next(_changes(), "")
@@ -99,7 +102,7 @@ def changed() -> str:
 
 
 def patched(transform: Transform) -> str:
-    """Name a patch of an instance of a library's class, or of the class, or a hook that sees its calls, or return ""."""
+    """Name a patch or hook on an instance of a library class, or a patch on the class itself, or return ""."""
     cls = type(transform)
     finding = _findings.get(cls)
     if finding is None or not _holds(finding):
@@ -171,7 +174,10 @@ def _changes() -> Iterator[str]:
 
 
 def _names_to_search() -> tuple[str, ...]:
-    """Return the names of the imported modules that make a sample. If modules were only added since the last call, it reads only those."""
+    """Return the names of the imported modules involved in loading a sample.
+
+    If modules have only been added since the last call, just the new ones are examined.
+    """
     global _module_names
     known, length = _module_names, len(sys.modules)
     newest = []

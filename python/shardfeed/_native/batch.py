@@ -26,12 +26,15 @@ class SampleJob(NamedTuple):
 
 
 class NativeBatch:
-    """Go's results for the samples of one batch. If a job is None, or Go refuses it, the caller makes that sample in Python.
+    """Go's results for the samples of one batch.
 
-    Go makes group samples at a time, when the first of them is asked for, and the earlier results are then dropped. So ask in
-    rising order.
+    If a job is None or Go rejects it, the caller loads that sample in Python.
 
-    With in_loop, results are copied out of shared memory. As in PyTorch, a batch without workers must not be shared with forks.
+    Go processes `group` samples at a time, when the first of them is requested, and the earlier results are then
+    dropped. So request samples in increasing order.
+
+    With in_loop, results are copied out of shared memory. As in PyTorch, a batch without workers must not be shared
+    with forks.
     """
 
     def __init__(
@@ -54,7 +57,7 @@ class NativeBatch:
 
     @cached_property
     def stacked(self) -> torch.Tensor:
-        """The tensor of all samples, if is_stacked. The rows that Go hasn't made are undefined until put has filled them."""
+        """The tensor of all samples, if is_stacked. Rows that Go did not produce are undefined until put is called."""
         assert self._rows is not None
         tensor: torch.Tensor = sys.modules["torch"].from_numpy(self._rows.array)
         return tensor.clone() if self._in_loop else tensor
@@ -88,7 +91,7 @@ class NativeBatch:
         return value
 
     def unstacked(self, k: int) -> Sample:
-        """Return Go's image in row k of stacked, with the class and the strides that the transforms give it in Python."""
+        """Return Go's image in row k of stacked, with the class and strides that the Python transforms produce."""
         job = self._jobs[k]
         assert job is not None
         return job.plan.value(self.stacked[k].numpy(), None)

@@ -38,9 +38,8 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
-    crops = [
-        max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"
-    ]  # which must fit
+    # The test images must be large enough for these crops.
+    crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]
     files = _files(max([_SIDE, *crops]))
     if plan.loader is not None:
         files = files[:1]
@@ -63,7 +62,10 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
 
 
 def failure_of(loader: TensorLoader) -> str:
-    """Call a loader for a small file, and name its error, or return "". So it gives its warnings, which a filter may make errors."""
+    """Call an image loader on a small file, and describe its error or return "".
+
+    The call also triggers the loader's warnings, which a filter may turn into errors.
+    """
     try:
         with recording_into(None):
             loader.load(small_file())
@@ -162,9 +164,8 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
     if not mean <= _LIMIT:
         return Verdict(f"the native and Python pixel values differ by {mean:.1f}/255 on average")
-    if mean and not any(
-        op["Op"] == "GaussianBlur" for op in all_of(plan.ops)
-    ):  # whose sums have no fixed order in PyTorch
+    # Only a blur may differ, because PyTorch does not sum in a fixed order.
+    if mean and not any(op["Op"] == "GaussianBlur" for op in all_of(plan.ops)):
         return _OTHER_BITS
     return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
 

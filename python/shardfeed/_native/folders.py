@@ -30,7 +30,7 @@ _proven: dict[type, tuple[str, object, object]] = {}  # the reader of a class, i
 
 
 def locate(dataset: UserDataset, row: Index) -> tuple[UserDataset, int] | None:
-    """Return the ImageFolder that has a row, and the row's index in its samples. None means that Python must read the row."""
+    """Return the ImageFolder that contains a row and the row's index in it, or None if Python must read it."""
     try:
         while True:
             index = row if type(row) is int else _index(row)

@@ -1,4 +1,4 @@
-"""Recognize decode_image and read_image of torchvision.io as the loader of an ImageFolder. They give a tensor of uint8."""
+"""Recognize torchvision.io's decode_image and read_image, which return uint8 tensors, as ImageFolder loaders."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def info_of(file: File) -> Info:
 
 
 def may_have_metadata(file: File) -> bool:
-    """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a resolution does."""
+    """Report whether a file's info may go beyond its encoding, such as EXIF, an ICC profile or a resolution."""
     try:
         with _open(file) as opened:
             image = sys.modules["PIL.Image"].open(opened)

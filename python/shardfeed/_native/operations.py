@@ -45,7 +45,10 @@ class ImageState(NamedTuple):
     exact: bool = False  # whether no bit may differ from Python's
 
     def with_info(self, info: str) -> ImageState:
-        """Return the state after an operation that keeps or drops the info, or may do either. What was dropped doesn't come back."""
+        """Return the state after an operation that keeps the info, drops it, or may do either.
+
+        Info that was dropped earlier is never restored.
+        """
         return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
 
 

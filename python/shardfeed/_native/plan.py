@@ -13,9 +13,8 @@ from .._random.threads import owns_generators, private_generator
 from .loaders import TensorLoader
 from .transforms import Translation
 
-_FIXED = frozenset(
-    {"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"}
-)  # they draw nothing
+# These operations use no random numbers.
+_FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})
 
 
 class Plan:
@@ -39,7 +38,7 @@ class Plan:
         self._translation = translation
 
     def admits(self, file: File) -> bool:
-        """Report whether Go may make the sample of a file. It may not if the rest would then see other metadata than in Python."""
+        """Report whether Go may process a file, which requires that later transforms see the same metadata."""
         return self._translation.admits(len(self.native), file)
 
     def value(self, array: Array, file: File | None) -> Sample:
@@ -50,7 +49,7 @@ class Plan:
 
 
 def input_operations(input_shape: Shape | None, loader: TensorLoader | None) -> list[Json]:
-    """Return operations that change no pixel, and tell Go the form of the input, or the size and channels of an array."""
+    """Return no-op operations that tell Go the form of the input, or the size and channels of an array."""
     if input_shape is None:
         return [] if loader is None else [{"Op": "ToBytes"}]
     size = {"Op": "CenterCrop", "Height": input_shape.Height, "Width": input_shape.Width}

@@ -39,8 +39,8 @@ class Planner:
     ) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
-        upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
-        input_shape is the shape of the input, if that is an array and not a file. loader decodes the files, if Pillow doesn't.
+        upright applies the EXIF orientation. With only_rgb, Go rejects files that have a different mode. input_shape is
+        the shape of the input, if that is an array and not a file. loader decodes the files, if Pillow doesn't.
         """
         plan, reason = None, self.runner.obstacle()
         options = {"Upright": upright, "OnlyRGB": only_rgb}
@@ -73,7 +73,10 @@ class Planner:
         return NativeBatch(jobs, None, group, self._run, in_loop)
 
     def run_series(self, series: Series, start: int) -> list[int]:
-        """Make the images from start, until Go refuses one. Return the words that each would take from torch's generator."""
+        """Process the images from index start until Go rejects one.
+
+        Return the words that each image would consume from torch's random number generator.
+        """
         if self.runner.known_obstacle():
             return []
         began, report = perf_counter(), self.runner.report

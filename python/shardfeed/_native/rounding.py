@@ -1,7 +1,7 @@
 """Find the first operation of a plan whose last bits the libraries of this machine compute differently than Go.
 
-They depend on the processor, and on how a library was built. A difference is no fault, so there is no warning. The plan ends before
-that operation, and the rest runs in Python, where Go still computes the calls that can be deferred.
+They depend on the processor, and on how a library was built. A difference is not an error, so there is no warning. The
+plan ends before that operation, and the rest runs in Python, where Go still computes the calls that can be deferred.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ _DRAWS = 64  # that are compared
 
 
 def count_alike(runner: NativeRunner, ops: list[Json], is_file: bool, loader: TensorLoader | None) -> tuple[int, str]:
-    """Return how many of the leading operations have the libraries' bits, and why the next one hasn't. Raise the errors of the Engine."""
+    """Return how many leading operations match the libraries bit for bit, and why the next one does not.
+
+    Errors from the Engine propagate.
+    """
     if is_file and (why := _difference_of_decoding(runner, loader)):
         return 0, why
     is_tensor = loader is not None

@@ -73,7 +73,9 @@ class Translation:
 def translate(
     transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None, is_tensor: bool = False
 ) -> Translation:
-    """Translate a transform as it is now. None means no transforms. Without keeps_info, the input may lack its file's info.
+    """Translate a transform in its current state.
+
+    None means no transforms. Unless keeps_info is set, the input may lack its file's info.
 
     input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
     is_tensor means that a file is decoded to a tensor of uint8.
@@ -198,9 +200,8 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
         )
     if patch := stock.patched(transform):
         raise Refusal(patch)
-    if name == "Identity" or (
-        name == "Compose" and library == _V1 and type(transform.transforms) is list
-    ):  # which is empty
+    # A Compose that reaches this point is empty.
+    if name == "Identity" or (name == "Compose" and library == _V1 and type(transform.transforms) is list):
         return {"Op": "Identity"}, state
     translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:

@@ -1,16 +1,16 @@
 """The function write, which stores any Python data as shards.
 
-Python runs the transform, and encodes the values that it has made. A value that it leaves unchanged is copied from the source
-instead, as Arrow data. A Go process chooses the types, writes the shards, stores the progress, and joins the parts: see
-cmd/shardfeed/internal/writing.
+Python runs the transform, and encodes the values that it has made. A value that it leaves unchanged is copied from the
+source instead, as Arrow data. A Go process chooses the types, writes the shards, stores the progress, and joins the
+parts: see cmd/shardfeed/internal/writing.
 
 How a row is written
 --------------------
 
-write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
-the source's rows. There is a WriteSource (source.py) for each kind of data: files, arrays, tables, lists, map-style Datasets and
-other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
-_loading/stepper.py.
+write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range
+of the source's rows. There is a WriteSource (source.py) for each kind of data: files, arrays, tables, lists, map-style
+Datasets and other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its
+workers, through _loading/stepper.py.
 
 A worker calls the transform, and marks each value of the result that is still the source's (_transforms/copies.py). The
 Loader's collator is an Encoder (encoder.py), which turns the results into a block. A block has pieces for each key
@@ -22,11 +22,12 @@ Where the source's values are depends on the source:
 
 - Files are read by a Go process, which holds their rows, and also writes the shards. A worker gives its block to that
   process, and returns only a number. So the calling process sees no value, and only orders the numbers (held.py).
-- For Arrow data, a block begins with the rows that it refers to (arrow.py), and goes through a pipe (program.py). Without
-  a transform, those rows are the whole block.
+- For Arrow data, a block begins with the rows that it refers to (arrow.py), and goes through a pipe (program.py).
+  Without a transform, those rows are the whole block.
 - Python's own objects have no other source, so all their values are encoded.
 
-An unfinished write of v0.2.0 or v0.3.0 continues with the encoder and the column types of that release (package released).
+An unfinished write of v0.2.0 or v0.3.0 continues with the encoder and the column types of that release (package
+released).
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
 on a resume, unless the transform remembers earlier rows. The workers watch its variables (_transforms/stateful.py), and
@@ -43,10 +44,10 @@ rows_per_shard=100 and part=(1, 4), that range is from 200 up to 500, since part
 that the process is killed after Go has stored the results of 128 of those rows. With resume=True, Go reports that
 count, and job.run continues at row 328.
 
-In an object store, two attempts at a part may run at once: Go's package upload decides which one stores each shard. If
+In object storage, two attempts at a part may run at once: Go's package upload decides which one stores each shard. If
 their shards differ, the loser gets Overtaken. _Attempt.finish (job.py) then starts again as a resume, even without
-resume=True, and continues after the winner's shards. It can't do so in a temporary write, which raises the error. Nor can
-it read an iterable without a length again: that raises too, unless the same job is finished by then.
+resume=True, and continues after the winner's shards. It can't do so in a temporary write, which raises the error. Nor
+can it read an iterable without a length again: that raises too, unless the same job is finished by then.
 
 Rows of two different sources or transforms must never end up in one output. Rows.identify computes what protects it:
 
@@ -54,9 +55,9 @@ Rows of two different sources or transforms must never end up in one output. Row
   stores them, and refuses a part or a resume for which they differ.
 - The fingerprints are hashes of the user's code, its settings, and the files' metadata. They may change while the rows
   stay the same, as after a fix for one bad row. So a difference only makes write compare more probes.
-- A probe (probes.py) is the hash of a stored block. A resume computes some of those blocks again, and raises
-  ValueError if one differs. If they are equal but a fingerprint has changed, it may warn that other rows could differ.
-  Before it continues with a transform, it computes the first block twice. If those differ, probes prove nothing, and it warns.
+- A probe (probes.py) is the hash of a stored block. A resume computes some of those blocks again, and raises ValueError
+  if one differs. If they are equal but a fingerprint has changed, it may warn that other rows could differ. Before it
+  continues with a transform, it computes the first block twice. If those differ, probes prove nothing, and it warns.
 
 These hashes are stored with unfinished writes, so they must not change between releases.
 
@@ -64,8 +65,8 @@ With an executor
 ----------------
 
 driver.py runs in the calling process. It divides the data into parts, stores the job, and submits one trial task that
-writes nothing. It then submits a WriteTask (tasks.py) for each unfinished part, through executors.py, and finally has Go
-join the parts. A task calls the same job.run, always as a resume, so the executor may run it twice. Counted data is
+writes nothing. It then submits a WriteTask (tasks.py) for each unfinished part, through executors.py, and finally has
+Go join the parts. A task calls the same job.run, always as a resume, so the executor may run it twice. Counted data is
 divided by rows. Files without a row count, such as JSON lines, are divided by file (division.py), and each task reads
 its own from first row to last (scanning.py).
 
@@ -84,7 +85,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Protocol
 
-# These types are here because the signature of write needs them, and write imports the other modules only when it is called.
+# These types are defined here because write's signature needs them, and write imports the other modules only when it is
+# called.
 
 
 class Future(Protocol):

@@ -150,7 +150,10 @@ def _stream(schema: Any, tables: Sequence[Any]) -> bytes:
 
 
 def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
-    """Return the schema metadata that Go reads. A struct of bytes and path counts as an image, unless a feature says otherwise."""
+    """Return the schema metadata that Go reads.
+
+    A struct of bytes and path counts as an image, unless a feature specifies otherwise.
+    """
     stored = schema.metadata or {}
     features = json.loads(stored.get(b"huggingface", b"{}")).get("info", {}).get("features") or {}
     for field in schema:
@@ -170,14 +173,14 @@ def _undecoded(feature: dict[str, Any]) -> dict[str, Any]:
 
 
 def _without_meaning(field: Any) -> Any:
-    """Return a field without the metadata in which shards record what its values stand for, such as JSON stored as text."""
+    """Return a field without the metadata in which shards record its logical type, such as JSON stored as text."""
     return field.with_metadata(
         {key: value for key, value in (field.metadata or {}).items() if key != b"shardfeed:kind"}
     )
 
 
 def _without_encoding(column: Any) -> Any:
-    """Return a column without dictionary encoding or views. A slice of those would carry the values of all other rows."""
+    """Return a column without dictionary encoding or views, whose slices would carry the values of all rows."""
     if types.is_dictionary(column.type):
         return pyarrow.chunked_array(
             [_without_encoding(chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
@@ -187,7 +190,7 @@ def _without_encoding(column: Any) -> Any:
 
 
 def _without_views(kind: Any) -> Any:
-    """Return a type with large strings and binaries in place of the view types of Polars, also within lists and structs."""
+    """Replace Polars' view types with large strings and binaries, including inside lists and structs."""
     if types.is_struct(kind):
         return pyarrow.struct([field.with_type(_without_views(field.type)) for field in kind])
     if types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
@@ -201,7 +204,7 @@ def _without_views(kind: Any) -> Any:
 
 
 def _is_file(kind: Any) -> bool:
-    """Report whether an Arrow type is the struct of bytes and path in which datasets stores an image or another file."""
+    """Report whether an Arrow type is the struct of bytes and path that datasets uses for images and other files."""
     return bool(types.is_struct(kind)) and {field.name for field in kind} == {"bytes", "path"}
 
 
@@ -222,7 +225,10 @@ def _lacks_files(array: Any) -> bool:
 
 
 def _read_files(name: str, column: Any, first: int) -> Any:
-    """Return a column of files with the missing bytes read from their paths. first is its first row's number, for errors."""
+    """Return a column of files, reading missing bytes from their paths.
+
+    first is the number of the column's first row, for error messages.
+    """
     files = column.to_pylist()
     for row, file in enumerate(files, first):
         if file and file["bytes"] is None and file["path"] is not None:

@@ -69,7 +69,10 @@ def remembering(features: datasets.Features) -> datasets.Features:
 
 
 def _remembering(where: str, feature: Any) -> Any:
-    """Return a copy of an Image feature that decodes with _decoded, or any other feature as it is. where names the column in errors."""
+    """Return a copy of an Image feature that decodes with _decoded, or any other feature unchanged.
+
+    where names the column in error messages.
+    """
     if not _is_decoded_image(feature):
         return feature
     other = copy.copy(feature)
@@ -78,7 +81,10 @@ def _remembering(where: str, feature: Any) -> Any:
 
 
 def _decoded(feature: datasets.Image, where: str, value: Any, **options: Any) -> object:
-    """Return an image that remembers its file. If the file is neither in the value nor on this machine, datasets decodes it."""
+    """Return an image that is linked to its file.
+
+    If the file is neither embedded in the value nor on this machine, datasets decodes it.
+    """
     is_here = isinstance(value, dict) and (value["bytes"] is not None or os.path.isfile(value["path"] or ""))
     return image_of(value, feature, where) if is_here else feature.decode_example(value, **options)
 

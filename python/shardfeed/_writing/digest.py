@@ -201,7 +201,7 @@ class CodeDigest(DataDigest):
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
 
     def _new_attributes(self) -> list[object]:
-        """Return the attributes that the code seen so far names, and that aren't hashed yet. They may lead to more code."""
+        """Return the unhashed attributes that the code seen so far refers to. They may lead to more code."""
         attributes: list[object] = []
         for namespace, hashed in self._namespaces:
             names = sorted(self._names.intersection(namespace) - hashed)
@@ -210,7 +210,10 @@ class CodeDigest(DataDigest):
         return attributes
 
     def _object(self, value: object) -> Iterable[object]:
-        """Return the values that an object's behavior depends on, such as a function's closure. Each object is visited only once."""
+        """Return the values that an object's behavior depends on, such as a function's closure.
+
+        Each object is visited only once.
+        """
         if id(value) in self._seen:
             return ()
         self._seen[id(value)] = value

@@ -43,7 +43,10 @@ def files_of_stream(stream: Stream) -> Files:
 
 
 def divide(data: Any, transform: object, seed: int | None, is_released: bool) -> Division | None:
-    """Return a Division if the data has uncounted files, or else None. data is a Stream, a Dataset, a path or a list of paths."""
+    """Return a Division if the data has uncounted files, or else None.
+
+    data is a Stream, a Dataset, a path or a list of paths.
+    """
     if isinstance(data, Stream):
         paths: list[Files] | None = [files_of_stream(data)]
     elif is_plain(data):
@@ -70,7 +73,7 @@ def _concatenated(files: Files) -> list[Files] | None:
 
 
 def _listed(files: Files) -> dict[str, Any]:
-    """Have Go list the files of a path. The result has their number, their total size, and whether they are uncounted."""
+    """List a path's files in Go. The result has their count, their total size, and whether they are uncounted."""
     with closing(open_files(files, {"Scan": {"OnlyList": True}})) as feed:
         return dict(feed.table["listing"])
 
@@ -115,7 +118,9 @@ class Division:
             )
 
     def _add(self, number: int, listing: dict[str, Any], columns: Columns | None) -> Columns:
-        """Add the inputs of a path. Return the columns that all rows must have, which this path decides if columns is None.
+        """Add the inputs of a path, and return the columns that all rows must have.
+
+        If columns is None, this path determines them.
 
         A later path that goes to a single task isn't opened here, since that task checks its columns itself.
         """
@@ -147,7 +152,7 @@ class Division:
         return len(self._inputs)
 
     def spans(self, parts: int) -> list[range]:
-        """Return a range of inputs for each part. Each part gets at least one input, and about the same number of bytes."""
+        """Return a non-empty range of inputs for each part, with about the same number of bytes in each."""
         ends = list(accumulate(each.size + 1 for each in self._inputs))
         middles = [end - each.size // 2 for end, each in zip(ends, self._inputs)]
         starts = [0]

@@ -149,7 +149,7 @@ class _Driver:
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: object) -> None:
-        """Check that the workers can do the write, and that they reproduce the rows that are already stored. It writes nothing."""
+        """Check, without writing, that the workers can run the write and can reproduce the rows already stored."""
         stored = {number: part for number, part in earlier.progress.items() if part.probe}
         changed = self._changed(stored)
         try:
@@ -195,8 +195,9 @@ class _Driver:
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
         """If the workers that stored the parts differed in code or settings, compute some stored rows again.
 
-        Different rows are an error. Equal ones still give a warning, since the executor may have chosen the same worker
-        again. For a part that _check_changed has seen, the worker that checked it counts, and not the one that wrote it.
+        Different rows are an error. Matching rows still cause a warning, since the executor may have chosen the same
+        worker again. For a part that _check_changed has seen, the worker that checked it counts, and not the one that
+        wrote it.
         """
         workers = {
             number: ProbeRecord(part.probe).workers
@@ -246,12 +247,12 @@ class _Driver:
         return kind(settings, number, self._division.share(span), range(NO_END), name)
 
     def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
-        """Return the parts that were written with other code or settings than the present ones, and that aren't checked yet."""
+        """Return the unchecked parts that were written with different code or settings than the current ones."""
         changed = {number: part for number, part in parts.items() if ProbeRecord(part.probe).changes(self._rows)}
         return {number: part for number, part in changed.items() if self._checked.get(number) != part.probe}
 
     def _check(self, parts: dict[int, target.PartStatus]) -> None:
-        """Have workers compute some stored rows of these parts again. Raise if they differ, and warn if doubts remain."""
+        """Have workers recompute some stored rows of these parts. Raise if they differ, and warn if inconclusive."""
         numbers = sorted(parts)
         checks = self._checks([numbers[k] for k in spread(len(numbers), _MOST_CHECKS)], parts)
         doubts: set[str] = set()
@@ -270,7 +271,7 @@ class _Driver:
         self._checked.update({number: part.probe for number, part in changed.items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
-        """Add a task's skipped rows to the total. skip_bad limits the whole write, so raise OSError if the total exceeds it."""
+        """Add a task's skipped rows to the total for the whole write. Raise OSError if that exceeds skip_bad."""
         total.undecodable += outcome.undecodable
         total.failed += outcome.failed
         limits = 0 if self._division is None else self._division.may_skip, self._rows.skip_bad

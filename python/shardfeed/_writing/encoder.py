@@ -106,7 +106,7 @@ class Encoder:
         return column_of(name, values, partial(self.image_format.file_of, name, notes=notes), key in self.mixed, copied)
 
     def _source_of(self, columns: list[Column]) -> bytes:
-        """Return the message with the Arrow rows that the columns copy from, and make the columns' references relative to it.
+        """Return a message with the Arrow rows that the columns copy from, and rebase their references onto it.
 
         If they refer to rows 640 to 703 of the source, only those are sent, and the references become 0 to 63.
         """
@@ -125,7 +125,10 @@ class Encoder:
         return self.arrow.message(range(first, last + 1), names)
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield a range of rows from a dict of arrays or lists, as blocks. before is added to the row numbers in error messages."""
+        """Yield a range of rows from a dict of arrays or lists, as blocks.
+
+        before is added to the row numbers in error messages.
+        """
         step = BLOCK
         in_arrow = () if self.arrow is None else self.arrow.names
         if all(hasattr(values, "dtype") or key in in_arrow for key, values in data.items()):

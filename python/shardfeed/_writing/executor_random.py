@@ -17,17 +17,17 @@ from typing import Any
 
 from .._base.forks import after_fork
 
-_EXECUTOR_PACKAGES = (
-    "dask",
-    "distributed",
-    "tornado",
-)  # a Dask worker's event loop draws for heartbeats, sizes and compression
+# A Dask worker's event loop uses random numbers for heartbeats, sizes and compression.
+_EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")
 
 _task_lock = threading.RLock()
 
 
 def reserve() -> AbstractContextManager[object]:
-    """Give the executor's modules a generator of their own. Return the lock that lets one task of this process run user code at a time."""
+    """Give the executor's modules their own random number generator.
+
+    Return the lock that lets only one task in this process run user code at a time.
+    """
     for name, module in sys.modules.copy().items():
         if name.partition(".")[0] in _EXECUTOR_PACKAGES:
             _redirect(getattr(module, "__dict__", {}))

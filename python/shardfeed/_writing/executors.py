@@ -27,7 +27,7 @@ class TaskLost(Exception):
 
 
 class TaskRunner:
-    """Submits tasks to the user's executor, and collects their outcomes. The executor does the scheduling and any retries."""
+    """Submits tasks to the user's executor and collects their outcomes. The executor schedules and retries them."""
 
     def __init__(self, executor: Executor) -> None:
         self._submit: Callable[..., Any] = executor.submit
@@ -66,9 +66,8 @@ class TaskRunner:
                 pending.clear()
             raise
         finally:
-            for future in reversed(
-                pending.values()
-            ):  # the last ones first, or the executor would start them as the first ones are cancelled
+            # Cancel in reverse order, or the executor would start later tasks as earlier ones are cancelled.
+            for future in reversed(pending.values()):
                 with suppress(Exception):  # the future may have no cancel method, or the executor may have shut down
                     future.cancel()
 
@@ -135,7 +134,7 @@ def _name_of(function: object) -> str:
 
 
 def _summary(lost: TaskLost) -> str:
-    """Summarize the executor's error in one line: the last exception that it quotes from a worker, or else its first line."""
+    """Summarize an executor's error in one line: the last worker exception that it quotes, or its first line."""
     first, _, rest = str(lost.__cause__).strip().partition("\n")
     quoted = re.findall(r"^[\w.]+Error: .*", rest, re.MULTILINE)
     text = quoted[-1] if quoted else first

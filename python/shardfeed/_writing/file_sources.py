@@ -100,7 +100,10 @@ class UncountedFiles(WriteSource):
 
 
 class _HeldRows:
-    """A placeholder Dataset for the Loader. It is never indexed, since each step has a HeldRows, whose rows workers fetch from Go."""
+    """A placeholder Dataset for the Loader.
+
+    It is never indexed, since each step has a HeldRows, whose rows the workers fetch from Go.
+    """
 
     _is_held = True
     _makes_new_rows = True  # no user code makes these rows, so they need no seeding and no copying
@@ -113,5 +116,5 @@ class _HeldRows:
 
 
 def _changes_images(files: Files) -> bool:
-    """Report whether the data or any of its parts has options for images, so that a row's image may differ from its file."""
+    """Report whether any part of the data has image options, so that a row's image may differ from its file."""
     return any("Images" in config_of(each.options) for each in (files, *files.leaves()))

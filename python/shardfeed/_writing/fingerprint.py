@@ -36,9 +36,8 @@ class _Walk:
     def hash(self, root: object) -> str:
         queue = [root]
         for value in queue:  # breadth first, so that one large value doesn't hide the others
-            with suppress(
-                Exception
-            ):  # skip the contents of a value that can't be read, such as a tensor that numpy can't hold
+            # Skip the contents of a value that can't be read, such as a tensor that numpy can't hold.
+            with suppress(Exception):
                 queue += islice(self._visit(value), _BUDGET - len(queue))
         return self._sum.hexdigest()
 
@@ -47,9 +46,8 @@ class _Walk:
 
     def _visit(self, value: Any) -> Iterable[object]:
         """Hash a value without its children, and return the children to visit."""
-        kind = (
-            getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)
-        )  # see copy_row
+        # See copy_row.
+        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
             self._add(len(value), value[:_SAMPLE])
@@ -67,7 +65,10 @@ class _Walk:
         return ()
 
     def _array(self, value: Any) -> Iterable[object]:
-        """Hash an array's type, shape and evenly spaced items. Return those items to visit if they are objects (O) or strings (T)."""
+        """Hash an array's type, shape and evenly spaced items.
+
+        If the items are objects (O) or strings (T), return them for the caller to visit.
+        """
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
             value = value.detach().numpy()

@@ -1,4 +1,7 @@
-"""Talk to the Go process that reads the files of a write, holds their rows, and writes the shards. See Go's feed/write.go."""
+"""Communicate with the Go process that reads a write's files, holds their rows and writes the shards.
+
+See Go's feed/write.go.
+"""
 
 from __future__ import annotations
 

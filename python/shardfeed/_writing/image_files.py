@@ -51,7 +51,10 @@ def is_readable(file: bytes) -> bool:
 
 
 def with_metadata(file: bytes, changes: Info) -> bytes | None:
-    """Return a copy of a file with changed metadata, or None if its format can't hold that. A value of None removes its entry."""
+    """Return a copy of a file with changed metadata, or None if the format cannot store it.
+
+    A value of None removes the entry.
+    """
     if changes.get("photoshop"):  # Pillow has parsed this entry, so a changed one can only be removed
         changes = {**changes, "photoshop": None}
     entries = {

@@ -1,4 +1,4 @@
-"""Read the data sets of other libraries so that their images remember their files. The user's objects stay as they are."""
+"""Read other libraries' datasets so that images stay linked to their files, without modifying the user's objects."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def map_style(data: Any) -> Any:
 
 
 def iterable(data: Any) -> Any:
-    """Return a datasets.IterableDataset as one whose images remember their files. Return any other iterable as it is."""
+    """Adapt a datasets.IterableDataset so that images stay linked to their files. Other iterables pass through."""
     return _of_stream(data) if is_stream_of_datasets(data) else data
 
 
@@ -42,7 +42,7 @@ def is_stream_of_datasets(data: object) -> bool:
 
 
 def _of_stream(part: Any) -> Any:
-    """Replace the features in a part of a stream. Each of its steps, such as a filter, decodes images with features of its own."""
+    """Replace the features in part of a stream. Each step, such as a filter, decodes images with its own features."""
     if _is_instance(part, "datasets", "Features"):
         return arrow_rows.remembering(part) if arrow_rows.has_images(part) else part
     if type(part) is list:
@@ -68,7 +68,7 @@ def _is_instance(value: object, module: str, name: str) -> bool:
 
 
 def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
-    """Call a DatasetFolder's loader, and link its image to the file. An image straight from Image.open needs no link."""
+    """Call a DatasetFolder's loader and link the image to its file, unless it comes straight from Image.open."""
     image = loader(path)
     if not originals.is_image(image) or image.format is not None or not os.path.isfile(path):
         return image

@@ -43,7 +43,10 @@ class Codec(NamedTuple):
 
 
 class ImageNotes(NamedTuple):
-    """A block's column names and its warnings about image_format. Workers collect them, and the process that calls write warns."""
+    """A block's column names and its warnings about image_format.
+
+    Workers collect the warnings, and the process that called write issues them.
+    """
 
     columns: set[str]
     warnings: set[str]
@@ -57,7 +60,7 @@ class ImageFormat(NamedTuple):
 
     @classmethod
     def of(cls, name: object, quality: object) -> ImageFormat:
-        """Check the options image_format and image_quality, and combine them. Each is one value, or a dict by column."""
+        """Validate and combine image_format and image_quality. Each is a single value or a dict keyed by column."""
         names = _by_column("image_format", name)
         qualities = _by_column("image_quality", quality)
         codecs = {}
@@ -132,7 +135,7 @@ def _codec(name: object, quality: object) -> Codec:
 
 
 def _original_of(image: Image) -> Original | None:
-    """Return the file that an image remembers, or that the program has opened it from. Return None if it is gone or unreadable."""
+    """Return the file that an image is linked to or was opened from, or None if it is missing or unreadable."""
     original = originals.original_of(image)
     if original is None and image.format in originals.OPENED_FORMATS and (file := originals.read_again(image)):
         original = Original(file, _WHERE, False, Turning.NEVER)
@@ -143,7 +146,10 @@ def _original_of(image: Image) -> Original | None:
 
 
 def _kept_file(image: Image, original: Original) -> bytes | None:
-    """Return the original file, updated with the image's metadata. Return None if a Dataset would read another image from it."""
+    """Return the original file, updated with the image's metadata.
+
+    Return None if a Dataset would read a different image from it.
+    """
     if not original.has_pixels_of(
         image, is_its_file=originals.original_of(image) is None
     ) or not image_files.is_readable(original.file):
@@ -205,7 +211,10 @@ def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
 
 
 def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
-    """Encode an image with a codec, or as PNG or TIFF if the codec can't hold its mode. profile replaces its color profile."""
+    """Encode an image with a codec, or as PNG or TIFF if the codec does not support its mode.
+
+    profile replaces the image's color profile.
+    """
     if image.mode == "I" and _fits_16_bits(image):  # store it as PNG, since batches can't decode TIFF
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
     options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data

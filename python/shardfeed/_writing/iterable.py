@@ -31,7 +31,7 @@ class SequentialRows:
 
     @cached_property
     def head(self) -> list[Any]:
-        """The first block of rows, which read still yields afterwards. Use this property before the first call of read."""
+        """The first block of rows, which read still yields later. Access this before the first call to read."""
         head = list(islice(self._rows, BLOCK))
         self._rows = chain(head, self._rows)
         return head
@@ -39,9 +39,8 @@ class SequentialRows:
     def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
         """Yield some rows at a time, with their numbers."""
         first = span.start
-        if first < self._next - len(
-            self._last
-        ):  # only a write in parts goes back this far, and its data can be iterated again
+        # Only a write in parts goes back this far, and its data can be iterated again.
+        if first < self._next - len(self._last):
             self._rows, self._next = self._read(), 0
         elif first < self._next:
             self._rows, self._next = chain(self._last[first - self._next :], self._rows), first

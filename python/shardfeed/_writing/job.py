@@ -68,7 +68,7 @@ def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[
 
 
 class _Attempt:
-    """This process's attempt to write a part. In an object store, other attempts at the same part may run at the same time."""
+    """This process's attempt to write a part. In object storage, other attempts at the part may run concurrently."""
 
     def __init__(self, path: str, rows: Rows, rows_per_shard: int, span: range, resume: bool, driven: bool) -> None:
         self._path, self._rows, self._rows_per_shard, self._span = path, rows, rows_per_shard, span
@@ -77,7 +77,10 @@ class _Attempt:
         self._begun = False  # whether rows were sent
 
     def finish(self, job: dict[str, Any] | None) -> int:
-        """Complete the part, and return its number of rows. If another attempt stores different shards first, resume after those."""
+        """Complete the part and return its number of rows.
+
+        If another attempt stores different shards first, resume after those.
+        """
         while True:
             try:
                 return self._run(job)
@@ -140,7 +143,7 @@ class _Attempt:
                 raise
 
     def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
-        """Send the rows that aren't stored yet. Warn if the transform remembers earlier rows, but no single process sees them all."""
+        """Send the rows not yet stored. Warn if the transform is stateful, but no single process sees all rows."""
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks(self._span[stored.used :])) as blocks:
@@ -166,7 +169,10 @@ def _checked(part: object) -> tuple[int, int]:
 
 
 def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
-    """Return the range of source rows that a part writes. The last part has no end, since an iterable's len may be an estimate."""
+    """Return the range of source rows that a part writes.
+
+    The last part is open-ended, since an iterable's len may be an estimate.
+    """
     length = rows.length
     if length == 0 and (parts > 1 or not rows.is_sequential):
         raise ValueError("Cannot write an empty dataset.")
@@ -174,9 +180,8 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
         if parts > 1:
             raise ValueError("The part argument requires data that supports len(), such as a Dataset or a list.")
         return range(NO_END)
-    multiple = (
-        rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
-    )  # whole shards, if each part gets one
+    # Divide at shard boundaries if each part gets at least one shard.
+    multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
     if rows.is_batched:  # a batched transform must get the same lists of rows, however many parts there are
         multiple = BLOCK
     first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
@@ -244,7 +249,7 @@ class _StoredPart:
             self._program.line({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
-        """If this part is the last to finish, check all other parts before Go joins them. Otherwise Go ends without asking."""
+        """If this part finishes last, check all other parts before Go joins them. Otherwise, Go just exits."""
         status = None if self._record is None else self._program.answer()
         if status is None:
             return
@@ -255,7 +260,10 @@ class _StoredPart:
 
 
 class ProgressLine:
-    """Shows progress on standard error. A terminal gets one line that is updated, and a log a new line every 10 to 300 seconds."""
+    """Shows progress on standard error.
+
+    On a terminal, one line is updated in place. In a log, a new line is printed every 10 to 300 seconds.
+    """
 
     def __init__(self, total: int | None, before: int, is_hidden: bool = False) -> None:
         self.total, self.before, self.is_hidden = total, before, is_hidden

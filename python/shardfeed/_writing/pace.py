@@ -26,7 +26,7 @@ class Pace:
         self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # times, and the rows that were done then
 
     def note(self, rows: int, workers: int) -> None:
-        """Record a finished block. rows must not include dropped rows, which say nothing about the size of later results."""
+        """Record a finished block. rows must exclude dropped rows, which do not predict the size of later results."""
         self._done += rows
         now = perf_counter()
         self._recent.append((now, self._done))

@@ -39,13 +39,12 @@ class Probe(NamedTuple):
 
 
 class ProbeRecord:
-    """The probes of a part, and the fingerprints of the program that computed them. Go stores it as the part's probe."""
+    """A part's probes, and the fingerprints of the program that computed them. Go stores this as the part's probe."""
 
     def __init__(self, stored: dict[str, Any] | None) -> None:
         stored = stored or {}
-        self.fingerprints: dict[str, str] = stored.get(
-            "fingerprints", {}
-        )  # the records of an earlier release have none
+        # Records from earlier releases have no fingerprints.
+        self.fingerprints: dict[str, str] = stored.get("fingerprints", {})
         # main is the first block that has rows. The others are spread over the part, at least gap rows apart.
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
@@ -67,7 +66,10 @@ class ProbeRecord:
         return {**stored, "workers": self.workers} if self.workers else stored
 
     def truncate(self, end: int) -> None:
-        """Forget the probes from source row end on. Go gets a probe before its block, so a kill can leave probes without rows."""
+        """Discard the probes at or after source row end.
+
+        Go receives a probe before its block, so a killed write can leave probes without rows.
+        """
         self.others = [probe for probe in self.others if probe.first < end]
         if self.main is not None and self.main.first >= end:
             self.main = None
@@ -214,7 +216,7 @@ def _compare(
 
 
 def warn_of_memory(memory: TransformMemory) -> None:
-    """Warn, once, if the transform remembers rows. Call this only if the rows are divided among workers, parts or calls."""
+    """Warn once if the transform is stateful. Call this only if rows are split among workers, parts or calls."""
     if memory.finding.variable and not memory.has_warned:
         memory.has_warned = True
         warn(memory.finding.warning("The transform") + _MEMORY_ADVICE)

@@ -70,7 +70,10 @@ class Conversation(ABC):
         return json.loads(self.answers.readline() or "null")
 
     def expect(self) -> Any:
-        """Return the next answer. If Go has ended, raise BrokenPipeError, which the with block replaces with Go's own error."""
+        """Return the next answer.
+
+        If Go has exited, raise BrokenPipeError, which the with block replaces with Go's own error.
+        """
         answer = self.answer()
         if answer is None:
             raise BrokenPipeError
@@ -150,7 +153,7 @@ class Program(Conversation):
 
 
 def _copy_of_stderr() -> tuple[int, ...]:
-    """Return a tuple with a duplicate of standard error's descriptor for a child process, or () if that is impossible."""
+    """Return a tuple with a duplicate of the stderr descriptor for a child process, or () if that is impossible."""
     if is_unix() and sys.__stderr__ is not None:
         import fcntl
 
@@ -161,7 +164,7 @@ def _copy_of_stderr() -> tuple[int, ...]:
 
 @after_fork
 def _after_fork() -> None:
-    """Drop the fork's copy of each program's input pipe. While a fork holds it open, the program never sees the input end."""
+    """Drop the forked child's copy of each program's input pipe, which would keep the program from seeing EOF."""
     for program in _running:
         if not program.input.closed:
             with open(os.devnull, "wb") as null:

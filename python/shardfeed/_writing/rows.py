@@ -45,7 +45,10 @@ _SEED_WARNING = (
 
 
 class Identity(NamedTuple):
-    """The hashes and options that Rows.identify computes. A task has only some of the data, so it gets them from its driver."""
+    """The hashes and options that Rows.identify computes.
+
+    A task has only part of the data, so it receives them from its driver.
+    """
 
     plan: dict[str, str]
     checks: dict[str, str]
@@ -54,7 +57,10 @@ class Identity(NamedTuple):
 
 @dataclass
 class TransformMemory:
-    """Records whether the transform remembers rows, and which warnings were shown. A write's tasks in one process share it."""
+    """Records whether the transform is stateful, and which warnings were shown.
+
+    All tasks of a write in one process share an instance.
+    """
 
     finding: Finding = Finding()  # the variable in which it remembers rows, if one was found
     has_warned: bool = False  # whether the user was warned of that finding
@@ -156,7 +162,7 @@ class Rows:
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
     def identify(self) -> None:
-        """Compute the plan, the checks and the fingerprints: see the package's docstring. Call it before any rows are read."""
+        """Compute the plan, checks and fingerprints (see the package docstring). Call this before reading rows."""
         if self._has_identity:
             return
         source = self._source
@@ -196,15 +202,14 @@ class Rows:
         return self._source.excerpt(span)
 
     def skipped(self) -> tuple[int, int]:
-        """Return two counts of rows that skip_bad has left out: while Go decoded uncounted files, and afterwards in the Loader."""
+        """Return how many rows skip_bad dropped while Go decoded uncounted files, and how many later in the Loader."""
         return self._source.undecodable(), self._stepper.skipped if "_loader" in vars(self) else 0
 
     @cached_property
     def _loader(self) -> Loader:
         source = self._source
-        options: dict[str, Any] = (
-            {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}
-        )  # a Dataset has its own
+        # A Dataset has its own skip_bad.
+        options: dict[str, Any] = {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}
         return Loader(
             source.indexed,
             BLOCK,
@@ -338,7 +343,7 @@ def _encoder_class(is_released: bool) -> Any:
 
 
 def _warn_of_paths(first: Sequence[object]) -> None:
-    """Warn if the first rows are paths of existing files. The user probably meant to write the contents of those files."""
+    """Warn if the first rows are paths of existing files, since the user probably meant to write their contents."""
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(
             f"write() is storing file paths such as {str(first[0])!r}, not the contents of the files. To write the "

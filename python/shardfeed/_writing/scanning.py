@@ -138,7 +138,7 @@ def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
 
 @contextmanager
 def advising() -> Iterator[None]:
-    """Extend an error that recommends the option columns or types. write has no such options, so the user needs a Stream."""
+    """Add advice to errors that recommend the columns or types option, which write accepts only through a Stream."""
     try:
         yield
     except (ValueError, OSError) as error:

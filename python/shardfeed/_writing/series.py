@@ -10,7 +10,7 @@ import numpy
 
 
 def plain(columns: Mapping[Any, Any]) -> dict[Any, Any]:
-    """Convert each Series to a numpy array, an Arrow array or a list, for encoding. In a list, a missing value is None."""
+    """Convert each Series to a numpy array, Arrow array or list for encoding. Lists use None for missing values."""
     return {name: _plain(values) for name, values in columns.items()}
 
 
@@ -34,7 +34,10 @@ class _Scalars:
 
 
 def _is_typed_series(values: Any) -> bool:
-    """Report whether values is a pandas Series or Index with a special type, such as times, categories or nullable integers."""
+    """Report whether values is a pandas Series or Index with a special dtype.
+
+    Examples are times, categories and nullable integers.
+    """
     is_pandas = type(values).__module__.startswith("pandas") and hasattr(values, "array")
     return is_pandas and not (isinstance(values.dtype, numpy.dtype) and values.dtype.kind in "iufO")
 

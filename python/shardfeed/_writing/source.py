@@ -1,4 +1,7 @@
-"""The base class WriteSource, through which write reads every kind of data. sources.py and file_sources.py have the subclasses."""
+"""WriteSource, the base class through which write reads every kind of data.
+
+The subclasses are in sources.py and file_sources.py.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class SourceOptions(NamedTuple):
 
 
 class Excerpt(NamedTuple):
-    """The slice of the data that is sent to an executor's task. first is the number of its first row in the whole data."""
+    """The slice of the data sent to an executor's task. first is the index of its first row in the full data."""
 
     data: Any
     first: int
@@ -119,7 +122,7 @@ class WriteSource:
         return None
 
     def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield the steps in which a Loader reads a range. Steps of files may have up to size() rows, and others have 64."""
+        """Yield the steps in which a Loader reads a range: up to size() rows each for files, and 64 otherwise."""
         return stepper.steps(span, size if self.is_files else lambda: BLOCK)
 
     def numbers(self, step: Step) -> Sequence[int]:

@@ -1,4 +1,7 @@
-"""The kinds of data that write takes, besides files (file_sources.py). Each says how its rows are read, and what identifies them."""
+"""The kinds of data that write accepts, other than files (see file_sources.py).
+
+Each kind defines how its rows are read and identified.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ def source_of(data: object, options: SourceOptions) -> WriteSource:
 
 
 def lists_paths(data: object, transform: object, names: Sequence[str] | None) -> bool:
-    """Report whether the data is a list of files to read. With a transform or names, the paths themselves are the rows."""
+    """Report whether the data is a list of files to read. With a transform or names, the paths are the rows."""
     return transform is None and not names and _is_stored_sequence(data) and bool(data) and _are_data_paths(data)
 
 
@@ -101,7 +104,7 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
 
 
 def _of_kind(data: Any, options: SourceOptions) -> WriteSource:
-    """Choose the WriteSource for the data. Data may pass several of these tests, so the more specific ones come first."""
+    """Choose the WriteSource for the data. Several tests may match, so the more specific ones come first."""
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
@@ -336,7 +339,7 @@ def _has_features(data: Any, options: SourceOptions) -> bool:
 
 
 def _refuse_names(options: SourceOptions) -> None:
-    """Refuse the option names for data that names its own columns. With a transform it is allowed, since that may return tuples."""
+    """Reject the names option for data that has column names, unless a transform is set, which may return tuples."""
     if options.names and options.transform is None:
         raise ValueError("The names argument only applies to tuple rows, but this data already has column names.")
 
@@ -353,7 +356,7 @@ def _computes_rows(data: object) -> bool:
 
 
 def _has_getitem(data: object) -> bool:
-    """Report whether the data implements __getitem__. The one in torch's base class doesn't count, since it only raises."""
+    """Report whether the data implements __getitem__, ignoring the one in torch's base class, which only raises."""
     base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
     method = getattr(type(data), "__getitem__", None)
     return method is not None and method is not getattr(base, "__getitem__", None)

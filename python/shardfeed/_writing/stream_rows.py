@@ -25,8 +25,9 @@ _PYTHON_TYPES = {"bool": bool, "halffloat": float, "float": float, "double": flo
 class StreamRows(ArrowSource):
     """The rows of the block that this process is encoding.
 
-    A stream gives Python's values, and has no table to copy from. So each row is kept as it was before the transform. If the
-    block refers to some of its values, their columns become Arrow data. Images aren't copied, since they remember their files.
+    A stream yields Python values, and has no table to copy from. So each row is kept as it was before the transform. If
+    the block refers to some of its values, their columns become Arrow data. Images aren't copied, since they stay
+    linked to their files.
     """
 
     def __init__(self, features: datasets.Features) -> None:
@@ -92,7 +93,7 @@ def _fit(values: list[Any], kind: Any) -> bool:
 
 
 def _with_whole_lists(field: Any) -> Any:
-    """Mark the lists of objects in a field, so that batches have each as one column of dicts, as for any other iterable."""
+    """Mark a field's lists of objects, so that each becomes one column of dicts, as for any other iterable."""
     if pyarrow.types.is_struct(field.type):
         return field.with_type(pyarrow.struct(map(_with_whole_lists, field.type)))
     item = field.type

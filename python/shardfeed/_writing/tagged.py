@@ -129,13 +129,15 @@ def count_of(value: date | time | timedelta) -> int:
 
 
 def _time(value: date | time | timedelta) -> dict[str, object]:
-    """Return the tag for a time, with a count and the nanoseconds in its unit: timedelta(seconds=2) has 2000000 and 1000."""
+    """Return the tag for a time, with a count and the nanoseconds per unit.
+
+    For example, timedelta(seconds=2) has 2000000 and 1000.
+    """
     if value != value:  # noqa: PLR0124
         raise TypeError("Cannot store pandas.NaT. Use None instead.")
     count, unit = stored_times.find(value) or (count_of(value), 1000)
-    nanoseconds = getattr(value, "nanosecond", 0) or getattr(
-        value, "nanoseconds", 0
-    )  # only the times of pandas have these
+    # Only pandas' time types have nanoseconds.
+    nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)
     if nanoseconds:
         count, unit = count * 1000 + nanoseconds, 1
     if isinstance(value, datetime):
@@ -153,7 +155,10 @@ def _zone(moment: datetime) -> str:
 
 
 def _array(value: Any) -> object:
-    """Return the tag for an array of numbers, or plain values for a scalar or an array of objects or text. Otherwise raise TypeError."""
+    """Return the tag for a numeric array, or plain values for a scalar or an array of objects or text.
+
+    Raise TypeError for anything else.
+    """
     if hasattr(value, "dtype"):
         value = to_numpy(value)
     if isinstance(value, (numpy.ndarray, numpy.generic)) and getattr(value, "_mask", None) is None:

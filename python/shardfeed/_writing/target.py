@@ -95,7 +95,10 @@ def discard(path: str) -> None:
 
 
 def join(path: str) -> int:
-    """Join the parts that an executor's tasks have written, and return the number of rows. The caller must have checked the probes."""
+    """Join the parts written by an executor's tasks, and return the number of rows.
+
+    The caller must have checked the probes.
+    """
     with Program(path, action="join", was_reached=True) as program:
         return sum(part.rows for part in _status(program.expect()).progress.values())
 

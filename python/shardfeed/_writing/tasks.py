@@ -1,4 +1,7 @@
-"""The code that runs in an executor's workers: a WriteTask writes one part, and a Check verifies stored rows. driver.py submits both."""
+"""The code that runs in an executor's workers.
+
+A WriteTask writes one part, and a Check verifies stored rows. driver.py submits both.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +94,10 @@ class WriteTask:
                 return
 
     def _rows(self) -> Rows:
-        """Return new Rows for this task. All tasks of a write in this process share one lock, code hash and TransformMemory."""
+        """Return new Rows for this task.
+
+        All tasks of a write in this process share one lock, code hash and TransformMemory.
+        """
         settings = self.settings
         rows = Rows(
             self.data,
@@ -156,7 +162,7 @@ def process() -> tuple[str, int]:
 
 
 def run(task: WriteTask) -> Outcome:
-    """Run a task, and return its outcome with any exception and warnings. This is the function that the executor gets."""
+    """Run a task, and return its outcome with any exception and warnings. The executor calls this function."""
     outcome = Outcome()
     where = f"{task.name}, on {socket.gethostname()}"
     with nullcontext() if process() == task.settings.driver else _warnings.kept_in(outcome):

@@ -116,7 +116,10 @@ class ResultEncoder:
     def _encode_waiting(
         self, steps: list[tuple[Sequence[int], _Encoded]]
     ) -> Generator[tuple[Sequence[int], Any], None, None]:
-        """Yield the blocks of some steps, encoding any that are missing. Without other evidence, [] is a value if names is set."""
+        """Yield the blocks of the given steps, encoding any that are missing.
+
+        If names is set, [] is treated as a value unless there is evidence to the contrary.
+        """
         are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
         for numbers, encoded in steps:
             yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block

@@ -11,13 +11,8 @@ import numpy
 
 from .._base.hints import Array
 
-BAD_VALUE = (
-    TypeError,
-    ValueError,
-    OverflowError,
-    OSError,
-    RuntimeError,
-)  # what libraries raise for a value that they refuse
+# The exceptions that libraries raise for an invalid value.
+BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RuntimeError)
 
 _EXACT = 2**53  # float64 holds all integers up to here
 
@@ -93,7 +88,7 @@ def item_types(values: Sequence[Any]) -> set[type]:
 
 
 def stack(values: Sequence[Any]) -> Array | None:
-    """Stack tensors or arrays of numbers into one array. Return None for other values, or if their types or shapes differ."""
+    """Stack numeric tensors or arrays into one array. Return None for other values, or mixed types or shapes."""
     first = values[0]
     torch: Any = sys.modules.get("torch")
     if not isinstance(first, numpy.ndarray) and not (torch and isinstance(first, torch.Tensor)):
@@ -110,7 +105,10 @@ def stack(values: Sequence[Any]) -> Array | None:
 
 
 def to_numpy(value: Any) -> Any:
-    """Return a value with arrays in place of tensors, also in lists. Arrow has no bfloat16 or float8, and float32 holds them exactly."""
+    """Replace the tensors in a value with arrays, including inside lists.
+
+    Arrow has no bfloat16 or float8, so these become float32, which represents them exactly.
+    """
     if isinstance(value, (list, tuple)):
         return list(map(to_numpy, value))
     is_narrow = _is_narrow_float(getattr(value, "dtype", None))

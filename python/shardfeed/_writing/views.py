@@ -23,7 +23,7 @@ _LOST = (
 
 
 def with_types(data: Any, has_transform: bool) -> Any:
-    """Return data with the same rows, whose types write can copy. If there is none, warn, and return the data as it is."""
+    """Return equivalent data whose types write can copy. If there is none, warn and return the data unchanged."""
     if is_stream_of_datasets(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
         if not has_transform and not _has_images(data):
             return data.with_format(None)

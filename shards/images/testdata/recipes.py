@@ -1,6 +1,7 @@
 """Writes what torchvision makes of seeded recipes to recipes.json, for recipe_test.go.
 
-Usage: python recipes.py [SEEDS], in this folder on x86-64, and in arm64/ on arm64. Written with torch 2.15, torchvision 0.29.2 and Pillow 13.
+Usage: python recipes.py [SEEDS], in this directory on x86-64, and in arm64/ on arm64. Written with torch 2.15,
+torchvision 0.29.2 and Pillow 13.
 """
 
 from __future__ import annotations

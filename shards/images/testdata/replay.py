@@ -1,4 +1,6 @@
-"""Writes what Pillow makes of random operations, for replay_test.go: python replay.py [CASES [SEED]] | gzip -9n > replay.jsonl.gz
+"""Write Pillow's results for random operations, for replay_test.go.
+
+Usage: python replay.py [CASES [SEED]] | gzip -9n > replay.jsonl.gz
 
 Each line is a source with its results. Set SHARDFEED_REPLAY to such a file to test more cases, or another Pillow.
 """

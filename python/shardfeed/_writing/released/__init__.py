@@ -1,4 +1,4 @@
-"""Resume a write that v0.2.0 or v0.3.0 has left unfinished. Its job has version 1, and new writes never use this package.
+"""Resume a write that v0.2.0 or v0.3.0 left unfinished (job version 1). New writes never use this package.
 
 Such a write keeps its old column types. Python encodes each value, also if the transform hasn't changed it: times,
 decimals and dicts become flat columns with an exact one beside them (columns.py), and column_types.py restores the

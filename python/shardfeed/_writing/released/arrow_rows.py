@@ -1,4 +1,7 @@
-"""Read the rows of a pyarrow.Table or a datasets.Dataset. As in rows of files, values remember their types, and images their files."""
+"""Read the rows of a pyarrow.Table or a datasets.Dataset.
+
+As with rows read from files, values keep their stored types, and images stay linked to their files.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ArrowRows:
-    """A callable that returns the row with a given number. stored and classes describe the columns, as in WriteSource."""
+    """A callable that returns a row by number. stored and classes describe the columns, as in WriteSource."""
 
     def __init__(
         self,

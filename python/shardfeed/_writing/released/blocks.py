@@ -43,7 +43,10 @@ def _traits(column: Column) -> dict[str, object]:
 
 
 def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
-    """Return columns as two lines of JSON, and then their bytes. dropped has the indices of the source's rows that gave no row."""
+    """Encode columns as two lines of JSON followed by their bytes.
+
+    dropped lists the indices of the source rows that produced no output.
+    """
     rows = columns[0].rows if columns else 0
     fields = [
         {
@@ -81,7 +84,10 @@ class Encoder:
     def keep_types(
         self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object
     ) -> dict[str, object]:
-        """Let the columns that the transform doesn't touch keep their types and classes. Return the fields of Go's writing.Job for those."""
+        """Preserve the types and classes of the columns that the transform does not touch.
+
+        Return the fields of Go's writing.Job for those columns.
+        """
         classes = {
             name: names for name, names in categories.items() if any(column["name"] == name for column in stored)
         }
@@ -93,7 +99,10 @@ class Encoder:
         return {"Classes": column_types.untouched(classes, transform), "SourceClasses": classes}
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield a range of rows from a dict of arrays or lists, as blocks. before is added to the row numbers in error messages."""
+        """Yield a range of rows from a dict of arrays or lists, as blocks.
+
+        before is added to the row numbers in error messages.
+        """
         blocks = from_arrays(data, BLOCK, span.start, span.stop, before)
         while True:
             with tagged.images_by(functools.partial(images.file_of, self.image_format)):

@@ -58,7 +58,7 @@ def _narrowed(numbers: Array, stored: str) -> Array:
 
 
 def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
-    """Convert a top-level column of times to the unit of the source column with the same name, unless that would change a value."""
+    """Convert a top-level time column to the unit of the source column of the same name, if that is lossless."""
     unit = units.get(column.name)
     if not unit or not column.unit or column.key or unit == column.unit:
         return column
@@ -110,7 +110,7 @@ def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
 
 
 def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
-    """Unwrap the values that remember their stored type, such as StoredInt. Return the plain rows, and the remembered types.
+    """Unwrap values that carry their stored type, such as StoredInt. Return the plain rows and those types.
 
     A column keeps a type or class names only if all its values agree. names has the column names for rows that are
     tuples. types has the types of the columns that no transform gets.

@@ -41,7 +41,7 @@ class Original:
     mode = "RGB"  # of a lazy image
 
     def __init__(self, file: bytes, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
-        """rgb says whether the image is converted to RGB. If Go has sent a size, the image is always RGB, and has no metadata."""
+        """rgb selects conversion to RGB. If Go sent a size, the image is always RGB and has no metadata."""
         self.file = file
         self.size = size
         self._where = where
@@ -88,7 +88,7 @@ class Original:
         return self.decoded().copy().im
 
     def _from_header(self) -> Image:
-        """Return the upright image with its metadata. Put off decoding if the header is enough to describe the result."""
+        """Return the upright image with its metadata. Defer decoding if the header fully describes the result."""
         image = originals.opened(self.file, self._where)
         if image.format in ("JPEG", "MPO", "WEBP"):
             orientation = image.getexif().get(ORIENTATION, 1)
@@ -167,9 +167,8 @@ def _undecoded_original(image: Any) -> Original | None:
     is_promised = lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
-    is_as_opened = (
-        not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())
-    )  # see Image.draft
+    # Image.draft sets decoderconfig.
+    is_as_opened = not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 

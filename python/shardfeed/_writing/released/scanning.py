@@ -18,7 +18,7 @@ from ..scanning import FileShare, advising, open_files, open_like
 
 
 class SentRow(FileRow):
-    """A row's number, with the row still encoded. The Loader sends it to a worker as an index, and the worker decodes it."""
+    """A row number and the encoded row. The Loader sends it to a worker as an index, and the worker decodes it."""
 
     names: list[str] | None  # the output's order of the columns, if this input has another
     rows: Sequence[dict[str, object]]  # the row is rows[index]
@@ -42,7 +42,10 @@ class SentRows:
 
 
 def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
-    """Regroup rows so that no block spans two files. A batched transform then gets the same lists however the files are divided."""
+    """Regroup rows so that no block spans two files.
+
+    A batched transform then receives the same lists regardless of how the files are divided.
+    """
     for _, rows in groupby(chain.from_iterable(blocks), attrgetter("file_number")):
         while block := list(islice(rows, BLOCK)):
             yield block

@@ -24,7 +24,7 @@ def is_list(kind: pa.DataType) -> bool:
 
 
 def values_decide(kind: pa.DataType, within: bool = False) -> bool:
-    """Report whether a column's stored type depends on its values. within says that kind is the type of a list's items."""
+    """Report whether a column's stored type depends on its values. within means that kind is a list's item type."""
     kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
         return values_decide(kind.value_type, within)
@@ -54,7 +54,7 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
 def _candidates(
     array: pa.Array, rows: Array, path: tuple[int, ...], within: bool
 ) -> Iterator[tuple[tuple[object, ...], int, int]]:
-    """Yield (key, score, row) for each row that may decide a type. For each key, the row with the highest score decides.
+    """Yield (key, score, row) for each row that may determine a type. For each key, the highest score wins.
 
     A key is a field's path with "least", "most" or "rounded". rows has the row number of each item of the array.
     """

@@ -1,4 +1,4 @@
-"""Give the numbers of a column one type, without changing a value. Go's writing.widen has the same rule for blocks of rows."""
+"""Losslessly convert a column's numbers to one type. Go's writing.widen applies the same rule across blocks."""
 
 from __future__ import annotations
 
