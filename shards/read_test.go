@@ -429,7 +429,7 @@ func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 			continue
 		}
 		row, part := (failed.Sample-200)%20, (failed.Sample-200)/20
-		want := fmt.Sprintf("sample %d: shards: %s: record batch %d: row %d: the file was truncated or replaced after it was opened", failed.Sample, name, part, row)
+		want := fmt.Sprintf("sample %d: shards: %s: record batch %d: row %d: the file was truncated, replaced or touched after it was opened", failed.Sample, name, part, row)
 		if !slices.Contains(samples, failed.Sample) || failed.Sample < 200 || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("cut at %d of %d, samples %v: %v, want %s", at(size), size, samples, err, want)
 		}
