@@ -1,8 +1,9 @@
-"""The class AllRanks.
+"""AllRanks, which saves the loader states of all ranks as a single state.
 
-torch.distributed.checkpoint takes each value of a state from any one rank, and loads only the keys that a new loader's
-state has. So all ranks return the same state, which has the keys of a plain one. The value in which ranks differ holds
-what each of them has: see _loading.states.of_all_ranks and _dataloader.record.of_all_ranks.
+torch.distributed.checkpoint has two restrictions. It saves each value from just one arbitrary rank, and it loads only
+the keys that appear in a new loader's state. AllRanks therefore returns the same state on every rank, with the same
+keys as an ordinary state. The per-rank data is packed into one of the existing values: see
+_loading.states.of_all_ranks and _dataloader.record.of_all_ranks.
 """
 
 from __future__ import annotations
@@ -22,25 +23,24 @@ if TYPE_CHECKING:
 
 
 class AllRanks:
-    """Saves the states of a loader on all ranks as one. Put it into a checkpoint in place of the loader::
+    """Saves a loader's state from all ranks as a single state. Put it in your checkpoint instead of the loader::
 
         state = {"model": model, "loader": AllRanks(loader)}
         torch.distributed.checkpoint.save(state, checkpoint_id=path)
 
-    A Loader loads that on any number of ranks, and so does a DataLoader with a DistributedSampler. A sampler of your own
-    needs the same ranks until the epoch ends.
+    A Loader can load this state with any world size, and so can a DataLoader with a DistributedSampler. With a custom
+    sampler, the world size can change only between epochs.
 
     Args:
         loader: A shardfeed.Loader or shardfeed.DataLoader.
-        group: The process group whose ranks save together. The default has all. Several of them may share a data-parallel rank.
+        group: The process group whose ranks save together. The default is all ranks. Several processes in the group
+            may have the same data-parallel rank.
     """
 
     __module__ = "shardfeed"
 
     def __init__(self, loader: Loader | DataLoader[Any], group: ProcessGroup | None = None) -> None:
-        if not isinstance(loader, Loader) and not (
-            dataloader_class(_unwrapped(loader)) and hasattr(loader, "state_dict")
-        ):
+        if not _is_supported(loader):
             raise TypeError(f"Expected a shardfeed.Loader or shardfeed.DataLoader, but got {type(loader).__name__}.")
         if hasattr(group, "mesh_dim_names"):
             raise TypeError(
@@ -51,10 +51,17 @@ class AllRanks:
         self._group = group
 
     def state_dict(self, back: int = 0) -> dict[str, Any]:
-        """Return the state of all ranks, as JSON values. All ranks must call this after the same step, and get the same result.
+        """Return the combined state of all ranks as a JSON-serializable dict.
 
-        Raise RuntimeError if a rank doesn't call it within the loader's timeout or the group's, and ValueError if the
-        ranks are at different steps. The loader and the group then work as before. back is that of the loader's state_dict.
+        All ranks must call this method after the same step, and all receive the same result. If it raises one of the
+        errors below, the loader and the process group remain usable.
+
+        Args:
+            back: Passed to the loader's state_dict, for training loops that prefetch batches.
+
+        Raises:
+            RuntimeError: A rank did not call this method within the loader's or the process group's timeout.
+            ValueError: The ranks are at different steps.
         """
         loader = self.loader
         state = loader.state_dict(back)
@@ -67,7 +74,12 @@ class AllRanks:
         )
 
     def load_state_dict(self, state_dict: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> None:
-        """Load a result of state_dict, a state of the loader itself, or a list with that of each rank. It waits for no other rank."""
+        """Restore the loader's position, without waiting for other ranks.
+
+        Args:
+            state_dict: A result of AllRanks.state_dict, a result of the loader's own state_dict, or a list with one
+                state per rank.
+        """
         if isinstance(self.loader, Loader):
             self.loader.load_state_dict(state_dict)
             return
@@ -81,9 +93,16 @@ class AllRanks:
             state_dict = record.of_all_ranks(
                 {rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)}
             )
-        self.loader.load_state_dict(state_dict)  # type: ignore[arg-type]  # which refuses other sequences
+        self.loader.load_state_dict(state_dict)  # type: ignore[arg-type]  # the loader rejects other sequences
+
+
+def _is_supported(loader: object) -> bool:
+    """Report whether loader is a shardfeed Loader or DataLoader."""
+    if isinstance(loader, Loader):
+        return True
+    return bool(dataloader_class(_unwrapped(loader))) and hasattr(loader, "state_dict")
 
 
 def _unwrapped(loader: object) -> Any:
-    """Return the DataLoader in a wrapper of Accelerate or Fabric, or else the loader itself."""
+    """Return the DataLoader inside an Accelerate or Fabric wrapper, or the loader itself if it is not wrapped."""
     return getattr(loader, "base_dataloader", getattr(loader, "_dataloader", loader))

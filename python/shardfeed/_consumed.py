@@ -1,4 +1,4 @@
-"""Tell from the states of a run what it has delivered. Go counts: see pipeline.Consumed."""
+"""Report how much data a run has consumed, based on its saved states. Go's pipeline.Consumed does the counting."""
 
 from __future__ import annotations
 
@@ -12,35 +12,42 @@ from ._base.forks import starting_child
 from ._loading.states import BOOKMARKS, joined, parse_note
 from ._options.checks import integer
 
-_NUMBERS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}  # a state's names, by Go's
+# Maps each numeric field of Go's sampler.Cursor to its key in a saved state.
+_NUMBERS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}
 
 
 def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[str | int, dict[str, int | None]]:
-    """Return what a run has delivered of each source since it began, without opening any data.
+    """Return how much of each source a run has consumed since it began, without opening the data.
 
     Args:
-        states: The state of AllRanks, or the results of Loader.state_dict that all ranks have saved after one
-            step. One of those is enough if there is one rank, or no Stream.
+        states: The result of AllRanks.state_dict, or a list of the Loader.state_dict results that all ranks saved after
+            the same step. A single Loader state is enough if there is only one rank, or if no Stream is used.
 
     Returns:
-        A dict by the name of the source, or its number in the present mixture if it has none. Sources that were removed
-        get the next numbers. Each has "rows", which are packed ones if the source is packed, and "passes", which its
-        slowest lane has finished. A packed Stream also has "tokens" and "padding". A number is None if
-        the states can't tell it. A Stream that has changed has "left_out", the documents that its changes have
-        left out, whole or in part, if the states tell them. If pack has dropped documents, "too_long" counts
-        those that a Stream has met so far, or all of a Dataset that isn't mixed with Streams.
+        A dict with one entry per source. The key is the source's name or, for an unnamed source, its index in the
+        current mixture. Removed sources are numbered after the current ones. Each value is a dict of counts:
 
-    With a Stream, skipped batches don't count. Other states have only a position, so all rows before
-    that count, also those that were skipped or dropped.
+        - "rows": The number of rows delivered. For a packed source, these are packed rows.
+        - "passes": The number of complete passes made by the source's slowest lane.
+        - "tokens", "padding": The token counts of a packed Stream.
+        - "left_out": The number of documents that were wholly or partly skipped because the Stream was changed.
+          It is present only after a change, and only if the states record it.
+        - "too_long": The number of documents that pack dropped, if any. For a Stream, it counts those seen so far.
+          For a Dataset that is not mixed with Streams, it covers the whole Dataset.
+
+        A count is None if it cannot be determined from the states.
+
+    With a Stream, skipped batches are not counted. Other states store only a position, so all rows before that
+    position are counted, including rows that were skipped or dropped.
     """
-    answer = _ask(_cursor(joined(states, 0, "consumed")))
+    answer = _count_in_go(_cursor(joined(states, 0, "consumed")))
     if answer["Error"]:
         raise ValueError(answer["Error"])
     return {source["Name"] or number: _counts(source) for number, source in enumerate(answer["Sources"])}
 
 
 def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
-    """Return a state as a sampler.Cursor."""
+    """Convert a saved state to the JSON form of Go's sampler.Cursor."""
     if "position" in state:
         raise ValueError(
             "consumed() does not support states saved by a DataLoader, which do not record row counts. "
@@ -60,7 +67,8 @@ def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
     return {**numbers, "order": state["order"], "tail": state["tail"], BOOKMARKS: state.get(BOOKMARKS, "")}
 
 
-def _ask(cursor: Mapping[str, object]) -> Any:
+def _count_in_go(cursor: Mapping[str, object]) -> Any:
+    """Run `shardfeed consumed` on a cursor, and return its parsed output."""
     command = [_command.path(), "consumed"]
     with starting_child:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -74,6 +82,7 @@ def _ask(cursor: Mapping[str, object]) -> Any:
 
 
 def _counts(source: dict[str, Any]) -> dict[str, int | None]:
+    """Convert Go's counts for one source to the public form. Go reports an unknown count as a negative number."""
     counts = {"rows": source["Rows"], "passes": source["Passes"]}
     if source["Packed"]:
         counts.update(tokens=source["Tokens"], padding=source["Padding"])

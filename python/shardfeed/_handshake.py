@@ -1,4 +1,4 @@
-"""Check that a Go program has the version of this package. Their protocols change between versions."""
+"""Check that the Go executable has the same version as this package, since their protocol changes between versions."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import subprocess
 from ._base.forks import starting_child
 from ._version import __version__
 
-_PATIENCE = 60  # seconds, for an answer to --version
+_TIMEOUT = 60  # seconds to wait for the output of --version
 
 
 class Misfit(OSError):
-    """The program isn't the command shardfeed of this version."""
+    """The executable is not a working shardfeed command of this package's version."""
 
 
 def check(program: str) -> None:
@@ -25,9 +25,9 @@ def check(program: str) -> None:
 
 
 @functools.lru_cache(maxsize=8)
-def _check(program: str, state: tuple[int, ...]) -> None:
-    """Ask a program that fits only once in each process. state changes if its file is replaced."""
-    problem = _ask(program)
+def _check(program: str, file_identity: tuple[int, ...]) -> None:
+    """Check the program. A success is cached until file_identity changes, which happens if the file is replaced."""
+    problem = _find_problem(program)
     if not problem:
         return
     if os.environ.get("SHARDFEED_COMMAND"):
@@ -40,21 +40,21 @@ def _check(program: str, state: tuple[int, ...]) -> None:
     raise Misfit(f"The shardfeed v{__version__} Python package cannot use the executable {program}. {problem} {advice}")
 
 
-def _ask(program: str) -> str:
-    """Ask a program for its version. Return what is wrong with it, or ""."""
+def _find_problem(program: str) -> str:
+    """Check the program's version. Return a sentence that describes the problem, or "" if there is none."""
     try:
         answer = _run_version(program)
     except subprocess.TimeoutExpired:
-        return f"The executable did not respond to --version within {_PATIENCE} seconds."
+        return f"The executable did not respond to --version within {_TIMEOUT} seconds."
     except OSError as error:
         if error.errno == errno.ENOEXEC:
             return f"The executable is corrupt or was built for a different platform ({error.strerror})."
         return f"The executable failed to start ({error.strerror})."
     found = re.search(rb"^shardfeed v(\d[\w.+-]*)", answer.stdout, re.MULTILINE)
     if found is None:
-        said = (answer.stdout or answer.stderr).decode(errors="replace").strip().partition("\n")[0]
+        output = (answer.stdout or answer.stderr).decode(errors="replace").strip().partition("\n")[0]
         return (
-            f"The executable is corrupt or is not shardfeed: --version printed {said[:200]!r} "
+            f"The executable is corrupt or is not shardfeed: --version printed {output[:200]!r} "
             f"and exited with status {answer.returncode}."
         )
     version = found[1].decode()
@@ -62,8 +62,8 @@ def _ask(program: str) -> str:
 
 
 def _run_version(program: str) -> subprocess.CompletedProcess[bytes]:
-    """Run a program with --version. Forks wait only while it starts, and not for its answer."""
-    # With the variable, the script that pip installs would start to check itself.
+    """Run the program with --version. Forks are blocked only while it starts, not while it runs."""
+    # If the program is pip's wrapper script, SHARDFEED_COMMAND would make it check itself recursively.
     env = {name: value for name, value in os.environ.items() if name != "SHARDFEED_COMMAND"}
     with starting_child:
         process = subprocess.Popen(
@@ -71,7 +71,7 @@ def _run_version(program: str) -> subprocess.CompletedProcess[bytes]:
         )
     with process:
         try:
-            stdout, stderr = process.communicate(timeout=_PATIENCE)
+            stdout, stderr = process.communicate(timeout=_TIMEOUT)
         except BaseException:
             process.kill()
             raise

@@ -1,7 +1,7 @@
-"""The module names in pickles.
+"""Keep old pickles loadable after modules have moved.
 
-A pickle names the module of each class and function in it, and users keep Datasets, Loaders and batches
-in their checkpoints. So the names that a release has stored must stay importable when code moves.
+A pickle records the module of each class and function in it, and users store Datasets, Loaders and batches in their
+checkpoints. Every module name that a release has written into a pickle must therefore stay importable.
 """
 
 import sys
@@ -15,6 +15,7 @@ from ._random import seeds
 from ._running import ranks, stats
 from ._writing import write
 
+# Maps each module name found in old pickles to the module that now contains the code.
 _MOVED = {
     "shardfeed._batch": batch,
     "shardfeed._collate": collate,

@@ -2,9 +2,9 @@
 
 Despite this package's name, it starts no ranks: a launcher such as torchrun does, and may run it for each rank.
 
-command.py puts the folder startup/ on PYTHONPATH, and replaces its process by the program. Python imports a module
-named sitecustomize when it starts, so the program and every Python that it starts run startup/sitecustomize.py. That
-calls patching.py, which waits for the import of torch and then replaces DataLoader._get_iterator.
+command.py puts the directory startup/ on PYTHONPATH, and then replaces its own process with the user's program. Python
+imports a module named sitecustomize at startup, so the program and all its Python subprocesses run
+startup/sitecustomize.py. That file calls patching.py, which replaces DataLoader._get_iterator once torch is imported.
 """
 
 from .command import main

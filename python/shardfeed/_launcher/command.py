@@ -43,7 +43,7 @@ _STARTUP = _PACKAGE / "_launcher" / "startup"
 
 
 def main() -> NoReturn:
-    """Replace this process by the program, which keeps its process id, standard files and signals."""
+    """Replace this process with the user's program, which inherits the process ID, standard streams and signals."""
     command = [sys.executable, *_interpreter_options(), *_program(sys.argv[1:])]
     if sys.flags.ignore_environment or sys.flags.no_site:
         _fail(
@@ -58,7 +58,7 @@ def main() -> NoReturn:
 
 
 def _program(arguments: list[str]) -> list[str]:
-    """Check the arguments of python -m shardfeed, and return those for Python."""
+    """Check the arguments of python -m shardfeed, and return the arguments that make Python run the program."""
     # torch.distributed.launch and DeepSpeed put the rank before all other arguments.
     rank = []
     if arguments and re.fullmatch(r"--local[-_]rank=\d+", arguments[0]):
@@ -86,7 +86,7 @@ def _program(arguments: list[str]) -> list[str]:
 
 
 def _take_options(arguments: list[str]) -> list[str]:
-    """Put our leading options into the environment, which the program's children inherit. Return the other arguments."""
+    """Move our leading options into environment variables, which subprocesses inherit. Return the other arguments."""
     name, has_value, choice = "".join(arguments[:1]).partition("=")
     if name not in _OPTIONS:
         return arguments
@@ -101,7 +101,7 @@ def _take_options(arguments: list[str]) -> list[str]:
 def _interpreter_options() -> list[str]:
     """Return the options that this Python was started with."""
     options: list[str] = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
-    # That function, which multiprocessing uses too, leaves out these.
+    # That function, which multiprocessing also uses, omits the following options.
     if getattr(sys.__stdout__, "write_through", False):
         options.append("-u")
     if sys.flags.interactive:
@@ -114,10 +114,10 @@ def _interpreter_options() -> list[str]:
 def _python_path() -> str:
     """Return the program's PYTHONPATH."""
     inherited = os.environ.get("PYTHONPATH")
-    folders = inherited.split(os.pathsep) if inherited else []
-    if sys.path[0] == str(_PACKAGE.parent) and sys.path[0] not in folders:
-        folders.append(sys.path[0])  # -m found shardfeed in the current folder, which a script doesn't search
-    others = [folder for folder in folders if folder != str(_STARTUP)]
+    paths = inherited.split(os.pathsep) if inherited else []
+    if sys.path[0] == str(_PACKAGE.parent) and sys.path[0] not in paths:
+        paths.append(sys.path[0])  # -m found shardfeed in the current directory, which a script would not search
+    others = [path for path in paths if path != str(_STARTUP)]
     return os.pathsep.join([str(_STARTUP), *others])
 
 

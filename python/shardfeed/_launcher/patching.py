@@ -1,10 +1,10 @@
-"""Give PyTorch's DataLoader our iterator.
+"""Patch PyTorch's DataLoader to use shardfeed's iterator.
 
-sitecustomize loads this file without its package. shardfeed is imported only when the program
-starts a DataLoader or imports a framework.
+sitecustomize runs this file on its own, without importing the shardfeed package. The package is imported only when the
+program iterates over a DataLoader or imports a training framework.
 
-The class gets no public method. A program that looks for state_dict would otherwise write
-checkpoints that don't load without python -m shardfeed.
+The patch adds no public methods to DataLoader. If it added state_dict, programs that look for that method would write
+checkpoints that cannot be loaded without python -m shardfeed.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from typing import Any
 
 _MODULE = "torch.utils.data.dataloader"
-_unavailable = False
+_unavailable = False  # set once this process has fallen back to PyTorch's iterator
 
 
 def watch(after_import: Callable[[str, Callable[[Any], object]], None], frameworks: Iterable[str]) -> None:
-    """Patch the DataLoader when torch is imported, and hook each framework when it is."""
+    """Register import hooks that patch the DataLoader and each framework as soon as they are imported."""
     after_import(_MODULE, _patch)
     for name in frameworks:
         after_import(name, _hook_frameworks)
@@ -32,11 +32,14 @@ def _hook_frameworks(module: object) -> None:
     if _connect() is not None:
         from shardfeed._frameworks import hook_dataloaders
 
-        hook_dataloaders()  # again, since one framework may have imported another before it was complete
+        hook_dataloaders()  # repeated for each framework, since an earlier call may have seen it half imported
 
 
 def _patch(module: Any) -> None:
-    """Replace _get_iterator, which has an entry in _frameworks/patches.py. That table can't be imported while torch is."""
+    """Replace DataLoader._get_iterator.
+
+    This patch is listed in _frameworks/patches.py, but that module cannot be imported in the middle of importing torch.
+    """
     global _unavailable
     original = getattr(module.DataLoader, "_get_iterator", None)
     if original is None:
@@ -54,7 +57,7 @@ def _patch(module: Any) -> None:
         ours = _connect()
         return original(self) if ours is None else ours._get_iterator(self)
 
-    _get_iterator.__wrapped__ = original  # type: ignore[attr-defined]  # so that the check sees its parameters
+    _get_iterator.__wrapped__ = original  # type: ignore[attr-defined]  # exposes the original signature
     _get_iterator._shardfeed = None  # type: ignore[attr-defined]
     module.DataLoader._get_iterator = _get_iterator
     if os.environ.get("SHARDFEED_STATS", "0") not in ("", "0"):
@@ -62,17 +65,17 @@ def _patch(module: Any) -> None:
 
 
 def _report_other_iterators(base: Any) -> None:
-    """Say once for each class of loaders that it keeps its own iterator, and so prints no statistics."""
+    """Print a notice, once per class, for loaders that use their own iterator and therefore report no statistics."""
     from functools import wraps
 
-    original, reported = base.__init__, set()
+    original = base.__init__
+    reported = set()
 
     @wraps(original)
     def __init__(self: object, loader: Any) -> None:
         kind = type(loader)
-        is_ours = type(self).__module__.startswith("shardfeed.") or hasattr(
-            getattr(kind, "_get_iterator", None), "_shardfeed"
-        )
+        is_patched = hasattr(getattr(kind, "_get_iterator", None), "_shardfeed")
+        is_ours = is_patched or type(self).__module__.startswith("shardfeed.")
         if not is_ours and kind not in reported:
             reported.add(kind)
             print(
@@ -85,7 +88,7 @@ def _report_other_iterators(base: Any) -> None:
 
 
 def _connect() -> Any:
-    """Import and return shardfeed.DataLoader, or return None if this Python doesn't have it."""
+    """Import shardfeed.DataLoader, link it to PyTorch's class, and return it. Return None if it is unavailable."""
     global _unavailable
     if _unavailable or _MODULE not in sys.modules:
         return None

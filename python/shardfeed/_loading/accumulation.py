@@ -1,4 +1,4 @@
-"""Check the option accumulation. Go splits each optimizer step into batches."""
+"""Validate the Loader's accumulation argument: the number of batches per optimizer step."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from .._options.checks import integer
 
 
 def checked(given: int | None, has_sampler: bool) -> int | None:
-    """Check the argument accumulation of a Loader, and return it."""
+    """Validate the accumulation argument, and return it."""
     if given is None:
         return None
     batches = integer("accumulation", given, 1, 2**31 - 1)
@@ -19,7 +19,7 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
 
 
 def compare(given: int | None, theirs: int, setting: str) -> None:
-    """Raise ValueError if a Loader was given another accumulation than a setting of its framework has."""
+    """Raise ValueError if the Loader's accumulation (given) differs from a framework's setting (theirs)."""
     if given is not None and given != theirs:
         raise ValueError(
             f"The Loader's accumulation={given} does not match {setting}, which is {theirs}. "

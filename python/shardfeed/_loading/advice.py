@@ -1,4 +1,4 @@
-"""Warn of settings that are valid, but give other batches than the program expects."""
+"""Warn about Loader settings that are valid, but probably do not yield the batches that the user expects."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn that set_epoch has led away from the epoch of a loaded state. loaded is the result of Position.left_behind."""
+    """Warn if set_epoch has moved away from the epoch of a loaded state. loaded comes from Position.left_behind."""
     if loaded is not None:
         warn(
             f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will not "
@@ -43,7 +43,7 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
 
 
 def check_count(loaded: int, counted: int) -> None:
-    """Warn if a program skips another number of batches of an endless Stream than its loaded state has read."""
+    """Warn if the batches that a program skips in an endless Stream (counted) differ from the loaded position."""
     if loaded != counted:
         warn(
             f"The program asked to skip {counted} batches, but the Loader will resume from its saved state, after "
@@ -55,7 +55,11 @@ def check_count(loaded: int, counted: int) -> None:
 def check_first_batch(
     loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object
 ) -> bool:
-    """Warn of settings that Accelerate or a Trainer applies only to a DataLoader. Report whether either uses this Loader."""
+    """Warn about settings that Accelerate or Trainer would apply to a DataLoader, but not to a Loader.
+
+    own is the custom sampler, if any. prepared is true if the Loader was passed to Accelerate's prepare.
+    Return True if Accelerate or Trainer is using this Loader.
+    """
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
@@ -70,6 +74,7 @@ def check_first_batch(
 def _under_trainer(
     trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object
 ) -> Iterator[str]:
+    """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
     groups = reader.source.files.groups if reader.source.files else ""
     if groups == "pack":
         yield trainers.attention_leak(trainer, batch)
@@ -83,12 +88,14 @@ def _under_trainer(
 
 
 def _overlap(own: OwnSampler, rows: int, world: int) -> str:
-    """Return a warning if the ranks draw more indices than there are rows, from a sampler that knows of no ranks."""
-    drawn, in_batch = own.indices()
+    """Return a warning if a custom sampler does not appear to shard the dataset across ranks, or "" otherwise."""
+    drawn, batch_size = own.indices()
     if world == 1 or own.has_rank():
         return ""
-    padding = in_batch * world  # a sampler that shards may fill the last batch of each rank
-    if drawn * world < rows + padding and not drawn >= rows > 1:
+    padding = batch_size * world  # a sampler that shards may pad the last batch of each rank
+    total_exceeds_dataset = drawn * world >= rows + padding
+    each_rank_reads_all = drawn >= rows > 1
+    if not total_exceeds_dataset and not each_rank_reads_all:
         return ""
     return (
         f"The sampler yields {drawn} indices on each of {world} ranks, but the dataset has only {rows} rows, so ranks "
@@ -99,7 +106,7 @@ def _overlap(own: OwnSampler, rows: int, world: int) -> str:
 
 
 def check_distributed_save(reader: Reader) -> bool:
-    """Warn if torch.distributed.checkpoint, which asks for a Loader's state, would lose bookmarks. Report whether it has warned."""
+    """Warn if torch.distributed.checkpoint would lose the per-rank positions of a Stream. Return True if it warned."""
     if not reader.table.get("streams") or reader.place.world_size == 1:
         return False
     warn(

@@ -1,4 +1,4 @@
-"""Check the arguments that Loader shares with torch's DataLoader."""
+"""Validate the arguments of the Loader constructor."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from .._options.reading import OPTIONS, check_names
 from .._options.workers import is_auto as is_auto  # Loader calls all of its checks through this module
 from .sampler import OwnSampler
 
+# DataLoader arguments that Loader does not support, and what to use instead.
 _INSTEAD = {
     "generator": "Pass seed=generator.initial_seed() (the same on all ranks), or pass the generator to a sampler.",
     "pin_memory_device": "Use pin_memory=True or the device argument instead.",
@@ -23,7 +24,10 @@ _Function = TypeVar("_Function", bound=Callable[..., None])
 
 
 def noting_keywords(init: _Function) -> _Function:
-    """Make a constructor get the names of its keyword arguments, as _keywords. It can then tell a default from the same value given."""
+    """Decorate a constructor so that it receives the names of the caller's keyword arguments, as _keywords.
+
+    This lets the constructor distinguish a default from the same value passed explicitly.
+    """
 
     @functools.wraps(init)
     def noting(*arguments: object, **keywords: object) -> None:
@@ -33,7 +37,10 @@ def noting_keywords(init: _Function) -> _Function:
 
 
 def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, Any]:
-    """Return the reading options that the user has given. arguments has the constructor's parameters, and more its other keywords."""
+    """Return the file reading options that the user passed explicitly.
+
+    arguments contains the constructor's named parameters, and more contains its **options.
+    """
     keywords = more.pop("_keywords")
     more.pop("in_order", None)  # batches are always in order
     for name, advice in _INSTEAD.items():
@@ -41,23 +48,22 @@ def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, 
             raise TypeError(f"Loader does not support the {name} argument. {advice}")
     check_names(more, arguments.keys() - {"self", "options"})
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
-    return {
-        **{name: value for name, value in given.items() if value is not None},
-        **more,
-    }  # programs pass on None for "not set"
+    given = {name: value for name, value in given.items() if value is not None}  # None means "not set"
+    return {**given, **more}
 
 
 def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
-    """Return the user's sampler, if there is one."""
+    """Wrap the custom sampler or batch sampler. Return None if there is neither."""
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
-    if sampler is not None or batch_size != 1 or drop_last:
+    has_batching_options = batch_size != 1 or drop_last
+    if sampler is not None or has_batching_options:
         raise ValueError("batch_sampler cannot be combined with sampler, batch_size or drop_last.")
     return OwnSampler(batch_sampler, None, False)
 
 
 def check_overlap(has_sampler: bool, persistent: bool) -> None:
-    """Refuse the options that overlap_epochs can't work with."""
+    """Raise ValueError for options that cannot be combined with overlap_epochs."""
     if has_sampler:
         raise ValueError(
             "overlap_epochs cannot be combined with a custom sampler, because the next epoch's order must be known "
@@ -68,14 +74,14 @@ def check_overlap(has_sampler: bool, persistent: bool) -> None:
 
 
 def advise_collate_rows(error: Exception) -> None:
-    """Add advice to an error that suggests that collate_fn expects a list of rows, although it gets a dict of columns."""
-    signs = {
+    """Append advice to an error if it looks as if collate_fn expected a list of rows but got a dict of columns."""
+    patterns = {
         KeyError: "0$",
         TypeError: "string indices",
         AttributeError: "'str' object",
         ValueError: ".* (values to unpack|may differ in length)",
     }
-    if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
+    if any(type(error) is kind and re.match(pattern, str(error)) for kind, pattern in patterns.items()):
         error.args = (
             f"{str(error).removesuffix('.')}. For this dataset, collate_fn receives a dict of columns. "
             "If your function expects a list of rows, pass it as collate_rows instead.",
@@ -83,7 +89,7 @@ def advise_collate_rows(error: Exception) -> None:
 
 
 def import_library(as_: str) -> None:
-    """Import the library whose arrays the batches have, so that the constructor fails if it is missing."""
+    """Import the array library named by as_, so that the constructor fails early if it is not installed."""
     try:
         importlib.import_module(as_)
     except ImportError as error:

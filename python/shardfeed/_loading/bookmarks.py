@@ -1,8 +1,11 @@
-"""Remember the bookmarks of Streams, so that state_dict and a new Go process have them if the old process ends.
+"""Cache the bookmarks of Streams, so that they survive if the reader process exits.
 
-Bookmarks are text that Go writes: see pipeline/internal/streamstate. They also have the counts of delivered rows. Python
-asks for them at each state_dict, and about once a second during an iteration. It keeps each answer with its position,
-an epoch and a batch. Bookmarks from an earlier position still give the right rows, and only cost more work.
+A Stream is read in lanes, each a sequence of files. Bookmarks record how far each lane has read, and how many rows were
+delivered. Go encodes them as a string of space-separated words: see pipeline/internal/streamstate.
+
+Python requests the bookmarks at each state_dict call, and about once per second during an iteration. It caches each
+answer with its position, an (epoch, batch) pair. Resuming with bookmarks from an earlier position still yields the
+right rows, but repeats some work.
 """
 
 from __future__ import annotations
@@ -13,34 +16,39 @@ from time import monotonic
 
 from .._feed.process import Feed
 
-_INTERVAL = 1.0  # seconds between two requests during an iteration: about the work that a new process repeats
-_KEPT = 256  # answers. The latest isn't enough: the workers are ahead of the loop, and bookmarks from after its position are of no use.
-_PATIENCE = 5  # seconds
+_INTERVAL = 1.0  # seconds between requests, which is roughly the work that a restarted process has to repeat
+# The number of cached answers. The newest alone is not enough: prefetching runs ahead of the training loop, and
+# bookmarks from beyond the loop's position cannot be used.
+_CACHE_SIZE = 256
+_TIMEOUT = 5  # seconds to wait for the reader process
 
 
 def as_own(bookmarks: str) -> str:
-    """Mark bookmarks as those with which a rank continues its own run. After a change, Go otherwise requires those of all ranks."""
+    """Mark bookmarks as belonging to a rank that continues its own run.
+
+    Without this mark, Go requires the bookmarks of all ranks if the Stream's configuration has changed.
+    """
     return f"{as_saved(bookmarks)} own".lstrip()
 
 
 def as_saved(bookmarks: str) -> str:
-    """Undo as_own."""
+    """Remove the mark that as_own adds."""
     return " ".join(word for word in bookmarks.split() if word != "own")
 
 
 class Bookmarks:
-    """The bookmarks of the latest state that was loaded, and those of some batches since."""
+    """A cache of the bookmarks from the last loaded state and from recent batches."""
 
-    _reached = (0, 0)  # the epoch and batch after the last one that the loop got, or of the state that was loaded since
-    _is_unchecked = False  # whether no batch has come since bookmarks were loaded
+    _reached = (0, 0)  # the position of the next batch that the training loop is expected to receive
+    _is_unchecked = False  # true from loading bookmarks until the next batch is delivered
 
     def __init__(self) -> None:
-        self._loaded = ""
-        self._seen: deque[tuple[tuple[int, int], str]] = deque(maxlen=_KEPT)
-        self._due = 0.0
+        self._loaded = ""  # the bookmarks of the last loaded state
+        self._seen: deque[tuple[tuple[int, int], str]] = deque(maxlen=_CACHE_SIZE)  # (position, bookmarks) pairs
+        self._due = 0.0  # the time of the next periodic request
 
     def copy(self) -> Bookmarks:
-        """Return the same bookmarks for another Loader."""
+        """Return an independent copy, for a copy of the Loader."""
         other = Bookmarks()
         other._loaded = self._loaded
         other._reached = self._reached
@@ -48,7 +56,7 @@ class Bookmarks:
         return other
 
     def load(self, text: str, epoch: int, batch: int) -> None:
-        """Keep the bookmarks of a loaded state, whose next batch is this one."""
+        """Store the bookmarks of a loaded state that resumes at (epoch, batch)."""
         self._reached = epoch, batch
         self._due = 0.0
         self._is_unchecked = bool(text)
@@ -58,41 +66,42 @@ class Bookmarks:
             self._seen.append((self._reached, text))
 
     def give(self, feed: Feed | None, epoch: int, batch: int) -> None:
-        """Note that the loop gets a batch."""
-        if (epoch, batch) != self._reached:
+        """Record that the batch at (epoch, batch) is delivered to the training loop."""
+        if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
             _report_jump(feed, self._reached, (epoch, batch))
-            self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _KEPT)
+            self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _CACHE_SIZE)
             self._reached = epoch, batch
             self.ask(feed, epoch, batch)
         self._reached = epoch, batch + 1
-        if self._is_unchecked:  # a change takes effect before the first batch, and the loaded bookmarks lack it
+        if self._is_unchecked:
+            # Go applies configuration changes before the first batch, so the loaded bookmarks may be out of date.
             self._is_unchecked = False
             self.ask(feed, epoch, batch + 1)
 
     def limit(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Return a position, but none after the last batch that the loop got. Skipped batches must not count as delivered."""
+        """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
         return min((epoch, batch), self._reached)
 
     def known(self, epoch: int, batch: int) -> str:
-        """Return the latest remembered bookmarks that are from this position or an earlier one."""
+        """Return the newest cached bookmarks at or before the given position."""
         wanted = self.limit(epoch, batch)
         earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
         position, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
         return text if position == wanted else _with_count_position(text, position)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
-        """Return the known bookmarks, marked as the rank's own unless they are those that were loaded."""
+        """Return the bookmarks to send to a new reader process. Unless they were loaded, they are marked by as_own."""
         known = self.known(epoch, batch)
         return known if known == self._loaded else as_own(known)
 
     def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
-        """Return the bookmarks for the state whose next batch is this one. If the process doesn't answer, return those known."""
+        """Request the bookmarks for resuming at (epoch, batch). Use the cache if the reader process does not answer."""
         epoch, batch = self.limit(epoch, batch)
         if feed is None or feed.forked or feed.broken:
             return self.known(epoch, batch)
         with suppress(RuntimeError, OSError):
             calls = feed.connect()  # a signal handler may have interrupted a call on the usual socket
-            calls.limit(_PATIENCE, lambda _: TimeoutError())
+            calls.limit(_TIMEOUT, lambda _: TimeoutError())
             with calls.socket:
                 text = str(calls.call({"Bookmarks": {"Epoch": epoch, "Index": batch}}))
             if not self._seen or self._seen[-1] != ((epoch, batch), text):
@@ -101,21 +110,21 @@ class Bookmarks:
         return self.known(epoch, batch)
 
     def follow(self, feed: Feed, epoch: int, batch: int) -> None:
-        """Ask for the bookmarks, unless that was done a moment ago."""
+        """Refresh the cache, at most once per _INTERVAL."""
         if monotonic() >= self._due:
             self.ask(feed, epoch, batch)
             self._due = monotonic() + _INTERVAL
 
 
 def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
-    """Return bookmarks whose counts name the position that they are from, which is earlier than that of their state."""
+    """Label the row counts in older bookmarks (the words that start with #) with the position they were taken at."""
     mark = "@{}.{}".format(*position)
     return " ".join(word + mark if word.startswith("#") and "@" not in word else word for word in bookmarks.split())
 
 
 def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
-    """Tell Go that the loop has jumped to a position, so that it doesn't count the batches between as delivered."""
+    """Tell Go that the training loop has jumped, so that it does not count the skipped batches as delivered."""
     steps = {"Epoch": reached[0], "Index": reached[1] - 1}, {"Epoch": position[0], "Index": position[1]}
     if feed is not None:
-        with suppress(RuntimeError):  # the process has ended, which the next batch reports
+        with suppress(RuntimeError):  # if the process has exited, reading the next batch reports it
             feed.calls().call({"Jump": steps})

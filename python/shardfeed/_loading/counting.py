@@ -1,15 +1,24 @@
-"""Resume a Loader for a program that counts epochs and batches itself, as Trainer does, with the state from its checkpoint.
+"""Resume a Loader under Trainer or Accelerate, which resume by skipping batches.
 
-Such a program never calls load_state_dict. It sets the epoch and skips batches, and _frameworks offers the Loader the
-state that it has saved in the checkpoint. The state identifies the run, and has its lanes and stages. Normally the
-program's count says where to go on, since the program may have read ahead, or may want to skip more.
+These programs never call load_state_dict. They call set_epoch, and then skip the batches that were already trained on.
+Our hooks in _frameworks also save the Loader's state in each checkpoint. On a resume, there are thus two positions:
 
-But the program gets its count by dividing its steps by len(loader), which is wrong once that length has changed. The
-state then decides, and the Loader runs ahead of the count or behind it, by a constant shift. Suppose that the program
-counts 50 batches of 100, and the state goes on at batch 80. The shift is 30. The program expects 50 more batches in
-this epoch, so it gets the last 20 of the Loader's epoch, and the first 30 of the next.
+- The counted position is the epoch that the program sets, plus the batches that it skips.
+- The saved position is the epoch and batch in the Loader's saved state.
 
-An endless Stream has no epochs to count, so its Loader just loads the state.
+Normally the Loader resumes at the counted position, because the program may have prefetched batches, or may want to
+skip more. The saved state then only restores the sampling order.
+
+However, the program derives its position by dividing its step count by len(loader). If that length has changed, the
+counted position is wrong, and the Loader resumes at the saved position instead. The difference is called the shift:
+
+    shift = the Loader's position - the counted position, in batches
+
+For example, an epoch has 100 batches, the program skips 50, and the saved position is batch 80, so the shift is 30.
+The program expects 50 more batches in this epoch. It receives the last 20 batches of the Loader's epoch, followed by
+the first 30 of the next. The same shift applies to all later epochs.
+
+An endless Stream has no epochs to count, so its Loader simply loads the state.
 """
 
 from __future__ import annotations
@@ -22,50 +31,53 @@ from .._frameworks import resumes
 from .position import Position, has_streams
 from .reader import Reader
 
-_READ_AHEAD = 2  # a loop with a prefetcher may count this many batches fewer than the state
+_READ_AHEAD = 2  # a program that prefetches may be this many batches behind the saved position
 
 
 def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:
-    """Return what a checkpoint keeps of a Loader. accumulation is the number of batches in a step of the program."""
-    if count is not None and count.saved is not None:  # no iteration has begun since that was loaded
+    """Return the record to store in a checkpoint: the Loader's state, plus what Count uses to detect changes.
+
+    accumulation is the program's number of gradient accumulation steps.
+    """
+    if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
         return count.saved
     shift = 0 if count is None else count.shift
-    batches = 0 if position.has_skipped else reader.table["batches"]  # 0 matches no length, so the state will decide
+    # The program does not know about Loader.skip. An epoch length of 0 makes a resume use the saved position.
+    batches = 0 if position.has_skipped else reader.table["batches"]
     return {"state": position.state(reader), "batches": batches, "accumulation": accumulation, "shift": shift}
 
 
-def parts(epoch: int, first: int, left: int, length: int) -> list[tuple[int, range]]:
-    """Split a run of `left` batches at the ends of epochs, which have `length` batches. Return each epoch with its batches."""
-    start = epoch * length + first
-    found = []
-    while left:
-        epoch, first = divmod(start, length)
-        batches = range(first, min(first + left, length))
-        found.append((epoch, batches))
+def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
+    """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs."""
+    start = epoch * epoch_length + first
+    pairs = []
+    while remaining:
+        epoch, first = divmod(start, epoch_length)
+        batches = range(first, min(first + remaining, epoch_length))
+        pairs.append((epoch, batches))
         start += len(batches)
-        left -= len(batches)
-    return found
+        remaining -= len(batches)
+    return pairs
 
 
 def needs_state(reader: Reader) -> bool:
-    """Report whether a Loader's rows may depend on its past, such as its lanes or stages, and not only on its options."""
+    """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
     request = reader.request
-    return not request["OwnSampler"] and bool(
-        request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader)
-    )
+    if request["OwnSampler"]:
+        return False
+    return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
 
 
 def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
-    """Report whether a state has a Loader's order and seed, however the optimizer's batch was split."""
-    now = position.state(reader)
-    return (
-        state["seed"] == now["seed"]
-        and reader.parse_order(state["order"]).optimizer == reader.parse_order(now["order"]).optimizer
-    )
+    """Report whether a saved state has the Loader's seed and sampling order, ignoring gradient accumulation."""
+    current = position.state(reader)
+    if state["seed"] != current["seed"]:
+        return False
+    return reader.parse_order(state["order"]).optimizer == reader.parse_order(current["order"]).optimizer
 
 
 def refusal(error: ValueError, file: str) -> ValueError:
-    """Return the error for a state that doesn't fit. It names the file, since the program hasn't loaded the state itself."""
+    """Return the error for an incompatible state. It names the file, since the user did not load it explicitly."""
     return ValueError(
         f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
         "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "
@@ -74,84 +86,93 @@ def refusal(error: ValueError, file: str) -> ValueError:
 
 
 class Count:
-    """The epoch and batch at which the program believes that its next iteration starts."""
+    """Tracks the program's counted position, and translates it to the Loader's position."""
 
-    skipped = 0  # batches that Loader.skip was to leave out before the first iteration
+    skipped = 0  # batches passed to Loader.skip before the first iteration; they are added to the shift
 
     def __init__(self, epoch: int, saved: dict[str, Any], accumulation: int, file: str) -> None:
-        """saved is a result of record, which was read from the file."""
-        self.epoch = epoch
-        self.skip = 0
-        self.asked = False  # whether the program has named an epoch or skipped batches since
-        self.shift = 0  # how many batches the Loader is ahead of the program's count
-        self.saved: dict[str, Any] | None = saved  # until an iteration begins
-        self._accumulation = accumulation
-        self._file = file
+        self.epoch = epoch  # the epoch of the counted position
+        self.skip = 0  # the batch of the counted position
+        self.asked = False  # whether the program has set an epoch or skipped batches
+        self.shift = 0  # how many batches the Loader is ahead of the counted position
+        self.saved: dict[str, Any] | None = saved  # the result of record(); None once an iteration has used it
+        self._accumulation = accumulation  # the program's current gradient accumulation steps
+        self._file = file  # the file that saved was read from
 
     def resumes(self, position: Position, reader: Reader) -> bool:
-        """Report whether the state applies to the next iteration. It doesn't to an evaluation or a new run, unless that reads a Stream."""
+        """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
         if self.skipped:
             return True
         if not self.asked:
-            return has_streams(reader)  # without its state, a Stream would give its first rows again
-        return self.epoch > 0 or self.skip > 0 or (needs_state(reader) and not position.is_named())
+            return has_streams(reader)  # without its state, a Stream would repeat its first rows
+        is_past_start = self.epoch > 0 or self.skip > 0
+        return is_past_start or _needs_saved_epoch(position, reader)
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
-        """Return the epochs of the Loader that make up the program's next iteration, each with its batches."""
+        """Return the (epoch, batches) pairs that the Loader must yield for the program's next iteration."""
         if self.saved is not None:
             self.shift = self._load(self.saved, position, reader) + self.skipped
             self.saved = None
-        length = reader.table["batches"]
-        left = max(0, length - self.skip)
-        start = max(0, (self.epoch + 1) * length - left + self.shift)
+        epoch_length = reader.table["batches"]
+        remaining = max(0, epoch_length - self.skip)
+        start = max(0, self._counted_batches(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
-        return parts(0, start, left, length)
+        return parts(0, start, remaining, epoch_length)
+
+    def _counted_batches(self, epoch_length: int) -> int:
+        """Return the counted position as a number of batches since the start of the run."""
+        return self.epoch * epoch_length + min(self.skip, epoch_length)
 
     def _load(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
-        """Load the state, and return the shift."""
-        state, length = saved["state"], reader.table["batches"]
-        counted = self.epoch * length + min(self.skip, length)
-        if self._holds(saved, position, reader):
-            epoch, batch = (
-                divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
-            )
-            if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
-                give_warning = warn if self.skip else resumes.warn_unless_loop_skips
-                give_warning(
-                    f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
-                    f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
-                    "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
-                )
+        """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
+        state = saved["state"]
+        epoch_length = reader.table["batches"]
+        counted = self._counted_batches(epoch_length)
+
+        if self._is_count_valid(saved, position, reader):
+            epoch, batch = self.epoch, self.skip
+            if saved["shift"]:  # the shift from an earlier resume still applies
+                epoch, batch = divmod(max(0, counted + saved["shift"]), epoch_length)
+            self._warn_if_behind(state, epoch, batch, epoch_length)
             self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(saved["shift"])
+
         if not self._load_state(state, position, reader):
             return 0
         epoch, batch, _ = position.start(reader)
-        return int(epoch * length + batch - counted)
+        return int(epoch * epoch_length + batch - counted)
 
-    def _holds(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Report whether the program's count is still right: the epochs and steps have the sizes that they had in the checkpoint."""
+    def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
+        """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
+        repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
+        if repeated > _READ_AHEAD:
+            # A program that has skipped nothing so far may still discard batches inside its training loop.
+            give_warning = warn if self.skip else resumes.warn_unless_loop_skips
+            give_warning(
+                f"Training resumes after {batch} batches of epoch {epoch}, but the Loader was saved after "
+                f"{state['batch']} batches of epoch {state['epoch']}, so some rows will be repeated. "
+                "Pass the number of batches to skip_first_batches, not the number of optimizer steps."
+            )
+
+    def _is_count_valid(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
+        """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
         state = saved["state"]
-        if needs_state(reader) and not position.is_named() and (state["epoch"] != self.epoch or not self.skip):
-            return False  # the program skips batches without saying of which epoch
+        skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
+        if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
+            return False
         if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
             return False
-        then = saved["batches"], state["global_batch"], saved["accumulation"]
-        return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))
+        saved_sizes = saved["batches"], state["global_batch"], saved["accumulation"]
+        current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
+        return bool(saved_sizes == current_sizes)
 
     def _load_state(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Load a state, or refuse it. Return False if it doesn't fit, and the program may go on by its count."""
+        """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
         try:
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
-            now = position.state(reader)
-            same_run = is_of_run(state, position, reader) and state.get("tail") == now.get("tail")
-            only_batch = same_run and state["global_batch"] != now["global_batch"]
-            within_step = same_run and state["batch"] % reader.parse_order(state["order"]).accumulation > 0
-            if (
-                within_step or needs_state(reader) or (reader.table["sources"] and not only_batch)
-            ):  # programs may resume on other plain data
+            if not _may_ignore(state, position, reader):
                 raise refusal(error, self._file) from None
             warn(
                 "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
@@ -159,3 +180,21 @@ class Count:
             )
             return False
         return True
+
+
+def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
+    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
+    return needs_state(reader) and not position.is_named()
+
+
+def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:
+    """Report whether training may continue at the counted position although the saved state is incompatible."""
+    current = position.state(reader)
+    same_run = is_of_run(state, position, reader) and state.get("tail") == current.get("tail")
+    if same_run and state["batch"] % reader.parse_order(state["order"]).accumulation > 0:
+        return False  # the state was saved in the middle of an optimizer step
+    if needs_state(reader):
+        return False
+    if reader.table["sources"]:  # for a mixture, only the global batch size may have changed
+        return bool(same_run and state["global_batch"] != current["global_batch"])
+    return True  # a program may deliberately resume on a different plain dataset

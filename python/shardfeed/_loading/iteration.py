@@ -1,4 +1,4 @@
-"""The parts of Loader._pass that don't need the Loader."""
+"""Helpers for Loader._pass, the generator behind one `for batch in loader` loop (an iteration)."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ class Start(NamedTuple):
     """An iteration that is about to read its first batch."""
 
     epoch: int
-    skip: int  # the batches of the epoch that it leaves out
-    steps: Iterator[Step] | None  # of the user's sampler, or None if Go has the sampler
-    active: ActiveIteration
-    claim: Claim | None  # None for Loader.epoch, which doesn't move the position
+    skip: int  # the number of batches to skip at the start of the epoch
+    steps: Iterator[Step] | None  # the custom sampler's steps, or None if Go does the sampling
+    active: ActiveIteration  # describes the iteration to training frameworks
+    claim: Claim | None  # lets the iteration advance the saved position; None for Loader.epoch, which does not
 
 
 def relabel(step: Step, batch: object, epoch: int) -> Step:
-    """Give a batch its true epoch in place of the result of Position.seed_epoch, and return its step with that epoch."""
+    """Set the real epoch on a batch and its step, replacing the number used for seeding (see Position.seed_epoch)."""
     if isinstance(batch, Batch):
         batch.epoch = epoch
     return step._replace(epoch=epoch)
@@ -36,9 +36,9 @@ def relabel(step: Step, batch: object, epoch: int) -> Step:
 def finish(
     collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object
 ) -> object:
-    """Call the collate_fn of a Loader that reads files, and move the result to the device from Accelerate's prepare.
+    """Apply collate_fn to a batch read from files, and move the result to the device that Accelerate chose.
 
-    Either may be None. The move comes last because collate_fn may need the CPU.
+    collate_fn and device may each be None. The move comes last because collate_fn may require CPU tensors.
     """
     if collate_fn is not None:
         try:
@@ -52,6 +52,6 @@ def finish(
 
 
 def collate_unless_empty(collate: Callable[[Any], Any], batch: Any) -> Any:
-    """Call the collate_fn of files, except for the empty Batch of a step whose rows were all dropped."""
+    """Call collate on a batch, unless the batch is empty because drop_bad dropped all its rows."""
     is_empty = isinstance(batch, Batch) and not batch and len(batch._samples) == 0
     return batch if is_empty else collate(batch)

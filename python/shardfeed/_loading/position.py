@@ -1,18 +1,22 @@
-"""The iterator state of a Loader. The package's docstring follows a state through a resume.
+"""Track a Loader's position, and convert it to and from a state dict. See the package docstring for an example.
 
-A Position is in one of three conditions:
+An iteration is one `for batch in loader` loop, and a step describes one batch. A Position is in one of three modes:
 
 - Idle: no state is loaded, and the next iteration starts at batch 0 of self.epoch.
-- Loaded: _loaded has a state that load_state_dict, skip or a pickle has set. It applies to the next iteration if that
-  is in the state's epoch, so set_epoch with the same epoch keeps it, and with another one starts at batch 0.
-- Running: begin has given an iteration a Claim, and self.step is the last step that the loop got. self.epoch is
-  already the next epoch, so a new loop after a break doesn't repeat this one. An endless Stream stays in epoch 0.
+- Loaded: _loaded contains a state from load_state_dict, skip or a pickle. The next iteration starts there, unless
+  set_epoch selects a different epoch, which then starts at batch 0.
+- Running: an iteration has begun, and self.step is the last step delivered to the training loop. self.epoch is already
+  the next epoch, so that a new loop after a break does not repeat this one. An endless Stream stays in epoch 0.
 
-After the last batch of an epoch, the state is still in that epoch, with "batch" equal to its length. A run that loads
-it gets an empty iteration, and so runs its own code for the end of that epoch. The state moves to the next epoch only
-when the loop asks for one more batch.
+After the last batch of an epoch, the state is still in that epoch, with "batch" equal to the epoch's length. A run that
+loads this state gets an empty iteration, so its end-of-epoch code still runs. The state moves to the next epoch only
+when the loop requests one more batch.
 
-Several iterations may be running at once. The position follows the one that gave the last batch, its owner.
+Several iterations may run at once. Each has a Claim on the position. The position follows the iteration that delivered
+the most recent batch, which is called the owner.
+
+Two kinds of data add to the state. A Stream adds bookmarks, the positions in its files (see bookmarks.py). A custom
+sampler ("own sampler" in names) adds a SamplerNote, with a digest of the indices yielded so far (see sampler.py).
 """
 
 from __future__ import annotations
@@ -34,10 +38,10 @@ from .bookmarks import as_own, as_saved
 from .reader import Reader
 from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, parse_note
 
-_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]  # see Position._now
+_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]  # see Position._snapshot
 
-_HISTORY = 16  # calls of next that state_dict can go back
-_REPEAT_STRIDE = 2**40  # more than any run has epochs
+_HISTORY = 16  # the number of next() calls that state_dict can rewind
+_REPEAT_STRIDE = 2**40  # larger than any real epoch number; see Position.seed_epoch
 
 _UNFOLLOWED = (
     "state_dict() does not track batches from loader.epoch(...), so they will be repeated when you resume from this "
@@ -47,52 +51,55 @@ _UNFOLLOWED = (
 
 @dataclass
 class Claim:
-    """An iteration's hold on the position, with what it needs to take the position back from another iteration."""
+    """The progress of one iteration, kept so that the position can return to it after following another iteration."""
 
     owner: ActiveIteration
     settings: State  # the result of _settings when the iteration began
-    loads: int  # how often the position had been loaded by then
-    outer: Claim | None  # of the iteration that was the owner then, if it was still running
-    step: Step | None = None  # the last one that the loop got
-    given: int = 0  # batches
+    loads: int  # the value of Position._loads when the iteration began
+    outer: Claim | None  # the claim of the enclosing loop, if this iteration is nested in another
+    step: Step | None = None  # the last step delivered
+    given: int = 0  # the number of batches delivered
     is_running: bool = True
 
 
 class Position:
-    """Where the loop is, and where the next iteration starts."""
+    """Tracks where the training loop is, and where the next iteration starts."""
 
-    # The epoch of the user's sampler, as last seen. It is None if the position only counts iterations: without a sampler
-    # that has set_epoch, and after a state that doesn't name the sampler's epoch, as those of an earlier release don't.
+    # The custom sampler's epoch, as last seen. If it is None, the position counts epochs itself. That happens when no
+    # sampler has set_epoch, or when a state from an older release did not record the sampler's epoch.
     sampler_epoch: int | None = None
-    _named = False  # whether set_epoch was called after load
-    changed = False  # whether the state that was loaded last is from other data or another global batch size
-    _told: int | None = None  # the epoch that the program set last, if the position follows a sampler
-    _claim: Claim | None = None  # of the owner
-    _loads = 0  # how often the position was loaded
-    unfollowed = 0  # batches that a running loop over Loader.epoch has got since the position last moved
-    _has_warned = False  # of unfollowed batches
-    has_skipped = False  # whether the program has called skip since it last loaded a state
-    skipper: Claim | None = None  # of the iteration that was running at a skip, and goes on after it
+    _told: int | None = None  # the last epoch that the program set explicitly; None if sampler_epoch is None
+
+    _loads = 0  # the number of loads so far, used to detect iterators that predate a load
+    changed = False  # whether the last loaded state had different data or a different global batch size
+    _named = False  # whether set_epoch was called since the last load
+    has_skipped = False  # whether skip was called since the last load
+
+    _claim: Claim | None = None  # the owner's claim
+    skipper: Claim | None = None  # the claim of the iteration that skip interrupted, which continues afterwards
+
+    unfollowed = 0  # batches delivered by a running Loader.epoch loop, which does not move the position
+    _has_warned = False  # whether warn_if_unfollowed has warned
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
-        self.epoch = 0  # of the next iteration
-        self.owner: ActiveIteration | None = None  # the iteration that started, or gave a batch, last
-        self.step: Step | None = None  # the last one that the owner gave the loop
-        self._state: State = {"epoch": 0, "batch": 0}  # while there is no step
-        self._settings: State = {}  # of the owner
-        self._loaded: State = {}  # until an iteration starts
+        self.epoch = 0  # the epoch of the next iteration
+        self.owner: ActiveIteration | None = None  # the iteration that most recently started or delivered a batch
+        self.step: Step | None = None  # the last step that the owner delivered
+        self._state: State = {"epoch": 0, "batch": 0}  # the position to report while self.step is None
+        self._settings: State = {}  # the settings that identify the owner's run
+        self._loaded: State = {}  # the loaded state, until an iteration consumes it
         self._copied = False  # whether _loaded comes from a pickle
 
     @cached_property
     def _history(self) -> deque[_Snapshot]:
-        """The step, _state, _settings, sampler_epoch and _told before each of the latest calls of next."""
+        """The snapshots taken before each of the most recent next() calls."""
         return deque(maxlen=_HISTORY)
 
     def state(self, reader: Reader, back: int = 0) -> State:
-        """Return the state_dict, as it was before the latest calls of next."""
-        step, state, settings, sampler_epoch, told = self._now()
+        """Return the state dict, as it was `back` calls to next() ago."""
+        step, state, settings, sampler_epoch, told = self._snapshot()
         if back and self._history:
             if back > len(self._history):
                 raise ValueError(
@@ -110,22 +117,22 @@ class Position:
         return _with_bookmarks({"epoch": 0, "batch": 0, **settings, **state}, reader)
 
     def epoch_and_batch(self) -> tuple[int, int]:
-        """Return these two numbers of the state_dict, without a call to Go."""
+        """Return the state dict's "epoch" and "batch" without calling the reader process."""
         step, state = self.step, self._state
         return (state["epoch"], state["batch"]) if step is None else (step.epoch, step.number + 1)
 
     def advance(self, step: Step | None) -> None:
-        """Note that a call of next has given the loop a step, or with None has ended the iteration."""
-        self._history.append(self._now())
+        """Record that next() has delivered a step or, if step is None, has ended the iteration."""
+        self._history.append(self._snapshot())
         self.step = step
         self.unfollowed = 0
         if step is None:
             self._go_to(self.epoch)
 
     def give(self, claim: Claim, step: Step) -> None:
-        """Note that an iteration gives the loop a step. That iteration becomes the owner."""
+        """Record that an iteration delivers a step, and make that iteration the owner."""
         if self._claim is not claim:
-            if claim.loads != self._loads:  # by another thread, while this one waited for the batch
+            if claim.loads != self._loads:  # another thread loaded a state while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
             self._return_to(claim)
         claim.step = step
@@ -133,16 +140,18 @@ class Position:
         self.advance(step)
 
     def check(self, claim: Claim, reader: Reader) -> None:
-        """Raise RuntimeError if an iteration goes on after a state was loaded, unless that state is its own position."""
+        """Raise RuntimeError if an iteration continues after a state with a different position was loaded."""
         step = claim.step
-        if claim.loads == self._loads or step is None or step.last:
+        if claim.loads == self._loads:
+            return
+        if step is None or step.last:
             return
         state = {**claim.settings, **self._next()}
-        same_run = not self.changed and (
-            state["order"] == claim.settings["order"] or claim.settings["order"] == OWN_SAMPLER
-        )
-        if not (self._loaded and same_run and (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)):
+        same_run = not self.changed and claim.settings["order"] in (state["order"], OWN_SAMPLER)
+        same_position = (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)
+        if not (self._loaded and same_run and same_position):
             raise RuntimeError(OLD_ITERATOR)
+        # The loaded state is exactly where this iteration already is, so the iteration can continue.
         claim.loads = self._loads
         self._loaded = {}
         self.epoch = step.epoch if is_endless(reader) else step.epoch + 1
@@ -150,7 +159,7 @@ class Position:
 
     @contextmanager
     def running(self, claim: Claim | None, reader: Reader) -> Iterator[None]:
-        """Note the end of an iteration when this context ends. An iteration of Loader.epoch has no claim."""
+        """Release an iteration's claim when the context exits. claim is None for Loader.epoch."""
         try:
             yield
         finally:
@@ -160,39 +169,46 @@ class Position:
                 self._leave(claim, reader)
 
     def warn_if_unfollowed(self) -> None:
-        """Warn once if the program saves the state in a loop over Loader.epoch, which doesn't move it.
+        """Warn once if the state is saved inside a Loader.epoch loop, whose batches the state does not track.
 
-        A single batch gives no warning: the program may only have looked at it.
+        A single batch does not trigger the warning, since the program may just have inspected it.
         """
         if self.unfollowed > 1 and not self._has_warned:
             self._has_warned = True
             warn(_UNFOLLOWED)
 
     def set_epoch(self, epoch: int) -> None:
-        """Name the epoch of the next iteration. A loaded position in that epoch stays."""
+        """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
         self._go_to(epoch)
         self._named = True
         if self._told is not None and not self._next()["batch"]:
             self._told = epoch
 
     def seed_epoch(self, epoch: int) -> int:
-        """Return the number that stands for an epoch in the seeds of samples. It must not change between releases.
+        """Return the epoch number to use for seeding samples. The result must not change between releases.
 
-        It is the epoch itself, unless the user's sampler has an epoch that the program hasn't set for this iteration. If it
-        sets epoch 3, loops twice and then sets epoch 4, the second and third loop both count as epoch 4. The second gets
-        3 + 2**40 instead, so that the two have different augmentation.
+        This is normally the epoch itself. It differs if the program iterates again without updating its custom
+        sampler's epoch, so that the repeat does not get the same augmentation as the real next epoch:
+
+            sampler.set_epoch(3)
+            for batch in loader: ...  # epoch 3, seeded with 3
+            for batch in loader: ...  # epoch 4, seeded with 3 + 2**40
+            sampler.set_epoch(4)
+            for batch in loader: ...  # epoch 4, seeded with 4
         """
         repeat = _repeat(epoch, self._told)
         return (epoch - repeat + repeat * _REPEAT_STRIDE) % 2**62 if repeat else epoch
 
     def follow(self, sampler_epoch: int | None) -> None:
-        """Start the next iteration in the epoch of the user's sampler, if the program has changed that epoch."""
-        if sampler_epoch is None or self.sampler_epoch is None or sampler_epoch == self.sampler_epoch:
+        """Start the next iteration in the custom sampler's epoch, if the program has changed that epoch."""
+        if sampler_epoch is None or self.sampler_epoch is None:
+            return
+        if sampler_epoch == self.sampler_epoch:
             return
         start = self._next()
         if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler, whose epoch hasn't been set yet
             return
-        if start["batch"] and not _note(start).last:  # in mid-epoch, the replay of its indices checks the sampler
+        if start["batch"] and not _note(start).last:  # in mid-epoch, OwnSampler.resume verifies the sampler instead
             return
         self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0} if self._loaded else {}
         self.sampler_epoch = sampler_epoch
@@ -200,26 +216,28 @@ class Position:
         self._go_to(sampler_epoch)
 
     def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
-        """Check a state_dict, and make it the start of the next iteration. has_epoch says that the user's sampler has set_epoch."""
+        """Validate a state dict, and start the next iteration there. has_epoch is true if the sampler has set_epoch."""
         loaded = self._load(state, reader)
-        now = _settings(reader, reader.place)
-        self.changed = now["order"] != OWN_SAMPLER and any(
-            state.get(name, now[name]) != now[name] for name in ("order", "global_batch")
-        )
+        current = _settings(reader, reader.place)
+        differs = any(state.get(name, current[name]) != current[name] for name in ("order", "global_batch"))
+        self.changed = differs and current["order"] != OWN_SAMPLER
         self._history.clear()
         self._named = False
         self.has_skipped = False
         self.sampler_epoch = _note(loaded).epoch if has_epoch else None
-        by_hand = "order" not in loaded
-        if has_epoch and self.sampler_epoch is None and (by_hand or loaded["epoch"] == loaded["batch"] == 0):
+        lacks_sampler_epoch = has_epoch and self.sampler_epoch is None
+        is_handwritten = "order" not in loaded
+        is_start_of_run = loaded["epoch"] == loaded["batch"] == 0
+        if lacks_sampler_epoch and (is_handwritten or is_start_of_run):
             self.sampler_epoch = loaded["epoch"]
         self._told = None if self.sampler_epoch is None else loaded["epoch"] - _note(loaded).repeat
 
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
-        """Start the next iteration at a batch, unless a loaded position is after it. An epoch has length batches."""
+        """Start the next iteration at a batch, unless the loaded position is later. length is the batches per epoch."""
         epoch, skip, _ = self.start(reader)
-        # The state is from the end of an epoch. A program that skips steps % length batches means the next, unless it has set the epoch.
-        if batch < skip == length and not self._named and not self.sampler_epoch:
+        epoch_was_set = self._named or self.sampler_epoch
+        if batch < skip == length and not epoch_was_set:
+            # The loaded epoch is finished, so a program that skips steps % length batches means the next epoch.
             epoch, skip = epoch + 1, 0
             self._go_to(epoch)
         if batch > skip:
@@ -233,8 +251,9 @@ class Position:
         self._load(state, reader)
 
     def skip(self, batches: int, reader: Reader) -> None:
-        """Move the position forward by some batches. If that ends an epoch exactly, the position stays at its end."""
-        state, length = self.state(reader), reader.table["batches"]
+        """Advance by a number of batches. If that exactly finishes an epoch, the position stays at that epoch's end."""
+        state = self.state(reader)
+        length = reader.table["batches"]
         if not length:
             raise ValueError("Cannot skip batches because the Loader is empty.")
         state = _with_own_bookmarks(state)
@@ -242,14 +261,14 @@ class Position:
         epochs, last = divmod(batch + batches - 1, length)
         if epochs and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: this exceeds the maximum length of a Stream.")
-        running = self._claim if self._claim is not None and self._claim.is_running else self.skipper
+        running = self._running_claim() or self.skipper
         self._load({**state, **_settings(reader, reader.place), "epoch": epoch + epochs, "batch": last + 1}, reader)
         self._history.clear()
         self.has_skipped = True
         self.skipper = running
 
     def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
-        """Do what skip does, for the user's sampler, whose epoch has length batches. It works only before an iteration."""
+        """Skip batches of a custom sampler that has `length` batches per epoch. This works only between iterations."""
         if self.step is not None:
             raise RuntimeError(
                 "skip() cannot be called during iteration when a custom sampler is used. Call next() on the iterator "
@@ -268,26 +287,30 @@ class Position:
         return self._named
 
     def is_loaded(self) -> bool:
-        """Report whether the next iteration starts where a state says, or a pickle from the middle of an epoch."""
+        """Report whether the next iteration starts from a loaded state. A pickle counts only if made in mid-epoch."""
         return bool(self._loaded) and (not self._copied or self._loaded["batch"] > 0)
 
     def left_behind(self, reader: Reader) -> int | None:
-        """Return the epoch of the loaded state if set_epoch has led away from it and that is likely a mistake, or else None.
+        """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
 
-        It is likely after a change or a skip, since a program that divides its steps by len(loader) then gets a wrong epoch.
+        A mistake is likely after a configuration change or a skip, because step // len(loader) is then the wrong epoch.
         """
         loaded = self._loaded
-        if not loaded or self._copied or self.epoch == loaded["epoch"]:
+        if not loaded or self._copied:
             return None
-        if not self.changed and not self.has_skipped and not reader.parse_order(loaded.get("order")).staged:
+        if self.epoch == loaded["epoch"]:
             return None
-        over = _resume(loaded, reader)[1] >= reader.table["batches"]
-        return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
+        may_miscount = self.changed or self.has_skipped or reader.parse_order(loaded.get("order")).staged
+        if not may_miscount:
+            return None
+        _, batch, _ = _resume(loaded, reader)
+        is_finished = batch >= reader.table["batches"]
+        return None if is_finished and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
 
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
-        """Return the epoch and batch of the next iteration, and the digest of what the user's sampler must replay."""
+        """Return the next iteration's epoch and first batch, and the digest that a custom sampler must reproduce."""
         if not self._loaded:
-            return self._go_on(reader) if is_endless(reader) else (self.epoch, 0, None)
+            return self._start_of_endless(reader) if is_endless(reader) else (self.epoch, 0, None)
         state = {**self._loaded, **self._next()}
         try:
             return _resume(state, reader)
@@ -301,8 +324,8 @@ class Position:
         )
         return again
 
-    def _go_on(self, reader: Reader) -> tuple[int, int, str | None]:
-        """Return what start does for an endless Stream: the batch after the last one that the loop got."""
+    def _start_of_endless(self, reader: Reader) -> tuple[int, int, str | None]:
+        """Implement start for an endless Stream, which continues after the last delivered batch."""
         state = self.state(reader)
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return 0, state["batch"], None
@@ -324,32 +347,32 @@ class Position:
         digest: str | None,
         sampler_epoch: int | None,
     ) -> Claim:
-        """Make a new iteration the owner, and use up the loaded state."""
+        """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
-        self.owner, self.step, self._loaded = owner, None, {}
+        self.owner = owner
+        self.step = None
+        self._loaded = {}
         self.skipper = None
         self._settings = _settings(reader, reader.place)
         note = SamplerNote(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
-        outer = self._claim if self._claim is not None and self._claim.is_running else None
-        self._claim = Claim(owner, self._settings, self._loads, outer)
+        self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
         return self._claim
 
     def copy(self, reader: Reader) -> Position:
-        """Return the position for a copy or a pickle of the Loader. It has the current state as a loaded one."""
+        """Return the position for a copy or pickle of the Loader. The current state becomes the copy's loaded state."""
         other = Position(self.sampler_epoch)
-        if has_streams(reader) and self.owner is None and not self._loaded:  # the copy chooses the lanes for its ranks
+        is_unused = self.owner is None and not self._loaded
+        if has_streams(reader) and is_unused:  # let the copy divide the Stream to suit its own world size
             other._go_to(self.epoch)
             return other
-        other._loaded = (
-            self.state(reader)
-            if self.step
-            else _with_bookmarks({"order": self.state(reader)["order"], **self._state}, reader)
-        )
-        other._loaded = _with_own_bookmarks(other._loaded)
+        state = self.state(reader)
+        if not self.step:
+            state = _with_bookmarks({"order": state["order"], **self._state}, reader)
+        other._loaded = _with_own_bookmarks(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
         other._copied = self._copied or not self._loaded
@@ -358,19 +381,19 @@ class Position:
         return other
 
     def _load(self, state: Mapping[str, Any], reader: Reader) -> State:
-        numbers = {name: integer(f"state[{name!r}]", state[name], 0) for name in ("epoch", "batch")}
-        numbers.update(
-            {
-                name: integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
-                for name in ("global_batch", "seed")
-                if name in state
-            }
-        )
-        loaded = {**state, **numbers}
+        """Validate a state, store it as the loaded state, and detach any running iteration."""
+        loaded = dict(state)
+        for name in "epoch", "batch":
+            loaded[name] = integer(f"state[{name!r}]", state[name], 0)
+        for name in "global_batch", "seed":
+            if name in state:
+                loaded[name] = integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = _after_change(loaded, reader)
-        _resume(loaded, reader, ranks_may_follow=not reader.place.known)
-        self._loaded, self._copied, self.owner = loaded, False, None
+        _resume(loaded, reader, group_may_start=not reader.place.known)
+        self._loaded = loaded
+        self._copied = False
+        self.owner = None
         self._claim = None
         self.skipper = None
         self._loads += 1
@@ -379,26 +402,38 @@ class Position:
         return loaded
 
     def _leave(self, claim: Claim, reader: Reader) -> None:
-        """End a claim. If its iteration was only a next(iter(loader)) within a loop, give the position back to that loop."""
+        """Release a claim. After a peek, next(iter(loader)) inside a loop, return the position to the outer loop."""
         outer, claim.outer = claim.outer, None
         claim.is_running = False
-        if outer is None or not outer.is_running or is_endless(reader):  # an endless Stream never gives a batch twice
+        if outer is None or not outer.is_running:
             return
-        if self._claim is claim and self.step is claim.step and claim.given == 1 < outer.given:
+        if is_endless(reader):  # an endless Stream never yields a batch twice
+            return
+        is_owner = self._claim is claim and self.step is claim.step
+        was_peek = claim.given == 1 and outer.given > 1
+        if is_owner and was_peek:
             self._history.pop()
             self._return_to(outer)
 
+    def _running_claim(self) -> Claim | None:
+        """Return the owner's claim if its iteration is still running."""
+        return self._claim if self._claim is not None and self._claim.is_running else None
+
     def _return_to(self, claim: Claim) -> None:
+        """Make the claim's iteration the owner again."""
         self._claim = claim
         self.owner = claim.owner
         self.step = claim.step
         self._settings = claim.settings
 
-    def _now(self) -> _Snapshot:
+    def _snapshot(self) -> _Snapshot:
+        """Return a snapshot of the fields that the state dict is computed from."""
         return self.step, self._state, self._settings, self.sampler_epoch, self._told
 
     def _go_to(self, epoch: int) -> None:
-        self.epoch, self.step = epoch, None
+        """Move to the start of an epoch, or to the loaded position if it is in that epoch."""
+        self.epoch = epoch
+        self.step = None
         self._state = self._next()
 
     def _next(self) -> State:
@@ -417,7 +452,7 @@ def is_endless(reader: Reader) -> bool:
 
 
 def _with_bookmarks(state: State, reader: Reader) -> State:
-    """Return a state with this rank's bookmarks, if the data is a Stream. A loaded state keeps its own."""
+    """Add this rank's bookmarks to the state of a Stream, unless the state already has bookmarks."""
     if not has_streams(reader):
         return state
     if BOOKMARKS in state:
@@ -430,19 +465,20 @@ def _with_own_bookmarks(state: State) -> State:
     return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
 
-def _repeat(epoch: int, told: int | None) -> int:
-    """Return how many iterations an epoch comes after the one that the program has set."""
-    return 0 if told is None else max(0, epoch - told)
+def _repeat(epoch: int, last_set_epoch: int | None) -> int:
+    """Return the number of iterations since the program last set the epoch explicitly."""
+    return 0 if last_set_epoch is None else max(0, epoch - last_set_epoch)
 
 
 def _state(epoch: int, batch: int, settings: State, digest: str | None, note: SamplerNote) -> State:
-    """Return a state_dict without bookmarks. digest and note are used only with the user's sampler."""
+    """Build a state dict without bookmarks. digest and note are used only with a custom sampler."""
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
         return state
     if digest and batch:
         state["indices"] = digest
-        # After the last batch, a replay that differs begins the next epoch. One rank must not do that alone.
+        # At the end of an epoch, a digest mismatch makes OwnSampler.resume start the next epoch. Only one rank checks
+        # the note's digest, and it must not advance alone, so omit the digest there if there are several ranks.
         if not note.last or settings["world_size"] == 1:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
@@ -454,7 +490,7 @@ def _note(state: Mapping[str, Any]) -> SamplerNote:
 
 
 def _settings(reader: Reader, place: Place) -> State:
-    """Return the part of a state that says which run it is from."""
+    """Return the entries of a state that identify the run, such as its seed and sampling order."""
     request = reader.request
     if request["OwnSampler"]:
         return {"order": OWN_SAMPLER, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
@@ -462,77 +498,90 @@ def _settings(reader: Reader, place: Place) -> State:
     return {"global_batch": size, "order": reader.table["order"], "seed": request["Seed"], "tail": request["Tail"]}
 
 
-def _resume(state: State, reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
-    """Return the epoch and batch at which a state goes on, and the digest that the user's sampler must replay.
+def _resume(state: State, reader: Reader, group_may_start: bool = False) -> tuple[int, int, str | None]:
+    """Return the epoch and batch at which a state resumes, and the digest that a custom sampler must reproduce.
 
-    Raise ValueError if the state doesn't fit. ranks_may_follow says that the process group may not have started yet.
+    Raise ValueError if the state is incompatible. group_may_start is true if the process group may not be initialized
+    yet, so the world size is not final.
     """
-    now = _settings(reader, reader.place)
-    then = {**now, **state}
-    if now["order"] == OWN_SAMPLER:
-        return _resume_own(then, now, ranks_may_follow)
-    epoch, skip = _resume_in_go(then, reader)
+    current = _settings(reader, reader.place)
+    saved = {**current, **state}
+    if current["order"] == OWN_SAMPLER:
+        return _resume_custom_sampler(saved, current, group_may_start)
+    epoch, skip = _resume_in_go(saved, reader)
     if is_endless(reader):
         return epoch, skip, None
-    # After the last batch of an epoch comes an empty iteration, since the loop hasn't finished that epoch.
-    return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
+    if epoch != saved["epoch"]:
+        # Go has moved on to the next epoch. Stay at the end of the saved one, so that the end-of-epoch code runs.
+        skip = reader.table["batches"]
+    return saved["epoch"], skip, None
 
 
-def _resume_in_go(then: State, reader: Reader) -> tuple[int, int]:
-    """Ask Go for the epoch and batch at which a saved state goes on."""
+def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
+    """Ask the reader process for the epoch and batch at which a saved state resumes."""
     files = reader.source.files
-    if (
-        files and files.was_copied and not reader.parse_order(then["order"]).data
-    ):  # the state doesn't name the selection
-        then["order"] = f"{then['order']}{reader.parse_order(reader.table['order']).data}"
+    was_copied = files and files.was_copied
+    if was_copied and not reader.parse_order(saved["order"]).data:
+        # An older release read a copy of the selected rows, so its state does not describe the selection. Add that.
+        saved["order"] = f"{saved['order']}{reader.parse_order(reader.table['order']).data}"
     cursor = {
-        "global": then["global_batch"],
-        "step": then["batch"],
-        **{name: then[name] for name in ("epoch", "order", "seed", "tail")},
+        "global": saved["global_batch"],
+        "step": saved["batch"],
+        **{name: saved[name] for name in ("epoch", "order", "seed", "tail")},
     }
-    if BOOKMARKS in then:
-        cursor[BOOKMARKS] = then[BOOKMARKS]
+    if BOOKMARKS in saved:
+        cursor[BOOKMARKS] = saved[BOOKMARKS]
     return reader.resume(cursor)
 
 
 def _after_change(state: State, reader: Reader) -> State:
-    """Return a state with the order and batch number of the changed data.
+    """Convert a state to the sampling order and batch numbering of the changed data, for allow_changes.
 
-    Go then applies the change once, at the saved position, however often the result is resumed.
+    This ensures that Go applies the change only once, at the saved position, however often the result is resumed.
     """
-    now = _settings(reader, reader.place)
-    epoch, skip = _resume_in_go({**now, **state}, reader)
-    if state.get("order", now["order"]) == reader.table["order"]:
+    current = _settings(reader, reader.place)
+    epoch, skip = _resume_in_go({**current, **state}, reader)
+    if state.get("order", current["order"]) == reader.table["order"]:
         return state
     if is_endless(reader):
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
-        steps = -(-reader.table["rows"] // reader.global_batch())
-        skip = max(
-            reader.table["batches"], (steps - 1) * reader.accumulation() + 1
-        )  # also after a step that drop_last omits
+        # The saved epoch is finished. Move past its last optimizer step, even if drop_last omits that step.
+        steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
+        skip = max(reader.table["batches"], (steps - 1) * reader.accumulation() + 1)
     return {**state, **_settings(reader, reader.place), "batch": skip}
 
 
-def _resume_own(then: State, now: State, ranks_may_follow: bool) -> tuple[int, int, str | None]:
-    """Do what _resume does for the user's sampler. Go isn't asked, since it doesn't know that order."""
-    note = parse_note(then["order"])
+def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) -> tuple[int, int, str | None]:
+    """Implement _resume for a custom sampler, whose order Go does not know."""
+    note = parse_note(saved["order"])
     if note is not None:
-        then = {**then, "order": OWN_SAMPLER}
+        saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
-        if then[name] != now[name]:
+        if saved[name] != current[name]:
             raise ValueError(
-                f"The state was saved with {name}={then[name]!r}, but this Loader has {name}={now[name]!r}."
+                f"The state was saved with {name}={saved[name]!r}, but this Loader has {name}={current[name]!r}."
             )
-    # A state without a note is from an earlier release, whose world_size counted the whole device mesh.
-    before_meshes = note == SamplerNote() and then["world_size"] == group_size()
-    if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
+    # A state with an empty note is from an older release, whose world_size counted the whole device mesh.
+    counts_whole_mesh = note == SamplerNote() and saved["world_size"] == group_size()
+    world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
+    is_mid_epoch = saved["batch"] > 0
+    if is_mid_epoch and world_size_changed and not group_may_start:
         raise ValueError(
-            f"The state was saved with world size {then['world_size']}, but the current world size is "
-            f"{now['world_size']}. With a custom sampler, resume with the same world size, or at the start of an epoch."
+            f"The state was saved with world size {saved['world_size']}, but the current world size is "
+            f"{current['world_size']}. With a custom sampler, resume with the same world size, "
+            "or at the start of an epoch."
         )
-    # Most checkpoints have the state of only one rank. That rank then checks the replay for its group.
-    if note is not None and note.batch == then["batch"] and (in_group() or "indices" not in then):
-        return then["epoch"], then["batch"], note.indices if note.rank == now["rank"] else None
-    others = then["rank"] == 0 and now["rank"] != 0 and in_group()
-    return then["epoch"], then["batch"], None if others else then.get("indices")
+    return saved["epoch"], saved["batch"], _digest_to_verify(saved, note, current["rank"])
+
+
+def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str | None:
+    """Return the digest that this rank's sampler must reproduce, or None if this rank has nothing to verify.
+
+    Most checkpoints contain the state of only one rank. That rank then verifies its sampler for the whole group.
+    """
+    prefers_note = in_group() or "indices" not in saved
+    if note is not None and note.batch == saved["batch"] and prefers_note:
+        return note.indices if note.rank == rank else None
+    is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
+    return None if is_copy_of_rank_0 and in_group() else saved.get("indices")

@@ -1,7 +1,15 @@
-"""Keep a Go process for the current rank, and take batches or steps from it.
+"""Manage a Loader's reader process, the Go child that samples and reads rows, and get batches or steps from it.
 
-The process holds nothing that can't be restored. If it dies, or the rank changes, the Reader starts another. It sends
-that one the cursor in Reader.adopted, which has the lanes and stages of a resumed run, and the latest bookmarks.
+If the process dies or the rank changes, the Reader starts a new one, and restores its state from Reader.adopted and
+the cached bookmarks.
+
+Terms used in this file:
+
+- A Feed is the connection to one reader process.
+- A step describes one batch: its epoch, its number and its row indices.
+- A cursor is Go's form of a saved state. Its "order" also records the run's history, such as changes to a mixture.
+- Bookmarks are a Stream's positions in its files: see bookmarks.py.
+- A bucket is a group of rows of similar length, which is sampled as a unit.
 """
 
 from __future__ import annotations
@@ -36,28 +44,31 @@ from .transforming import InLoop, InWorkers
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-_NO_END = 2**62
+_NO_END = 2**62  # an end epoch that is never reached
 
 _CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
 _NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."
 
 
 class Reader:
-    """The Go process of a Loader. A copy starts its own. place is the rank and world size that the process was opened for."""
+    """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
     table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
-    adopted: dict[str, Any] | None = None  # a cursor with the lanes and stages that a new process has to take over
-    _bookmarks: Bookmarks | None = None  # is set if the data has streams
-    _is_new = True  # whether the process has had no iteration over Streams
-    _in_loop: Sequence[InLoop] = ()  # for each process, if the transforms of streams have no workers
+    adopted: dict[str, Any] | None = None  # the cursor that restores the run's history in a new process
+    _bookmarks: Bookmarks | None = None  # None unless the data has Streams
+    _is_new = True  # true until the current process begins an iteration over Streams
+    _in_loop: Sequence[InLoop] = ()  # these run Stream transforms when there are no workers, one per reader process
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
-        self.source, self.request, self.ranks, self.tensors = source, request, ranks, tensors
-        self.place = ranks.find()
+        self.source = source
+        self.request = request  # the options sent to the process when it starts
+        self.ranks = ranks
+        self.tensors = tensors  # whether batches contain torch tensors rather than numpy arrays
+        self.place = ranks.find()  # the rank and world size that the process is started with
         self.feed: Feed | None = None
         self._timeout = timeout
-        self._ahead: tuple[BatchQueue, int] | None = None  # a queue that is reading ahead, and its next epoch
-        self._read = False
+        self._ahead: tuple[BatchQueue, int] | None = None  # the queue that prefetches the next epoch, and that epoch
+        self._read = False  # whether any iteration has started
         self.lifetime = Lifetime("Loader")
         self.thread_warning = ThreadWarning()
 
@@ -80,77 +91,69 @@ class Reader:
         vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
 
     def locate(self) -> None:
-        """Look up the rank. Start a process if there is none, or if the rank or the length of the user's Dataset has changed."""
+        """Look up the rank, and start a process if there is none, or if the rank or dataset length has changed."""
         if self.lifetime.closed:
             return
         before, self.place = self.place, self.ranks.find()
         if self.feed is not None:
-            if self.place[:2] == before[:2] and (self.source.files or len(self.source.data) == self.table["rows"]):
+            same_place = self.place.rank == before.rank and self.place.world_size == before.world_size
+            was_resized = not self.source.files and len(self.source.data) != self.table["rows"]
+            if same_place and not was_resized:
                 return
-            if not self.source.files and len(self.source.data) != self.table["rows"]:
+            if was_resized:
                 self.adopted = None
-            self._end_ahead()
-            if not self.feed.streams:  # an iteration that has begun keeps its process
+            self._stop_prefetching()
+            if not self.feed.streams:  # leave the old process running while an iteration still reads from it
                 self._close()
             self.feed = None
         self._open()
 
     def calls(self) -> Calls:
-        """Return a socket for calls."""
+        """Return the connection for sending requests to the reader process."""
         return self.running().calls()
 
     def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
-        """Ask Go for the epoch and batch at which a cursor goes on. The process takes over the cursor's lanes and stages."""
+        """Load a cursor into the reader process, and return the epoch and batch at which it resumes."""
         resumed = self.calls().call({"Resume": cursor})
         epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
         if order != self.table["order"]:
-            self._end_ahead()
+            self._stop_prefetching()
             self.table["order"] = order
         if self._bookmarks is not None:
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
         if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
-        elif resumed["Recorded"]:  # the start of a later epoch fits any number of ranks
+        elif resumed["Recorded"]:
+            # The order depends on the run's history. Point at the start of an epoch, which is valid for any world size.
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
         else:
             self.adopted = None
         return epoch, skip
 
     def parse_order(self, text: object) -> Order:
-        """Ask Go for the parts of a state's order."""
+        """Ask Go to parse the "order" string of a saved state."""
         fields = self.calls().call({"ParseOrder": str(text)})
         return Order(**{name.lower(): value for name, value in fields.items()})
 
     def bookmarks(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks of the streams for the state whose next batch is this one. It never fails."""
+        """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
         if self._bookmarks is None:
             return ""
-        known = (
-            self._bookmarks.known(epoch, batch) if self._is_new else ""
-        )  # a new process lacks the counts of the last one
-        return known or self._bookmarks.ask(self.feed, epoch, batch)
+        # A new process does not know the row counts of its predecessor, so prefer the cached bookmarks.
+        cached = self._bookmarks.known(epoch, batch) if self._is_new else ""
+        return cached or self._bookmarks.ask(self.feed, epoch, batch)
 
     def give(self, step: Step) -> None:
-        """Note that the loop gets a step, which the counts of streams then include."""
+        """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""
         if self._bookmarks is not None:
             self._bookmarks.give(self.feed, step.epoch, step.number)
 
     def begin(self, epoch: int, skip: int, workers: Workers) -> None:
-        """Prepare an iteration over Streams: tell Go where it starts, start the workers of the transforms, and learn their columns."""
+        """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
         feed = self.ready()
-        if self._bookmarks is not None and self._is_new and (known := self._bookmarks.for_new_process(epoch, skip)):
-            settings = {
-                "global": self.global_batch(),
-                "order": self.table["order"],
-                "seed": self.request["Seed"],
-                "tail": self.request["Tail"],
-            }
-            settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
-            with suppress(
-                ValueError
-            ):  # bookmarks only save work, and an iteration may begin at a position that can't be resumed
-                feed.calls().call({"Resume": {**settings, "bookmarks": known}})
+        if self._bookmarks is not None and self._is_new:
+            self._restore_bookmarks(feed, self._bookmarks, epoch, skip)
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
         if not self.source.transforms:
@@ -163,16 +166,33 @@ class Reader:
         else:
             self._lay_out()
             return
-        raise errors.pop()  # outside the handler, so that it has no context
+        raise errors.pop()  # raised outside the except block to avoid exception chaining
+
+    def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, skip: int) -> None:
+        """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
+        cached = bookmarks.for_new_process(epoch, skip)
+        if not cached:
+            return
+        cursor = {
+            "global": self.global_batch(),
+            "order": self.table["order"],
+            "seed": self.request["Seed"],
+            "tail": self.request["Tail"],
+            "bookmarks": cached,
+        }
+        cursor["epoch"], cursor["step"] = bookmarks.limit(epoch, skip)
+        # An iteration may start at a position that cannot be resumed. That is harmless, since bookmarks only save work.
+        with suppress(ValueError):
+            feed.calls().call({"Resume": cursor})
 
     def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
-        """Start the workers of the transforms, unless they run already or the loop does their work."""
+        """Start the transform workers, unless the current ones can be reused or the transforms run in this process."""
         earlier = feed.workers
         running = earlier is not None and earlier.are_running()
         if feed.in_loop() is not None or (running and workers.persistent):
             return
         if not running:
-            self._end_ahead()  # reading ahead has failed with the workers
+            self._stop_prefetching()  # prefetching failed when the previous workers exited
         source = self.source
         spec = TransformSpec(
             source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset
@@ -185,10 +205,8 @@ class Reader:
             if earlier is not None:
                 earlier.close()
         if feed.workers is None:
-            self._in_loop = [
-                *(each for each in self._in_loop if each.is_needed()),
-                InLoop(source.transforms, feed, self.thread_warning),
-            ]
+            still_needed = [each for each in self._in_loop if each.is_needed()]
+            self._in_loop = [*still_needed, InLoop(source.transforms, feed, self.thread_warning)]
 
     @property
     def timeout(self) -> float:
@@ -203,14 +221,14 @@ class Reader:
         """Return the number of batches in an optimizer step."""
         return int(self.request.get("Accumulation", 1))
 
-    def _end_ahead(self) -> None:
+    def _stop_prefetching(self) -> None:
         """Stop reading ahead into the next epoch."""
         if self._ahead is not None and self.feed is not None:
             self.feed.end(self._ahead[0])
         self._ahead = None
 
     def ready(self) -> Feed:
-        """Return the process for an iteration. A fork may start its own only if its parent hasn't read from this Loader."""
+        """Return the process for an iteration. A forked child may start its own only if the parent never iterated."""
         if self.feed is not None and self.feed.forked:
             if self._read:
                 raise RuntimeError(FORKED % self.feed.pid)
@@ -218,56 +236,76 @@ class Reader:
         self._read = True
         return self.running()
 
-    def batches(self, epoch: int, skip: int, go_on: bool) -> Generator[tuple[Step, Batch], None, None]:
-        """Yield the batches of an epoch without the first skip. With go_on, read ahead into the next epoch."""
+    def batches(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[tuple[Step, Batch], None, None]:
+        """Yield an epoch's batches, starting at batch `skip`. If prefetch_next is set, also prefetch the next epoch."""
         end = self.table["batches"]
         if skip >= end:
             return
-        feed, queue = self.ready(), None
-        if go_on and self._ahead is not None:
-            (queue, expected), self._ahead = self._ahead, None
-            if (epoch, skip) != (expected, 0):
+        feed = self.ready()
+        queue = None
+        if prefetch_next and self._ahead is not None:
+            queue, prefetched_epoch = self._ahead
+            self._ahead = None
+            if (epoch, skip) != (prefetched_epoch, 0):
                 feed.end(queue)
                 queue = None
-        go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
-        queue = queue or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
-        make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
+        # After a mid-epoch resume, prefetching the next epoch would download shards that this epoch no longer needs.
+        prefetch_next = prefetch_next and skip == 0
+        queue = queue or feed.start(epoch, skip, _NO_END if prefetch_next else epoch + 1)
+        # These are looked up once, because the loop below is a hot path.
+        make_batch = self._layout.batch
+        take = feed.take
+        new_tuple = tuple.__new__
+        no_positions = range(0)
         if self._bookmarks is not None:
-            take = partial(self._take_of_streams, feed, self._bookmarks, epoch, itertools.count(skip))
-        order = self.table["order"]  # a state that is loaded meanwhile may change it
+            take = partial(self._take_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
+        order = self.table["order"]  # load_state_dict may change the order during the loop
         try:
             for number in range(skip, end):
-                batch = make(*take(queue))
+                batch = make_batch(*take(queue))
                 batch.epoch, batch.index = epoch, number
-                samples, origins, last = batch._samples, batch._origins, number == end - 1
-                fields = epoch, number, samples, batch.padded, last, none, "", None, None, origins, batch.dropped
-                yield new(Step, fields), batch  # faster than Step()
-                del batch  # so that its memory is used again
-            if go_on and self._ahead is None and self.feed is feed and self.table["order"] == order:
-                self._ahead, queue = (queue, epoch + 1), None
+                fields = (
+                    epoch,
+                    number,
+                    batch._samples,
+                    batch.padded,
+                    number == end - 1,  # last
+                    no_positions,
+                    "",  # digest
+                    None,  # sources
+                    None,  # allowed
+                    batch._origins,
+                    batch.dropped,
+                )
+                yield new_tuple(Step, fields), batch  # faster than Step(*fields)
+                del batch  # lets the batch buffer be reused
+            is_queue_valid = self.feed is feed and self.table["order"] == order
+            if prefetch_next and is_queue_valid and self._ahead is None:
+                self._ahead = queue, epoch + 1
+                queue = None  # keep the queue open for the next iteration
         finally:
             if queue is not None:
                 feed.end(queue)
 
-    def _take_of_streams(
+    def _take_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
     ) -> tuple[object, tuple[int, ...], bool]:
-        """Do what feed.take does, for data with Streams. Also keep recent bookmarks, and explain a failed transform."""
+        """Wrap feed.take for Streams: also refresh the cached bookmarks, and explain errors from the transform."""
         bookmarks.follow(feed, epoch, next(numbers))
         try:
             return feed.take(queue)
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
-        raise errors.pop()  # outside the handler, so that it has no context
+        raise errors.pop()  # raised outside the except block to avoid exception chaining
 
     def has_batch(self) -> bool:
-        """Report whether the next batch can be had without waiting."""
+        """Report whether the next batch is ready."""
         return self.feed is not None and self.feed.has_batch()
 
-    def steps(self, epoch: int, skip: int, go_on: bool) -> Iterator[Step]:
+    def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Iterator[Step]:
         """Yield the steps of Go's sampler, with the global position of each sample."""
         place = self.place
-        with closing(self.batches(epoch, skip, go_on)) as batches:
+        with closing(self.batches(epoch, skip, prefetch_next)) as batches:
             for step, batch in batches:
                 samples = step.samples.tolist()
                 if self.table["buckets"] or self.table["streams"]:
@@ -278,20 +316,21 @@ class Reader:
                 yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
 
     def _positions(self, step: Step, place: Place) -> range:
-        """Return the positions of a batch's samples in the epoch, which seed them. The range may be longer than the batch."""
+        """Return each sample's position in the epoch, which seeds it. The range may be longer than the batch."""
         rank, world, _ = place
-        size = self.request["BatchSize"] * world * self.accumulation()
-        number, part = divmod(step.number, self.accumulation())
-        first = number * size
-        rows = min(size, self.table["rows"] - first)
-        own = slots(rows, rank, world) if self.table["slots"] else range(rank, rows, world)
-        before = part * self.request["BatchSize"]
-        if part and not step.padded:  # an earlier batch of a short step may have left a row for this one
-            before = min(before, len(own) - len(step.samples))
-        return range(first + own.start, first + size + 1, own.step)[before:]
+        global_batch = self.request["BatchSize"] * world * self.accumulation()
+        optimizer_step, micro_batch = divmod(step.number, self.accumulation())
+        first = optimizer_step * global_batch
+        rows = min(global_batch, self.table["rows"] - first)
+        # Find this rank's offsets within the global batch, and how many of them earlier micro-batches have used.
+        offsets = slots(rows, rank, world) if self.table["slots"] else range(rank, rows, world)
+        used = micro_batch * self.request["BatchSize"]
+        if micro_batch and not step.padded:  # in an epoch's last step, earlier micro-batches may not have been full
+            used = min(used, len(offsets) - len(step.samples))
+        return range(first + offsets.start, first + global_batch + 1, offsets.step)[used:]
 
     def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
-        """Check the steps of the user's sampler. Have Go replace buckets by their rows, and add each row's source."""
+        """Validate a custom sampler's steps. Have Go expand buckets into rows, and look up each row's source."""
         for step in self.checked(steps):
             if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
                 samples, sources = self.calls().resolve(step.samples)
@@ -300,24 +339,25 @@ class Reader:
             yield step
 
     def with_replacements(self, step: Step, samples: list[Any]) -> Step:
-        """Return a step in which other samples replace bad ones. Look up the sources again, since a replacement may have another."""
+        """Return the step with its bad samples replaced. A replacement may come from a different source."""
         if step.sources is not None and not self.table["buckets"]:
             step = step._replace(sources=self.calls().resolve(samples)[1] if samples else [])
         return step._replace(samples=samples)
 
     def _by_sample(self, step: int, samples: list[int]) -> list[int]:
-        """Return numbers that seed the rows of buckets or Streams. Unlike positions in a batch, they don't depend on the rank."""
+        """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank."""
         return [step * self.table["samples"] + sample for sample in samples]
 
     def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
-        """Check the indices of the user's sampler, if Go is to read them."""
+        """Validate a custom sampler's indices if Go is going to read those rows."""
         if not (self.source.files and self.request["OwnSampler"]):
             return steps
         return (step._replace(samples=row_numbers(step.samples, self.table["rows"])) for step in steps)
 
     def batches_of(self, steps: Iterator[Step], epoch: int, skip: int) -> Generator[tuple[Step, Batch], None, None]:
-        """Yield the batches for the steps of the user's sampler."""
-        feed, steps = self.ready(), self.checked(steps)
+        """Send a custom sampler's steps to the reader process, and yield the resulting batches."""
+        feed = self.ready()
+        steps = self.checked(steps)
         queue = feed.start(epoch, skip, epoch + 1)
         waiting: deque[Step] = deque()
         try:
@@ -329,6 +369,7 @@ class Reader:
                     return
                 step = waiting.popleft()
                 if self.source.skip_bad and feed.asks(queue, step.number):
+                    # Go has found a bad row, and asks which rows may replace it.
                     feed.allow(queue, ALL if step.allowed is None else step.allowed.found().rows)
                 batch = self._layout.batch(*feed.take(queue))
                 batch.epoch, batch.index = epoch, step.number
@@ -338,7 +379,7 @@ class Reader:
             feed.end(queue)
 
     def running(self) -> Feed:
-        """Return the process, or a new one if it has ended."""
+        """Return the reader process, restarting it if it has exited."""
         self.lifetime.check()
         if self.feed is not None and not self.feed.forked and not self.feed.alive():
             self._close()
@@ -346,7 +387,7 @@ class Reader:
         return self.feed or self._open()
 
     def _open(self) -> Feed:
-        """Start a process for the current rank, and give it the lanes and stages that the last one had."""
+        """Start a process for the current rank, and restore the run's history in it."""
         self.request = {
             **self.request,
             "Rank": self.place.rank,
@@ -363,7 +404,9 @@ class Reader:
         )
         if files:
             files.remember(iter(feed.table.pop("snapshots")))
-        self.feed, self.table, self._ahead = feed, feed.table, None
+        self.feed = feed
+        self.table = feed.table
+        self._ahead = None
         self._close = weakref.finalize(self, feed.close)
         self.lifetime.own(feed, _end, lambda each: each.process.kill())
         self.lifetime.own(self, Reader._forget_transforms)
@@ -376,10 +419,10 @@ class Reader:
         return feed
 
     def _forget_transforms(self) -> None:
-        self._in_loop = ()  # which closes their sockets
+        self._in_loop = ()  # dropping the references closes their sockets
 
     def _lay_out(self) -> None:
-        """Make the Layout for the columns that the process has described."""
+        """Create the Layout, which turns the process's shared memory into batches."""
         files = self.source.files
         convert: Callable[[NDArray[Any]], object] = _itself
         if self.tensors:
@@ -395,7 +438,7 @@ class Reader:
 
 
 def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
-    """Return the error for the loop, after the user's code has failed or a worker of a Stream's transform has ended."""
+    """Return the exception to raise in the training loop after user code failed or a transform worker exited."""
     cause = error.error if isinstance(error, Failure) else error
     if isinstance(cause, WorkerEnded) and feed.workers is not None:
         why: BaseException = feed.workers.why_ended(str(cause))
@@ -404,7 +447,8 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
         return RuntimeError("This iterator's workers have exited. Call iter(loader) again to restart them.")
     in_loop = feed.in_loop()
     failure: Failure = error if in_loop is None else in_loop.original(error)
-    return failure.explained(_NO_CUDA if failure.trace and _CUDA_IN_FORK.search(str(failure.error)) else "")
+    used_cuda_in_fork = failure.trace and _CUDA_IN_FORK.search(str(failure.error))
+    return failure.explained(_NO_CUDA if used_cuda_in_fork else "")
 
 
 def _end(feed: Feed) -> None:

@@ -1,4 +1,8 @@
-"""Run the user's code for the steps of an iteration, in workers or in this process."""
+"""Run the user's code (a Dataset, transform or collator) to build batches, in workers or in this process.
+
+A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dealer distributes the
+steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed is the connection to the reader process.
+"""
 
 from __future__ import annotations
 
@@ -45,18 +49,20 @@ _MEMORY_WARNING = (
 
 
 class Runner:
-    """Owns the workers of a Loader. They start with the first iteration. A copy starts its own."""
+    """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
-    drops = False  # see BatchSpec
-    seed_warning = ""  # is given if the first row draws random numbers
-    has_one_worker = False  # whether to start at most one, which then gets all steps
-    grows = False  # whether the program has left the depth to the Loader
-    overlaps = False  # overlap_epochs
-    finding = Finding()  # whether the transform remembers rows
-    _epochs: epochs.EpochWatch | None = None  # as the workers have copied them
+    # Only shardfeed.write sets these three, through Stepper.
+    drops = False  # whether the collator receives None for dropped and bad rows: see BatchSpec
+    seed_warning = ""  # the warning to issue if the first row uses random numbers
+    has_one_worker = False  # whether to start at most one worker, which then receives all steps
+
+    grows = False  # whether the prefetch depth may grow, because prefetch_factor was not set
+    overlaps = False  # the overlap_epochs option
+    finding = Finding()  # the strongest evidence so far that the transform is stateful
+    _epochs: epochs.EpochWatch | None = None  # detects changes to epoch attributes that persistent workers cannot see
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
-    _warned: frozenset[str] = frozenset()
-    _resumed_at = ""  # as in Reseeding
+    _warned: frozenset[str] = frozenset()  # the warning templates already used
+    _resumed_at = ""  # "epoch batch" if this iteration resumes a run: see Reseeding
 
     def __init__(
         self,
@@ -67,10 +73,14 @@ class Runner:
         init: Callable[[int], object] | None,
         persistent: bool,
     ) -> None:
-        self._workers, self._ahead, self._timeout = workers, ahead, timeout
-        self._method, self._init, self._persistent = method, init, persistent
-        self._running: tuple[Dealer, Feed, Source] | None = None  # the workers, and what they were started for
-        self._skipped: set[int | str] = set()
+        self._workers = workers  # num_workers
+        self._ahead = ahead  # prefetch_factor
+        self._timeout = timeout
+        self._method = method  # the multiprocessing start method
+        self._init = init  # worker_init_fn
+        self._persistent = persistent
+        self._running: tuple[Dealer, Feed, Source] | None = None  # persistent workers, with their Feed and Source
+        self._skipped: set[int | str] = set()  # the bad rows skipped so far
 
     def __getstate__(self) -> dict[str, object]:
         state: dict[str, object] = {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
@@ -78,8 +88,9 @@ class Runner:
         return state
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
-        """Note where the next iteration starts. New workers need to know whether they continue the work of others."""
-        continues_workers = skip > 0 or (is_loaded and self._persistent and epoch > 0)
+        """Record where the next iteration starts. Workers that take over from a saved run are seeded differently."""
+        resumes_later_epoch = is_loaded and epoch > 0
+        continues_workers = skip > 0 or (resumes_later_epoch and self._persistent)
         self._resumed_at = f"{epoch} {skip}" if continues_workers else ""
 
     def batches(
@@ -105,12 +116,13 @@ class Runner:
         spec.epoch = epoch
         spec.init = self._init
         steps = reader.resolved(steps)
-        here = not self._settings().are_wanted()
-        if native.verdicts and not native.obstacle and not here:
-            stock.changed()  # it reads the libraries' code once, and the forks of each iteration inherit that
+        in_process = not self._settings().are_wanted()
+        uses_native = native.verdicts and not native.obstacle
+        if uses_native and not in_process:
+            stock.changed()  # check the image libraries for patches now, so forked workers inherit the cached work
         is_first = True
         times.runs_code = True
-        run = _here if here else self._in_workers
+        run = _in_process if in_process else self._in_workers
         try:
             with closing(run(spec, feed, steps, reader, times.pacer)) as results:
                 for step, result in results:
@@ -124,7 +136,7 @@ class Runner:
                     if result.used_new_seeds:
                         self._warn_once("%s", init_generators.WARNING)
                     self.finding = max(self.finding, result.finding)
-                    if self.finding.is_certain and not self.drops:  # write has its own warning
+                    if self.finding.is_certain and not self.drops:  # shardfeed.write issues its own warning
                         self._warn_once(_MEMORY_WARNING, self.finding.warning("the Loader's transform"))
                     if result.drew:
                         warn(self.seed_warning)
@@ -137,17 +149,18 @@ class Runner:
                     if result.origins is not None:
                         step = step._replace(origins=result.origins)
                     if result.warnings_wait:
-                        feed.calls().call({"Warnings": True})  # the call gives the waiting warnings
+                        feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings
                     if isinstance(result.batch, Batch):
                         _label(result.batch, step, reader.tensors)
                     yield step, result.batch
-                    del result  # so that its memory is used again
+                    del result  # lets the batch buffer be reused
             return
-        except GeneratorExit:  # at exit, the name Failure may be gone already
+        except GeneratorExit:  # handled first, since Failure may be undefined during interpreter shutdown
             raise
         except Failure as failure:
             errors = [explained(failure, feed)]
-        raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
+        # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
+        raise errors.pop()
 
     @property
     def skipped(self) -> int:
@@ -155,25 +168,33 @@ class Runner:
         return len(self._skipped)
 
     def has_batch(self) -> bool:
-        """Report whether the workers have the next batch ready. Without workers, they never do."""
+        """Report whether the workers have the next batch ready. Without workers, return False."""
         pool = self._latest() if self._latest else None
         return pool is not None and pool.has_result()
 
     def discard(self, unless: int | None = None) -> None:
-        """Drop what overlap_epochs has made for the next epoch, unless it has this number."""
+        """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
         if self._running is not None:
             self._running[0].discard(unless)
 
-    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
-        dealer = self._running[0] if self._running and self._running[1:] == (feed, spec.source) else None
-        keep = False
-        if (
-            dealer is not None
-            and dealer.pool.workers
-            and self._epochs is not None
-            and (changed := self._epochs.changed())
-        ):
+    def _reusable_dealer(self, feed: Feed, source: Source) -> Dealer | None:
+        """Return the Dealer of the persistent workers, if they were started for this Feed and Source."""
+        if self._running is None:
+            return None
+        dealer, old_feed, old_source = self._running
+        return dealer if (old_feed, old_source) == (feed, source) else None
+
+    def _warn_of_stale_epochs(self) -> None:
+        """Warn if the program has changed an epoch attribute since the persistent workers copied it."""
+        if self._epochs is not None and (changed := self._epochs.changed()):
             self._warn_once(epochs.WARNING, changed)
+
+    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
+        """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
+        dealer = self._reusable_dealer(feed, spec.source)
+        keep_workers = False
+        if dealer is not None and dealer.pool.workers:
+            self._warn_of_stale_epochs()
         try:
             if dealer is None or not dealer.pool.workers:
                 self._running = None
@@ -184,35 +205,35 @@ class Runner:
                 dealer = self._new_dealer(spec, feed, pacer)
                 if dealer is None:
                     self._workers = 0
-                    yield from _here(spec, feed, steps, reader, pacer)
+                    yield from _in_process(spec, feed, steps, reader, pacer)
                     return
                 reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)
                 self._running = (dealer, feed, spec.source) if self._persistent else None
                 self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
             self._latest = weakref.ref(dealer.pool)
-            # Planning a step of a Stream moves its lanes, so it can't be a guess.
-            following = (
-                reader.steps(spec.epoch + 1, 0, False) if self.overlaps and not reader.table["streams"] else None
-            )
-            distance = pacer.settings.sampler_ahead() if spec.own_sampler else 0
+            # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
+            may_overlap = self.overlaps and not reader.table["streams"]
+            next_epoch_steps = reader.steps(spec.epoch + 1, 0, False) if may_overlap else None
+            lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
             if pacer.settings.auto:
                 steps = _counted(steps, pacer)
-            with (
-                suppress(GeneratorExit),
-                closing(dealer.results(steps, following, distance)) as results,
-            ):  # a break keeps the workers
+            # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
+            with suppress(GeneratorExit), closing(dealer.results(steps, next_epoch_steps, lookahead)) as results:
                 for step, result in results:
-                    yield step, dealer.again(_with_allowed(step)) if result is None else result
-                    del result  # so that its memory is used again
-            keep = self._persistent
+                    if result is None:  # the worker found a bad row, and must know which rows may replace it
+                        result = dealer.again(_with_allowed(step))
+                    yield step, result
+                    del result  # lets the batch buffer be reused
+            keep_workers = self._persistent
         finally:
-            if dealer is not None and not keep:
+            if dealer is not None and not keep_workers:
                 dealer.pool.close()
 
     def _pace(self, reader: Reader) -> Settings:
+        """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
         request, table = reader.request, reader.table
         workers = 1 if self.has_one_worker else table["workers"]
-        if table["streams"] or self.drops:  # lanes keep rows for a fixed depth, and write bounds its own memory
+        if table["streams"] or self.drops:  # Streams buffer rows for a fixed depth, and write limits its own memory
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)
         grows = self.grows and (auto or not request["OwnSampler"])
@@ -222,7 +243,7 @@ class Runner:
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
     def _new_dealer(self, spec: BatchSpec, feed: Feed, pacer: Pacer) -> Dealer | None:
-        """Start workers. If the program hasn't asked for any, and they can't start, return None."""
+        """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
 
         def connect(number: int) -> Calls | None:
             return feed.connect() if spec.source.asks_feed else None
@@ -251,7 +272,7 @@ class Runner:
                 warn(f"Skipping {failure}")
 
 
-def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
+def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
     """Run the user's code for each step in this process."""
     pacer.begin(Settings())
     stopwatch = Stopwatch()
@@ -262,7 +283,7 @@ def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pa
             stopwatch.start()
             with reader.thread_warning.watching(), like_a_worker():
                 result = builder.build(step)
-            if result is None:
+            if result is None:  # the builder found a bad row, and must know which rows may replace it
                 again = _with_allowed(step)
                 with reader.thread_warning.watching(), like_a_worker():
                     result = builder.build(again)
@@ -272,7 +293,7 @@ def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pa
 
 
 def _counted(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
-    """Yield the steps of an iteration, and tell the pacer how many its epoch has."""
+    """Yield the steps unchanged, while telling the pacer how many batches the epoch has."""
     count = 0
     for step in steps:
         count = step.number + 1
@@ -282,14 +303,15 @@ def _counted(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
 
 
 def _with_allowed(step: Step) -> Step:
-    """Return the step for a second try, after BatchBuilder.build has met a bad row and lacked the rows that may replace it."""
+    """Return the step together with the rows that may replace a bad row. They are computed only when needed."""
     return step._replace(allowed=step.allowed.found())
 
 
 def _label(batch: Batch, step: Step, tensors: bool) -> None:
-    """Give a batch from the user's code the attributes that one from Go has."""
+    """Set the same metadata on a batch built by user code as on a batch built by Go."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
-    batch._samples, batch._tensors = numpy.array(step.samples, None if len(step.samples) else "int64"), tensors
+    batch._samples = numpy.array(step.samples, None if len(step.samples) else "int64")
+    batch._tensors = tensors
     if step.dropped:
         batch.dropped = step.dropped
     if step.origins is not None:

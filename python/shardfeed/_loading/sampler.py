@@ -1,12 +1,12 @@
-"""Make steps from the indices that the user's own sampler yields, and resume such a sampler.
+"""Group the indices of a custom sampler into steps, one per batch, and resume such a sampler.
 
-A sampler has no state that the Loader could save, and can't jump to a batch. So each step carries a digest of all
-indices of its epoch up to that step, and state_dict saves the digest of the loop's last step. To resume after 10
-batches, OwnSampler.resume runs the sampler for 10 batches, without reading their rows, and compares the digests. If
-they differ, the sampler has another order now, and going on would repeat some rows and lose others.
+A sampler has no state that the Loader could save, and cannot seek. Instead, each step carries a digest of all indices
+of the epoch so far, and state_dict saves the digest of the last delivered step. To resume after 10 batches,
+OwnSampler.resume replays the sampler for 10 batches, without reading their rows, and compares the digests. If they
+differ, the sampler's order has changed, and continuing would repeat some rows and skip others.
 
-The digest is stored in states, so it must not change between releases. The sampler runs one batch ahead of the steps,
-because a step must say whether it is the epoch's last, and a sampler needn't have a len.
+The digest is stored in saved states, so it must not change between releases. The sampler runs one batch ahead, because
+each step must know whether it is the last of the epoch, and a sampler may not have a length.
 """
 
 from __future__ import annotations
@@ -20,19 +20,13 @@ from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .._running.samplers import SampledRows, known_rows, nested_samplers
 
-_MAX_NESTED = 16  # samplers within one another
-_RANK_ATTRIBUTES = (
-    "rank",
-    "_rank",
-    "global_rank",
-    "process_index",
-    "num_replicas",
-    "world_size",
-)  # of samplers that shard
+_MAX_NESTED = 16  # the maximum number of nested samplers to inspect
+# A sampler with one of these attributes is assumed to shard the data across ranks.
+_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
 
 
 class OwnSampler:
-    """The user's sampler, whose indices form batches of this size. If size is None, it is a batch sampler."""
+    """Wraps a custom sampler. size is the batch size, or None if the sampler is a batch sampler."""
 
     def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
         if not isinstance(sampler, Iterable):
@@ -46,8 +40,10 @@ class OwnSampler:
         return whole + bool(rest and not self._drop_last)
 
     def frozen(self) -> OwnSampler:
-        """Return a sampler that yields the same batches in each epoch. A sampler without a len may be endless, so it stays as it is."""
-        return OwnSampler(list(self._kept(self._batches())), None, False) if isinstance(self._sampler, Sized) else self
+        """Return a sampler that yields the same batches in every epoch."""
+        if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
+            return self
+        return OwnSampler(list(self._kept(self._batches())), None, False)
 
     def length(self) -> int | None:
         """Return the number of steps in an epoch, or None if the sampler has no len."""
@@ -57,13 +53,13 @@ class OwnSampler:
             return None
 
     def epoch(self) -> int | None:
-        """Return shown_epoch, or 0 if that is unknown. Return None if neither the sampler nor one that it wraps has set_epoch."""
+        """Return the sampler's epoch, or 0 if it is not exposed. Return None if no nested sampler has set_epoch."""
         if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
             return None
         return self.shown_epoch() or 0
 
     def shown_epoch(self) -> int | None:
-        """Return the attribute epoch of the outermost sampler that has both it and set_epoch, or None if there is none."""
+        """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
         for sampler in self._nested():
             epoch = _plain(getattr(sampler, "epoch", None)) if hasattr(sampler, "set_epoch") else None
             if isinstance(epoch, int) and 0 <= epoch < 2**62:
@@ -71,7 +67,7 @@ class OwnSampler:
         return None
 
     def has_rank(self) -> bool:
-        """Report whether the sampler, or one that it wraps, seems to shard the data: it has an attribute such as rank."""
+        """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
         return any(hasattr(sampler, name) for sampler in self._nested() for name in _RANK_ATTRIBUTES)
 
     def indices(self) -> tuple[int, int]:
@@ -87,11 +83,13 @@ class OwnSampler:
         size = getattr(self._sampler, "batch_size", None)
         size = size if isinstance(size, int) else 1
         inner = getattr(self._sampler, "sampler", None)
-        return min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size, size
+        total = min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size
+        return total, size
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
-        """Call set_epoch of the outermost sampler that has it. Without at_any_depth, try only the sampler and its attribute sampler."""
-        for sampler in self._nested() if at_any_depth else (self._sampler, getattr(self._sampler, "sampler", None)):
+        """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""
+        candidates = self._nested() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
+        for sampler in candidates:
             if sampler is not None and hasattr(sampler, "set_epoch"):
                 sampler.set_epoch(epoch)
                 return
@@ -101,19 +99,23 @@ class OwnSampler:
         return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
     def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
-        """Start an epoch, and run the sampler for skip steps. Return the epoch and batch that come next, and the remaining steps.
+        """Start an epoch and replay its first `skip` steps. Return the epoch, the next batch and the remaining steps.
 
-        Raise ValueError if digest is set, and the skipped steps have another. With skip_bad, rows is the length of the data.
-        The steps then say which rows may replace a bad one: see allowed.py.
+        Raise ValueError if digest is set and does not match the replayed steps.
+
+        rows is the dataset length if skip_bad is set, and 0 otherwise. It is used to find the rows that may replace a
+        bad row: see _running/samplers.py.
         """
-        steps, replayed = self._steps(epoch, rows), None
-        for replayed in itertools.islice(steps, skip):  # noqa: B007
-            pass
-        if not skip or digest is None or (replayed and replayed.digest == digest):
+        steps = self._steps(epoch, rows)
+        replayed = None  # the last replayed step
+        for step in itertools.islice(steps, skip):
+            replayed = step
+        if not skip or digest is None:  # there is nothing to verify
             return epoch, skip, steps
-        if (
-            replayed and replayed.last and replayed.number == skip - 1
-        ):  # the state is from the epoch's end, and the sampler has the next order
+        if replayed and replayed.digest == digest:
+            return epoch, skip, steps
+        saved_at_epoch_end = replayed and replayed.last and replayed.number == skip - 1
+        if saved_at_epoch_end:  # the digest differs because the sampler already has the next epoch's order
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
             f"Cannot resume: the sampler's first {skip} batches of epoch {epoch} differ from the saved run. Make the "
@@ -122,26 +124,29 @@ class OwnSampler:
         )
 
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
+        """Yield the steps of an epoch, each with the digest of all indices so far."""
         batches, allowed = self._with_allowed(rows)
-        batches, digest, position = self._kept(batches), blake2b(digest_size=8), 0
+        batches = self._kept(batches)
+        digest = blake2b(digest_size=8)
+        position = 0
         samples = next(batches, None)
         for number in itertools.count():
             if samples is None:
                 return
             following = next(batches, None)
             text = repr(samples)
-            if "..." in text:  # a long array prints only its ends
+            if "..." in text:  # repr abbreviates long arrays
                 text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
             digest.update(text.encode())
             yield Step(
                 epoch,
                 number,
                 samples,
-                0,
-                following is None,
+                0,  # padded
+                following is None,  # last
                 range(position, position + len(samples)),
                 digest.hexdigest(),
-                None,
+                None,  # sources
                 allowed,
             )
             position += len(samples)
@@ -179,5 +184,5 @@ def _wrapped_samplers(sampler: object) -> list[object]:
 
 
 def _plain(index: Any) -> Any:
-    """Convert a scalar of numpy or torch to a Python number. Other keys of a Dataset, such as strings, stay as they are."""
+    """Convert a numpy or torch scalar to a Python number. Return other keys, such as strings, unchanged."""
     return index.item() if getattr(index, "ndim", None) == 0 else index

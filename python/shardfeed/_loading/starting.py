@@ -1,4 +1,4 @@
-"""Start the workers of a Loader, by the start method that works."""
+"""Start a Loader's worker processes, with a fallback if the multiprocessing start method does not work."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .._workers.pool import Connect, Pool
 
 
 class Workers(NamedTuple):
-    """The options of a Loader for its workers."""
+    """A Loader's worker options."""
 
     count: int | None  # type: ignore[assignment]  # num_workers
     method: str | None  # the start method
@@ -23,19 +23,26 @@ class Workers(NamedTuple):
     persistent: bool
 
     def are_wanted(self) -> bool:
-        """Report whether to start workers. A daemon can't have children."""
-        return bool(self.count) or (self.count is None and not multiprocessing.current_process().daemon)
+        """Report whether to start workers."""
+        if self.count is None:
+            return not multiprocessing.current_process().daemon  # a daemon process cannot have children
+        return self.count > 0
 
     def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
-        """Start count workers. If the program hasn't asked for any, and they can't start, warn and return None."""
+        """Start `count` workers. If they cannot start and were not explicitly requested, warn and return None."""
         spawn_by_default()
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
         asked = bool(self.count or self.method)
-        may_fork = self.method is None and method == default == "forkserver"  # as before Python 3.14
-        is_unexpected = self.method is None and not is_linux()  # the program may have been written for forks
+        # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
+        may_fork = self.method is None and method == default == "forkserver"
+        has_fallback = may_fork or not asked
+        # Outside Linux, the default is not fork, which may surprise a program that was written on Linux.
+        may_expect_fork = self.method is None and not is_linux()
+        # Workers that are not forked import the main module again, so check first whether that is safe.
+        checks_main_module = method != "fork" and (has_fallback or may_expect_fork)
         try:
-            if method != "fork" and (may_fork or is_unexpected or not asked) and (obstacle := main_module.obstacle()):
+            if checks_main_module and (obstacle := main_module.obstacle()):
                 raise TypeError(f"Workers that use the {method} start method require {obstacle}")
             return _start(spec, count, connect, method, new_pool())
         except TypeError as error:

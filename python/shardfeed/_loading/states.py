@@ -1,7 +1,10 @@
-"""Read the parts of an iterator state, and make one state from those of all ranks.
+"""Parse a Loader's saved state, and merge the states of all ranks into one.
 
-The value of "order" is read only by the side that writes it. That is Go, which gives Python an Order. With the user's
-sampler, which Go doesn't know, it is this module, and the value is a SamplerNote.
+A state's "order" string describes the sampling order. Normally Go writes and parses it, and returns the parts as an
+Order. With a custom sampler, this module writes and parses it as a SamplerNote.
+
+The ranks of a run have identical states, with two exceptions. For a Stream, each rank has its own bookmarks, which are
+its positions in the files. With a custom sampler, each rank has its own digest of the indices yielded so far.
 """
 
 from __future__ import annotations
@@ -15,40 +18,40 @@ from .._options.sequences import is_sequence
 State = dict[str, Any]  # a state_dict, or some of its entries
 
 BOOKMARKS = "bookmarks"  # the key in which the states of a Stream's ranks differ
-OWN_SAMPLER = "sampler"
+OWN_SAMPLER = "sampler"  # the first word of "order" with a custom sampler
 
 _POSITION = {"epoch", "batch"}  # the keys that even a state written by hand has
 _NUMBER = "([0-9]{1,20})"
 _NOTE = re.compile(
-    f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
+    f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?"
+    f"(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
 )
 _NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")
 
 
 class Order(NamedTuple):
-    """The parts of a value of "order", as Go's pipeline.SavedOrder explains them. Reader.parse_order asks for them."""
+    """A parsed "order" string, as returned by Reader.parse_order. It mirrors Go's pipeline.SavedOrder."""
 
-    accumulation: int
-    optimizer: str
-    data: str
-    recorded: bool
-    staged: bool
+    accumulation: int  # the number of batches per optimizer step
+    optimizer: str  # the order that the run would have if each optimizer step were a single batch
+    data: str  # the suffix that describes the rows; empty for a whole table or a Stream
+    recorded: bool  # whether the order depends on the run's history, such as changed mixture weights
+    staged: bool  # whether a run without a Stream has changed its data
 
 
 class SamplerNote(NamedTuple):
-    """The value of "order" in a state with the user's sampler, such as "sampler epoch=2 rank=1 batch=7 indices=09af…".
+    """The "order" string for a custom sampler, such as "sampler epoch=2 rank=1 batch=7 indices=09af…".
 
-    torch.distributed.checkpoint loads only the keys that a new Loader's state has, and fails if a checkpoint lacks one.
-    It may also take each value from another rank. So facts that belong together stand in this one value. In the states
-    of an earlier release, the value is just "sampler".
+    These fields share one string because of torch.distributed.checkpoint. It requires every state to have the same
+    keys, and it may save each key from a different rank. In states from older releases, the string is just "sampler".
     """
 
-    epoch: int | None = None  # the sampler's own, if the Loader follows it
+    epoch: int | None = None  # the sampler's own epoch, if the Loader tracks it
     rank: int = 0
     batch: int = 0
-    indices: str | None = None  # the digest of that rank's indices before that batch
-    last: bool = False  # whether the loop has had the epoch's last batch
-    repeat: int = 0  # the iterations before this one, since the program last set an epoch
+    indices: str | None = None  # the digest of the indices that `rank` yielded before `batch`
+    last: bool = False  # whether the epoch's last batch has been delivered
+    repeat: int = 0  # the number of earlier iterations since the program last set the epoch
 
     def text(self) -> str:
         """Return the value of "order"."""
@@ -65,7 +68,7 @@ class SamplerNote(NamedTuple):
 
 
 def parse_note(order: object) -> SamplerNote | None:
-    """Return the note in a value of "order", or None if that names another order."""
+    """Parse an "order" string as a SamplerNote. Return None if it is not from a custom sampler."""
     found = _NOTE.fullmatch(order) if isinstance(order, str) else None
     if found is None:
         return None
@@ -81,7 +84,7 @@ def parse_note(order: object) -> SamplerNote | None:
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
-    """Return the state that a rank loads, from one state, a result of of_all_ranks, or a list of all ranks' states."""
+    """Return the state for this rank, given a single state, a merged state, or a list with one state per rank."""
     if not is_sequence(states):
         return _of_rank(_checked(states), rank)
     states = [_of_rank(_checked(state), rank) for state in states]
@@ -101,13 +104,13 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
 
 
 class NoStateError(ValueError, KeyError):
-    """A dict is no state of a Loader. Programs may catch that as the KeyError of its missing keys."""
+    """The dict is not a Loader state. This is also a KeyError, since programs may catch that for missing keys."""
 
     __str__ = ValueError.__str__
 
 
 def check_keys(state: Mapping[str, Any]) -> None:
-    """Refuse a dict that is no state of a Loader, and say what to load instead."""
+    """Raise NoStateError, with advice, if the dict is not a Loader state."""
     if _POSITION <= state.keys():
         return
     for name, value in state.items():
@@ -126,9 +129,10 @@ def check_keys(state: Mapping[str, Any]) -> None:
 
 
 def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
-    """Return one state for those that some processes have now, which are given by their global ranks. It gains no key.
+    """Merge the states of several processes, keyed by global rank, into one state without adding any keys.
 
-    It has the bookmarks of all. With the user's sampler, its order has each rank's note: "0: sampler …; 1: sampler …".
+    For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the note of
+    each rank: "0: sampler …; 1: sampler …".
     """
     first_rank, first = next(iter(states.items()))
     for rank, state in states.items():
@@ -142,11 +146,13 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
         return {**first, BOOKMARKS: _all_bookmarks(list(states.values()))}
     if parse_note(first["order"]) is None:
         return dict(first)
-    # A new Loader's state lacks "indices", so the notes take its place.
-    return {**{name: value for name, value in first.items() if name != "indices"}, "order": _all_notes(states)}
+    # torch.distributed.checkpoint would not load "indices", which a new Loader's state lacks. The notes carry it.
+    shared = {name: value for name, value in first.items() if name != "indices"}
+    return {**shared, "order": _all_notes(states)}
 
 
 def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
+    """Return an "order" string that contains the SamplerNote of every rank."""
     notes: dict[int, str] = {}  # by data-parallel rank
     for process, state in states.items():
         note = parse_note(state["order"]) or SamplerNote()
@@ -163,7 +169,7 @@ def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
 
 
 def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
-    """Undo _all_notes for one rank. A rank that the saved run didn't have gets the first note."""
+    """Extract one rank's state from a merged state. A rank that was not in the saved run gets the first note."""
     order = state.get("order")
     if not isinstance(order, str) or not _NOTE_OF_RANK.match(order):
         return state
@@ -175,21 +181,23 @@ def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
 def difference(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
     """Return a key whose values show that two states are from different runs or steps, or None."""
     has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
-    of_a_rank = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
-    return next((name for name in {**one, **other} if name not in of_a_rank and one.get(name) != other.get(name)), None)
+    per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
+    for name in {**one, **other}:
+        if name not in per_rank_keys and one.get(name) != other.get(name):
+            return name
+    return None
 
 
 def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
-    """Return a Stream's state with the bookmarks of those other states that are from the same step."""
+    """Merge into a Stream's state the bookmarks of all other states that were saved at the same step."""
     if BOOKMARKS not in state:
         return state
-    return {
-        **state,
-        BOOKMARKS: _all_bookmarks([state, *(other for other in others if difference(state, other) is None)]),
-    }
+    same_step = [other for other in others if difference(state, other) is None]
+    return {**state, BOOKMARKS: _all_bookmarks([state, *same_step])}
 
 
 def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
+    """Join the space-separated bookmarks of several states, without duplicates."""
     texts = dict.fromkeys(state.get(BOOKMARKS, "") for state in states)
     return " ".join(dict.fromkeys(word for text in texts for word in text.split()))
 

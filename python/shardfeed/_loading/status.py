@@ -1,4 +1,7 @@
-"""The parts of Loader.__repr__, Loader.stats and Loader.close. A closed Loader still reports its status, so close first asks Go for it."""
+"""Implement Loader.__repr__, Loader.stats and Loader.close.
+
+A closed Loader still reports its statistics and state, so close fetches them from the reader process first.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +17,14 @@ from .position import Position, has_streams, is_endless
 from .reader import Reader
 from .runner import Runner
 
-_PATIENCE = 5  # seconds
+_TIMEOUT = 5  # seconds to wait for the reader process
 
 
 def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
     """Yield the parts of a Loader's repr: its data, settings and position."""
     yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
-    yield (
-        "endless"
-        if is_endless(reader)
-        else counted(reader.table["rows"], "bucket" if reader.table["buckets"] else "row")
-    )
+    unit = "bucket" if reader.table["buckets"] else "row"
+    yield "endless" if is_endless(reader) else counted(reader.table["rows"], unit)
     yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
     yield "at epoch {}, batch {}".format(*position.epoch_and_batch())
@@ -35,14 +35,14 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     """Return the result of Loader.stats. Any thread may call this."""
     if times.at_close is not None:
         return times.at_close
-    calls = reader.running().connect()  # the loop may be in a call on the usual socket
-    calls.limit(_PATIENCE, lambda _: TimeoutError("The reader process is not responding."), all_calls=True)
+    calls = reader.running().connect()  # a new connection, since the training loop may be using the usual one
+    calls.limit(_TIMEOUT, lambda _: TimeoutError("The reader process is not responding."), all_calls=True)
     with calls.socket:
         go = calls.call({"Stats": True})
     setup = Setup(
-        reader.table["cores"],
-        "make epochs longer",
-        reader.request.get("AutoWorkers", False),
+        cores=reader.table["cores"],
+        for_gaps="make epochs longer",  # the advice for data stalls between epochs
+        auto=reader.request.get("AutoWorkers", False),
         streams=has_streams(reader),
     )
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
@@ -55,15 +55,17 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
 
 
 def last_answers(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
-    """Ask Go for the stats and bookmarks, which a Loader still reports after close. Return the stats, or None if no process answers."""
+    """Fetch what a Loader must still report after close. Return the stats, or None if the reader process is gone."""
     feed = reader.feed
-    if feed is None or feed.forked or feed.broken or reader.lifetime.closed:
+    if feed is None or reader.lifetime.closed:
+        return None
+    if feed.forked or feed.broken:
         return None
     stats = None
     with suppress(RuntimeError, OSError, ValueError):
         stats = stats_of(reader, runner, times)
         if has_streams(reader):
-            position.state(reader)  # the reader remembers its bookmarks
+            position.state(reader)  # this caches the Stream's file positions for later state_dict calls
     return stats
 
 

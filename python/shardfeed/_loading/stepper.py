@@ -1,4 +1,4 @@
-"""Run chosen steps of a Loader, for write."""
+"""Let shardfeed.write run a Loader's transform and collator on row ranges of its choice."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from .runner import Runner
 
 
 class Stepper:
-    """Runs the steps that its caller names, in place of a Loader's iterations. The collator gets None for a dropped or bad row."""
+    """Runs steps (lists of rows) that the caller chooses, instead of iterating over the Loader.
+
+    The collator receives None in place of each dropped or bad row.
+    """
 
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
         self._reader, self._runner, self._times = reader, runner, times
@@ -27,20 +30,20 @@ class Stepper:
 
     @property
     def finding(self) -> Finding:
-        """Whether the transform remembers rows."""
+        """The evidence so far that the transform is stateful."""
         return self._runner.finding
 
     @property
     def skipped(self) -> int:
-        """The number of rows that skip_bad has left out."""
+        """The number of bad rows skipped so far."""
         return self._runner.skipped
 
     def calls(self) -> Calls:
-        """Return this process's socket to the Loader's process."""
+        """Return the shared connection to the reader process."""
         return self._reader.calls()
 
     def connect(self) -> Calls:
-        """Return a new socket to the Loader's process."""
+        """Open a new connection to the reader process."""
         return self._reader.ready().connect()
 
     def stamp(self) -> str:
@@ -48,21 +51,23 @@ class Stepper:
         return str(self._reader.calls().call({"Stamp": True}))
 
     def steps(self, span: range, size: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield steps that have a range of rows. Each joins some steps of the Loader, which have up to size() rows together."""
+        """Yield steps that cover the rows in span, merging consecutive Loader steps up to size() rows each."""
         steps = self._steps(span)
         with closing(steps):
             for step in steps:
-                for more in islice(steps, size() // self._reader.request["BatchSize"] - 1):
+                steps_to_merge = size() // self._reader.request["BatchSize"]
+                for more in islice(steps, steps_to_merge - 1):
                     step.samples.extend(more.samples)
-                yield step._replace(
-                    positions=range(step.positions[0], step.positions[0] + len(step.samples)), sources=None
-                )
+                first = step.positions[0]
+                yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 
     def _steps(self, span: range) -> Generator[Step, None, None]:
-        """Yield the Loader's steps that have a range of rows, without the rows outside it. Go reads ahead for them."""
+        """Yield the Loader's steps that overlap span, trimmed to span. The reader process prefetches their rows."""
         size = self._reader.request["BatchSize"]
         first, end = span.start, span.stop
-        for step in islice(self._reader.steps(0, first // size, False), -(-end // size) - first // size):
+        first_step = first // size
+        end_step = -(-end // size)  # rounded up
+        for step in islice(self._reader.steps(0, first_step, False), end_step - first_step):
             within = slice(max(0, first - step.positions[0]), end - step.positions[0])
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
@@ -70,11 +75,11 @@ class Stepper:
     def run(
         self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str
     ) -> Generator[tuple[Step, Any], None, None]:
-        """Yield what the collator makes of each step. Runner explains the other arguments."""
+        """Yield each step with its collated batch. See Runner for has_one_worker and seed_warning."""
         self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning
         yield from self._runner.batches(self._reader, 0, steps, self._times)
 
     def close(self) -> None:
-        """End the Loader's process."""
+        """Stop the reader process."""
         self._reader._close()

@@ -1,8 +1,9 @@
-"""Run the transforms of Streams for a Go process: in workers, or in the loop.
+"""Run the Python transforms of Streams on behalf of the reader process, in workers or in the main process.
 
-Go must have the results before it can pack a window, so it drives this work. A worker enlists on a socket
-of its own, and then asks Go for jobs until there are no more (_feed/jobs.py). Without workers, the loop enlists, and does
-jobs whenever it would otherwise wait for Go.
+The reader process (Go, reached through a Feed) needs the transformed rows before it can shuffle and pack them, so it
+hands out the work. A job is a group of rows to transform: see _feed/jobs.py. Each worker registers on its own socket,
+and then requests jobs until there are none left. Without workers, the main process registers instead, and runs jobs
+whenever it would otherwise wait for a batch.
 """
 
 from __future__ import annotations
@@ -31,26 +32,26 @@ from .starting import Workers
 
 @dataclass
 class _Serve:
-    """The only task of a worker: do jobs until Go has no more."""
+    """A worker's only Pool task: run jobs until Go has none left."""
 
-    doing: str
+    doing: str  # describes the work, for error messages
 
     def describe(self) -> str:
         return self.doing
 
 
 class InWorkers:
-    """Workers that ask Go for jobs. Their Feed closes them."""
+    """Runs the jobs in worker processes. The Feed is responsible for closing them."""
 
     def __init__(self, pool: Pool, names: Sequence[str]) -> None:
-        pool.close.atexit = False  # they wait for Go, which has to end first
+        pool.close.atexit = False  # the workers block on Go, so at exit the reader process must stop first
         self._pool = pool
         self._task = _Serve(f"the transform {' or '.join(dict.fromkeys(names))}")
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
-        """Start workers, which replace all earlier ones in Go. Return None if the loop has to do without."""
+        """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
         pool = workers.start(spec, feed.table["workers"], partial(_enlisted, feed), partial(Pool, 0))
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
 
@@ -59,10 +60,10 @@ class InWorkers:
         return bool(self._pool.workers)
 
     def why_ended(self, doing: str) -> BaseException:
-        """Close the workers after Go has lost one, and return the error. doing names that worker's job, if it had one."""
+        """Stop all workers after one has disconnected, and return the error. doing describes its job, if it had one."""
         self._task.doing = doing or self._task.doing
         try:
-            while self._tickets:  # the others return, since Go has dismissed them
+            while self._tickets:  # this ends, because Go has told the remaining workers to stop
                 self._pool.wait(self._tickets)
                 for ticket in list(self._tickets):
                     result = self._pool.take(ticket)
@@ -80,18 +81,18 @@ class InWorkers:
         )
 
     def abort(self) -> None:
-        """End the workers without keeping the loop waiting."""
+        """Stop the workers without blocking the training loop."""
         self._pool.abort()
 
     def close(self) -> None:
-        """End the workers, once Go has ended or has dismissed them. They may finish their rows."""
+        """Let the workers finish their rows and stop. Go must already have exited or told them to stop."""
         with suppress(RuntimeError):
-            self._pool.wait([])  # which lets the pool tell them
+            self._pool.wait([])  # process pending messages, so that the pool can notify the workers
         self._pool.close()
 
 
 class InLoop:
-    """Does the jobs in the loop's process, while the loop waits."""
+    """Runs the jobs in the main process while the training loop waits for a batch."""
 
     def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
         self._transformer = Transformer(transforms, [NO_ROW, 0], in_loop=True)
@@ -99,11 +100,11 @@ class InLoop:
         self._calls: Calls | None = None
         self._lock = threading.Lock()
         self._thread_warning = thread_warning
-        self._connected()  # now, or Go would report workers that have failed to start
+        self._connected()  # register now, or Go would report that the workers failed to start
         feed.in_loop = weakref.ref(self)
 
     def work_until(self, waiting: socket.socket, timeout: float) -> None:
-        """Do jobs until a socket has data. Raise socket.timeout if nothing comes for so many seconds, unless that is 0."""
+        """Run jobs until `waiting` is readable. Raise socket.timeout after `timeout` idle seconds (0 for no limit)."""
         while True:
             with self._lock:
                 calls = self._connected()
@@ -115,20 +116,22 @@ class InLoop:
                 raise socket.timeout
             if waiting.fileno() in ready:
                 return
-            with self._lock, suppress(Ended):  # which the other socket reports
-                if calls.usable() and calls.socket.fileno() in dict(poll.poll(0)):  # another thread may have done it
+            with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `waiting`
+                # Poll again under the lock, since another thread may have taken the job.
+                if calls.usable() and calls.socket.fileno() in dict(poll.poll(0)):
                     self._do_job(calls)
 
     def is_needed(self) -> bool:
-        """Report whether its Go process still runs. An iteration that has begun keeps its own."""
+        """Report whether the reader process is still running. An old one lives on while an iteration uses it."""
         return not self._feed.broken
 
     def original(self, failure: Failure) -> Failure:
-        """Return a Failure from Go with the exception that the transform has raised in this process, which has its traceback."""
+        """Restore the transform's original exception, with its traceback, in a Failure that came back from Go."""
         own = self._transformer.failures.pop(str(failure), failure)
         return Failure(own.error, failure.where, own.trace)
 
     def _connected(self) -> Calls:
+        """Return the connection for jobs. If there is no usable one, register with Go and request the first job."""
         if self._calls is None or not self._calls.usable():
             self._calls = _enlisted(self._feed, jobs.LOOP)
             weakref.finalize(self, self._calls.socket.close)
@@ -147,8 +150,8 @@ class InLoop:
 
 
 def _enlisted(feed: Feed, number: int) -> Calls:
-    """Return the socket for a worker. From now on, Go notices if it is closed."""
+    """Register a worker with Go, and return its connection. Go notices when the connection is closed."""
     calls = feed.connect()
-    widen(calls.socket, 1 << 20)  # so that a result needn't wait for Go
+    widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking
     calls.call({"Enlist": number})
     return calls

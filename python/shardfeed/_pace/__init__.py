@@ -1,8 +1,11 @@
-"""Decide how far Python's workers read ahead and how many there are, and say why the loop waits.
+"""Tune the number of Python workers and their prefetch depth, and explain why training waits for data.
 
-This is the twin of Go's internal/waiting/pace, whose comment explains the rule. It exists because a DataLoader has no Go process.
+This package mirrors Go's internal/waiting/pace, whose package comment explains the algorithm. A Python version is
+needed because a DataLoader has no reader process.
 
-A Stopwatch (usage.py) measures each batch where it is made. The loop adds that Cost and its own times to the Pacer (pacer.py),
-which reads no clock, and only answers with a number of workers and a depth. The Pacer's Meter (meter.py) keeps the recent steps
-apart from the start and the gaps between epochs, and advice.py turns them into a sentence.
+usage.py   measures the Cost of each batch, in the process that builds it
+pacer.py   turns the recorded times into a number of workers and a prefetch depth, without reading a clock itself
+budget.py  keeps the workers within their memory limit
+meter.py   separates the recent steps from startup and from the gaps between epochs
+advice.py  turns the measurements into the advice of stats()
 """

@@ -1,4 +1,4 @@
-"""Name the cause of a loop's wait, and its cure."""
+"""Diagnose why training waits for data, and suggest a fix. Together, these form the advice of stats()."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from .meter import MOST_AHEAD
 
+# The causes. Each completes "Training waited for data ..., because". Keep the wording in sync with pace.Cause in Go.
 GAPS = "each epoch starts with an empty prefetch queue"
 SLOW_SAMPLES = "slow samples block the prefetch queue while other workers are idle"
 WAITING = "data loading is I/O-bound"
@@ -15,7 +16,7 @@ UNKNOWN = "of an unknown cause (this system does not report whether workers are 
 BURSTS = "the training loop requests more batches at once than are prefetched, as with gradient accumulation"
 SAMPLER = "the sampler is slow"
 NO_DATA = "some workers have no data"
-_MANY_ROWS = 32  # in flight, from which more workers get no more from a mount
+_MANY_ROWS = 32  # with this many row reads in flight, more workers do not make a file system faster
 
 
 @dataclass
@@ -23,47 +24,47 @@ class Report:
     """What a loader has measured, as in Go's pace.Report. Times are seconds, and shares go from 0 to 1."""
 
     workers: int = 0
-    prefetch: int = 0
-    start: float = 0
-    gaps: float = 0
-    wait: float = 0
-    blocked: float = 0  # the part of wait that was for workers
-    shortfall: float = 0
-    fetch: float = 0
-    computing: float = 0
+    prefetch: int = 0  # the prefetch depth, in batches
+    start: float = 0  # the wait for the first batch
+    gaps: float = 0  # the share of time spent waiting for the first batches of later epochs
+    wait: float = 0  # the share of recent time spent waiting for data
+    blocked: float = 0  # the part of wait spent waiting for workers
+    shortfall: float = 0  # the share of time that training would still wait with the maximum prefetch depth
+    fetch: float = 0  # the mean time to build a batch
+    computing: float = 0  # the share of the workers' time in which they needed a CPU
     batch_rows: float = 0  # the rows that a worker requests at once, if Go reads them from files
-    lacks_memory: bool = False  # for more workers
-    sampling: float = 0  # the part of wait that was for the user's sampler
-    ended: int = 0  # workers whose copy of an IterableDataset had ended
-    has_bursts: bool = False  # see Sums
-    hides_demand: bool = False  # whether computing lacks the time in which workers queue for a core
-    is_short: bool = False  # whether there are too few batches to tell a cause
-    read_threads: int = 0  # the threads of each worker for a method marked with read_ahead, or 0 without one
-    read_batch_size: int = 0  # the rows of a batch that those threads read
+    lacks_memory: bool = False  # whether the memory limit prevents adding workers
+    sampling: float = 0  # the part of wait spent in a custom sampler
+    ended: int = 0  # the number of workers that had exhausted their copy of an IterableDataset
+    has_bursts: bool = False  # whether the training loop requests batches in bursts
+    hides_demand: bool = False  # whether the system does not report the time that workers wait for a CPU
+    is_short: bool = False  # whether there are too few batches to determine a cause
+    read_threads: int = 0  # the read_ahead threads per worker, or 0 if read_ahead is not used
+    read_batch_size: int = 0  # the rows per batch that those threads read
     prefetch_factor: int = 0
-    read_ahead_is_ineffective: bool = False  # whether a warning has said why a marked method is rarely read ahead
+    read_ahead_is_ineffective: bool = False  # whether the user was warned that read_ahead rarely takes effect
 
     def is_in_loop(self) -> bool:
-        """Report whether most of the wait is work in the loop's own process, although there are workers."""
+        """Report whether most of the wait is work in the main process, even though there are workers."""
         return self.workers > 0 and self.blocked < self.wait / 2
 
 
 @dataclass
 class Setup:
-    """What a loader has, which decides the options that can help it."""
+    """A loader's configuration, which determines the fixes that apply to it."""
 
     cores: float
-    for_gaps: str  # the cure
-    auto: bool = False
-    for_waiting: str = 'set num_workers="auto"'  # the cure without auto
-    streams: bool = False
+    for_gaps: str  # the fix for stalls between epochs
+    auto: bool = False  # whether num_workers is "auto"
+    for_waiting: str = 'set num_workers="auto"'  # the fix for I/O-bound loading if auto is false
+    streams: bool = False  # whether the data is a Stream
     has_custom_dataset: bool = False  # whether the data is a map-style Dataset whose code the user can change
-    collates_in_loop: bool = False
-    for_images: str = ""  # a cure, if images are what takes the time
+    collates_in_loop: bool = False  # whether collate_fn takes significant time in the main process
+    for_images: str = ""  # the fix to suggest if image processing dominates
 
 
 def diagnose(report: Report) -> tuple[str, str]:
-    """Return the main cause of the wait or "", and a sentence without its end that names it."""
+    """Return the main cause of the wait, or "" for none, and a sentence that describes it, without a final period."""
     text = (
         f"Training waited for data {100 * report.wait:.0f}% of the time in recent steps "
         f"(plus {100 * report.gaps:.0f}% of the total time between epochs, and {report.start:.1f} s at startup)"
@@ -72,15 +73,18 @@ def diagnose(report: Report) -> tuple[str, str]:
         return "", f"{text}: data loading is not the bottleneck"
     if report.is_short:
         return "", f"{text}: there are too few batches to determine the cause"
+    gaps_dominate = report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2
+    # For batches that take under a millisecond, the wait is just the cost of handing them over.
+    deeper_queue_helps = report.shortfall < report.wait / 2 and report.fetch > 0.001
     if report.sampling > (report.wait + report.gaps) / 2:
         cause = SAMPLER
-    elif report.workers and report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2:
+    elif report.workers and gaps_dominate:
         cause = GAPS
     elif report.is_in_loop():
         cause = COMPUTING
     elif report.ended and report.ended >= report.workers / 4:
         cause = NO_DATA
-    elif report.workers and report.shortfall < report.wait / 2 and report.fetch > 0.001:
+    elif report.workers and deeper_queue_helps:
         cause = BURSTS if report.has_bursts else SLOW_SAMPLES
     elif report.computing < 0.5:
         cause = UNKNOWN if report.hides_demand else WAITING
@@ -90,7 +94,7 @@ def diagnose(report: Report) -> tuple[str, str]:
 
 
 def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
-    """Name the options that remove a cause."""
+    """Return the suggested fix for a cause. stage is the slowest loading stage."""
     if cause == GAPS:
         return setup.for_gaps
     if cause == SAMPLER:
@@ -118,25 +122,24 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
     if cause in (SLOW_SAMPLES, BURSTS):
         factor = max(2, math.ceil(report.prefetch / report.workers))
         return f"set prefetch_factor={4 * factor} if there is enough memory"
-    if (
-        cause == WAITING
-        and stage == "gather"
-        and not setup.streams
-        and report.workers * report.batch_rows >= _MANY_ROWS
-    ):
+    waits_for_files = cause == WAITING and stage == "gather" and not setup.streams
+    if waits_for_files and report.workers * report.batch_rows >= _MANY_ROWS:
         return "rows are already read in parallel, so copy the data to a faster disk or file system"
     if cause in (WAITING, UNKNOWN):
         may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
         if stage == "user code" and may_read_ahead:
             return _for_waiting_dataset(report, setup)
         return _for_waiting(report, setup)
-    more = (
+    add_cpu = (
         f"set num_workers={int(setup.cores)}"
         if report.workers < int(setup.cores)
         else "use more cores and increase num_workers to match"
     )
-    less = {"user code": "precompute the deterministic preprocessing steps", "decode": "run shardfeed convert once"}
-    return f"{more}, or {setup.for_images or less.get(stage, 'read fewer columns in larger batches')}"
+    fix_by_stage = {
+        "user code": "precompute the deterministic preprocessing steps",
+        "decode": "run shardfeed convert once",
+    }
+    return f"{add_cpu}, or {setup.for_images or fix_by_stage.get(stage, 'read fewer columns in larger batches')}"
 
 
 def _for_waiting_dataset(report: Report, setup: Setup) -> str:
@@ -162,6 +165,7 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
 
 
 def _for_waiting(report: Report, setup: Setup) -> str:
+    """Return the general advice for I/O-bound loading, which is to add workers."""
     if setup.streams:
         return "increase num_workers and the Stream's lanes argument"
     if report.lacks_memory:

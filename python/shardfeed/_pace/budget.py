@@ -1,33 +1,35 @@
-"""Keep the workers of "auto" within their memory budget.
+"""Keep the workers of num_workers="auto" within their memory limit.
 
-A forked worker begins with almost no memory of its own, but may keep growing: reading a Python object changes its reference
-count, and that copies its page. So each worker has an equal share of the budget. One that has outgrown its share pauses after
-its batch, and a new one takes its place. If that takes too much of the workers' time, fewer workers get larger shares. A single
-worker that still doesn't fit is kept, with a warning.
+A forked worker starts with almost no private memory, but may keep growing: reading a Python object changes its
+reference count, which copies its page. Each worker is therefore allowed an equal share of the limit. A worker that
+exceeds its share pauses after its current batch, and is replaced by a new one.
+
+If replacements take too much time, the number of workers is reduced, so that each has a larger share. If even a single
+worker exceeds the limit, it is kept, with a warning.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-_MOST_LOSS = 0.1  # the share of the workers' time that replacements may take
-_ROOM_TO_GROW = 1.5  # a share is at least so many times a new worker's memory
+_MAX_LOSS = 0.1  # the fraction of the workers' time that replacements may take
+_ROOM_TO_GROW = 1.5  # a worker's share must be at least this multiple of a new worker's memory
 
 
 @dataclass
 class WorkerUsage:
-    """What a worker has reported so far. Times are seconds."""
+    """The time and memory that one worker has used so far. Times are in seconds."""
 
     batches: int = 0
-    start: float = 0  # until it could take a task
-    first: float = 0  # for its first batch, which may open files or fill caches
-    later: float = 0  # for all others
-    age: float = 0
-    size: int = 0  # its own memory, in bytes
-    is_over: bool = False  # whether that exceeds its share, so that it pauses
+    start: float = 0  # the startup time, until the worker could accept a task
+    first: float = 0  # the time for the first batch, which may open files or fill caches
+    later: float = 0  # the total time for all later batches
+    age: float = 0  # the time since the worker started
+    size: int = 0  # the worker's private memory, in bytes
+    is_over: bool = False  # whether the worker has exceeded its share and paused
 
     def add(self, seconds: float, age: float, size: int) -> None:
-        """Note a batch that has taken some seconds."""
+        """Record a finished batch, along with the worker's current age and memory."""
         if self.batches:
             self.later += seconds
         else:
@@ -37,30 +39,31 @@ class WorkerUsage:
         self.size = size
 
     def lost(self) -> float:
-        """Return the time that a worker which was running already would have saved."""
-        return self.start + max(0, self.first - self.later / max(1, self.batches - 1))
+        """Return the time lost to starting this worker, including the extra time for its first batch."""
+        mean_batch_time = self.later / max(1, self.batches - 1)
+        return self.start + max(0, self.first - mean_batch_time)
 
 
 class WorkerBudget:
-    """Decides how many workers fit into some bytes. With 0 bytes, there is no limit."""
+    """Decides how many workers fit within the memory limit."""
 
     def __init__(self) -> None:
-        self.bytes = 0
-        self.replacements = 0
-        self.of_new_worker = 0  # the bytes after its first batch
-        self._lives: list[WorkerUsage] = []  # that have ended since the last decision
+        self.bytes = 0  # the limit for all workers together, or 0 for no limit
+        self.replacements = 0  # the number of workers replaced so far
+        self.of_new_worker = 0  # a worker's memory after its first batch, in bytes
+        self._replaced: list[WorkerUsage] = []  # the workers replaced since the last decision
 
-    def room(self, of_batches: int) -> int:
-        """Return how many new workers fit, if the batches of each take so many bytes."""
-        return int(self.bytes // (_ROOM_TO_GROW * self.of_new_worker + of_batches))
+    def room(self, batch_bytes: int) -> int:
+        """Return how many new workers fit, if each also needs batch_bytes for its batches."""
+        return int(self.bytes // (_ROOM_TO_GROW * self.of_new_worker + batch_bytes))
 
-    def workers_after(self, life: WorkerUsage, workers: int) -> int:
-        """Note that one of some workers has outgrown its share. Return how many there should be, or 0 if even one is too many."""
-        if life.batches == 1:  # so would its replacement
-            return min(workers, self.bytes // life.size)
-        self._lives.append(life)
-        if len(self._lives) < max(4, workers):
+    def workers_after(self, usage: WorkerUsage, workers: int) -> int:
+        """Record that a worker exceeded its share. Return the new number of workers, or 0 if not even one fits."""
+        if usage.batches == 1:  # a replacement would also exceed the share with its first batch
+            return min(workers, self.bytes // usage.size)
+        self._replaced.append(usage)
+        if len(self._replaced) < max(4, workers):  # too few replacements to estimate their cost
             return workers
-        lives, self._lives = self._lives, []
-        is_costly = sum(each.lost() for each in lives) > _MOST_LOSS * sum(each.age for each in lives)
+        replaced, self._replaced = self._replaced, []
+        is_costly = sum(each.lost() for each in replaced) > _MAX_LOSS * sum(each.age for each in replaced)
         return workers * 3 // 4 if is_costly else workers

@@ -1,27 +1,30 @@
-"""Divide a loop's wait into the start, the gaps between epochs, and the recent steps."""
+"""Track the time that training waits for data, separately for startup, the gaps between epochs, and recent steps.
+
+A step is one turn of the training loop: waiting for a batch, and then working on it.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-MOST_AHEAD = 16  # batches for each worker
+MOST_AHEAD = 16  # the maximum number of prefetched batches per worker
 
 
 @dataclass
 class Sums:
-    """The seconds of some steps."""
+    """Times in seconds, summed over a number of steps."""
 
     steps: int = 0
-    work: float = 0
-    wait: float = 0
-    blocked: float = 0  # the part of wait in which the loop's process had nothing to do
-    need: float = 0  # the time to make the batches, divided by the workers
-    computing: float = 0  # the part of need that needed a core
-    running: float = 0  # the part of that which had one
-    shortfall: float = 0  # how long the loop would have waited with the deepest queue
-    sampling: float = 0  # the part of wait in which the user's sampler ran
-    ended: int = 0  # the workers whose copy of an IterableDataset had ended, summed over the steps
-    work_squares: float = 0  # sums of squares, which tell how much the steps vary
+    work: float = 0  # the time spent in the body of the training loop
+    wait: float = 0  # the time spent waiting for batches
+    blocked: float = 0  # the part of wait in which the main process was idle
+    need: float = 0  # the loading time: the time to build the batches, divided by the number of workers
+    computing: float = 0  # the part of need spent running on a CPU or waiting for one
+    running: float = 0  # the part of computing spent actually running
+    shortfall: float = 0  # how long training would have waited even with the maximum prefetch depth
+    sampling: float = 0  # the part of wait spent in a custom sampler
+    ended: int = 0  # the workers that had exhausted their IterableDataset, summed over the steps
+    work_squares: float = 0  # the sums of squares of work and need, for computing their variance
     need_squares: float = 0
 
     def __add__(self, other: Sums) -> Sums:
@@ -36,29 +39,30 @@ class Sums:
         return part / (self.elapsed() or 1)
 
     def need_of_step(self) -> float:
-        """Return the mean need."""
+        """Return the mean loading time per step."""
         return self.need / max(1, self.steps)
 
     def has_bursts(self, workers: int) -> bool:
-        """Report whether the loop's steps vary more than the times of the batches."""
+        """Report whether training time varies more between steps than loading time, as with gradient accumulation."""
         steps = max(1, self.steps)
-        return self.work_squares - self.work**2 / steps > max(
-            1e-6, workers**2 * (self.need_squares - self.need**2 / steps)
-        )
+        work_variation = self.work_squares - self.work**2 / steps
+        loading_variation = workers**2 * (self.need_squares - self.need**2 / steps)
+        return work_variation > max(1e-6, loading_variation)
 
     def has_idled(self) -> bool:
-        """Report whether the time that the workers had to spare would have covered half of the wait for them."""
+        """Report whether the workers' idle time exceeds half of the time that training was blocked on them."""
         return self.elapsed() - self.need > self.blocked / 2
 
 
 class Meter:
-    """The waits of all iterations of a loader."""
+    """Accumulates the step times of all iterations over a loader."""
 
     def __init__(self) -> None:
         self.start: Sums | None = None  # the first step
         self.gaps = Sums()  # the first steps of later iterations
-        self.others = Sums()
-        self._lead = 0.0  # that the workers would have over the loop, with the deepest queue
+        self.others = Sums()  # all remaining steps
+        self._lead = 0.0  # how many seconds the workers would be ahead of training with the maximum prefetch depth
+        # Together, these form a sliding window of recent steps. When _newer is full, it replaces _older.
         self._older, self._newer = Sums(), Sums()
 
     def add_first(self, step: Sums) -> None:
@@ -69,27 +73,28 @@ class Meter:
             self.gaps += step
 
     def shortfall(self, steps: Sums) -> float:
-        """Return the shortfall of the steps that come next."""
+        """Return how long these new steps would have waited even with the maximum prefetch depth."""
         return max(0, steps.need - steps.work - self._lead)
 
     def add(self, steps: Sums, workers: int) -> None:
-        """Add other steps."""
+        """Add steps that are not the first of an iteration."""
         steps.shortfall = self.shortfall(steps)
-        length = min(max(1, self.others.elapsed() / 4), 30)
-        if self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > length:
+        half_window = min(max(1, self.others.elapsed() / 4), 30)  # seconds
+        if self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window:
             self._older, self._newer = self._newer, Sums()
         self._newer += steps
         self.others += steps
         greatest_lead = MOST_AHEAD * workers * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
-        if self._newer.steps == self.others.steps >= 2 * workers:  # two rounds since outdate
+        older_is_outdated = self._newer.steps == self.others.steps  # _newer contains every step since outdate()
+        if older_is_outdated and self._newer.steps >= 2 * workers:
             self._older = Sums()
 
     def outdate(self) -> None:
-        """Note that the steps so far had fewer workers. They count as recent only until two rounds of new ones are there."""
+        """Mark the steps so far as outdated after adding workers. They are dropped after two new steps per worker."""
         self._older += self._newer
         self._newer, self.others, self.gaps = Sums(), Sums(), Sums()
 
     def recent(self) -> Sums:
-        """Return the last of the other steps: up to half of the run, or a minute."""
+        """Return the sums of the recent steps, which cover at most about half of the run or one minute."""
         return self._older + self._newer

@@ -1,4 +1,7 @@
-"""Measure the CPU time and memory of processes. Only Linux tells all of it."""
+"""Measure the CPU time and memory of processes. Only Linux reports all the values; other systems get estimates.
+
+The CPU demand of a process is the time that it ran plus the time that it waited for a free core.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,8 @@ from .._base.hints import Array
 from .._base.system import is_linux
 from .._random.threads import READ_AHEAD_THREAD
 
-_SPACING = 200  # looking at the CPU time or the memory takes about one part in so many of the time
-_LEAST_BYTES = 8 << 20  # that a worker copies as it starts
+_SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
+_MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
 _EXACT_SHARE = 1 / 32  # mapped files are subtracted once a worker uses this fraction of its limit
 # This shared memory is freed when its process ends. The names are Linux's for a worker's batches, for mmap(-1),
 # and for torch's shared tensors.
@@ -30,50 +33,53 @@ _OWN_SHARED_MEMORY = re.compile("/memfd:shardfeed-worker|/dev/zero|/dev/shm/torc
 
 
 class Cost(NamedTuple):
-    """What a batch has taken to make."""
+    """The time and CPU that it took to build a batch."""
 
     seconds: float
-    computing: float  # the cores that its maker needed meanwhile
-    in_feed: float = 0  # the cores that the feed needed, for all workers together
-    served: float = 1  # the share of the needed time that they ran, and didn't queue
+    computing: float  # the CPU demand of the process that built the batch, in cores
+    in_feed: float = 0  # the CPU demand of the reader process, in cores, on behalf of all workers
+    served: float = 1  # the fraction of the demand spent running rather than waiting for a core
 
 
 class Stopwatch:
-    """Times tasks in this process. feed is the id of the process that reads their rows, or 0.
+    """Measures the Cost of tasks in this process. feed is the process ID of the reader process, or 0.
 
-    Looking at the CPU time takes longer than a quick task, so such tasks get the figures of the last one that was watched.
-    With read_ahead, tasks that wait alternate with tasks whose reads are ready, so their shares of computing differ.
-    A task then gets that figure in proportion to the CPU time of this process, which is cheap to read.
+    Measuring CPU demand takes longer than a fast task, so only some tasks are measured. The others reuse the last
+    measurement.
+
+    With read_ahead, that would be inaccurate, because some tasks wait for I/O while others find their reads finished.
+    The last measurement is then scaled by each task's CPU time, which is cheap to read.
     """
 
     def __init__(self, feed: int = 0) -> None:
         self._feed = feed
-        self._began = self._next_look = 0.0
-        self._before: Array | None = None
-        self._shares = 0.0, 0.0, 1.0  # the rest of a Cost
-        self._reading_threads: set[str] = set()  # the ids of read_ahead's threads at the last look
+        self._began = self._next_measurement = 0.0
+        self._before: Array | None = None  # the demand at the start of the current task, if that task is measured
+        self._shares = 0.0, 0.0, 1.0  # the last measured Cost.computing, Cost.in_feed and Cost.served
+        self._reading_threads: set[str] = set()  # the IDs of read_ahead's threads at the last measurement
         self._cpu_at_start = 0.0
-        self._demand_per_cpu = 1.0  # in the last watched task
+        self._demand_per_cpu = 1.0  # the ratio of demand to CPU time in the last measured task
 
     def start(self) -> None:
         """Begin a task."""
         self._began = perf_counter()
-        if self._began >= self._next_look:
-            self._before = self._look()
+        if self._began >= self._next_measurement:
+            self._before = self._measure()
             now = perf_counter()
-            self._next_look = now + min(1, _SPACING * (now - self._began))
+            self._next_measurement = now + min(1, _SPACING * (now - self._began))
             self._began = now
         if self._reading_threads or self._before is not None:
             self._cpu_at_start = time.process_time()
 
     def stop(self) -> Cost:
-        """End the task."""
+        """End the task, and return its cost."""
         seconds = perf_counter() - self._began + 1e-9
         if self._before is not None:
             cpu = time.process_time() - self._cpu_at_start
-            spent = (self._look() - self._before).clip(1e-12)
+            spent = (self._measure() - self._before).clip(1e-12)
             own, feed = spent.sum(axis=1).tolist()
-            self._shares = own / seconds, feed / seconds, float(spent[:, 0].sum()) / (own + feed)
+            running = float(spent[:, 0].sum())
+            self._shares = own / seconds, feed / seconds, running / (own + feed)
             self._demand_per_cpu = own / (cpu + 1e-9)
             self._before = None
         elif self._reading_threads:
@@ -81,80 +87,81 @@ class Stopwatch:
             return Cost(seconds, own / seconds, *self._shares[1:])
         return Cost(seconds, *self._shares)
 
-    def _look(self) -> Array:
-        """Return the demand of this process, and that of the feed."""
-        ran = time.process_time()  # this also makes Linux update its figure for this thread
-        ended = os.times()
+    def _measure(self) -> Array:
+        """Return the demand so far as two rows of (running, queued) seconds: this process, then the reader process."""
+        cpu_time = time.process_time()  # this call also makes Linux update its statistics for this thread
+        times = os.times()
         self._reading_threads = {
             str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD
         }
         running, queued = _demand(os.getpid(), self._reading_threads)
-        return numpy.array(
-            [((running or ran) + ended.children_user + ended.children_system, queued), _demand(self._feed)]
-        )
+        running = (running or cpu_time) + times.children_user + times.children_system  # includes exited children
+        return numpy.array([(running, queued), _demand(self._feed)])
 
 
 def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:
-    """Return how long a process and its descendants have run, and queued for a core, or zeros if that is unknown.
+    """Return the seconds that a process and its descendants have run and have waited for a core, or zeros if unknown.
 
-    Without the time in the queue, workers that share their cores would seem to sleep. The ids in reading_threads
-    are the exception: those threads wake up together, so on a busy machine their queueing would look like computing.
+    The waiting time matters because workers that compete for cores would otherwise appear I/O-bound. It is ignored for
+    reading_threads: those threads wake up together, so on a busy machine they would wrongly appear CPU-bound.
     """
     parts = []
     with suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task") if pid and is_linux() else ():
-            folder = f"/proc/{pid}/task/{thread}"
-            running, queued, *_ = _text(f"{folder}/schedstat").split() or ["0", "0"]
+            directory = f"/proc/{pid}/task/{thread}"
+            running, queued, *_ = _text(f"{directory}/schedstat").split() or ["0", "0"]
             parts.append((int(running) / 1e9, 0 if thread in reading_threads else int(queued) / 1e9))
-            parts += [_demand(int(child)) for child in _text(f"{folder}/children").split()]
+            parts += [_demand(int(child)) for child in _text(f"{directory}/children").split()]
     return sum(part[0] for part in parts), sum(part[1] for part in parts)
 
 
 def tells_demand() -> bool:
-    """Report whether Linux says how long processes queue for a core. gVisor doesn't."""
+    """Return False on Linux systems, such as gVisor, that do not report how long processes wait for a core."""
     return not is_linux() or bool(_text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
 
 
 class MemoryWatch:
-    """Measures the memory that a new worker shares with no other process. If the system doesn't tell, it takes the rise of its peak.
+    """Measures a worker's private memory. If the system does not report it, the growth of the peak RSS is used.
 
-    Linux walks all pages for that figure. Page faults are free to count, so they predict when it is time to look again.
+    Measuring is slow, because Linux walks all pages. In between, growth is estimated from the page fault count.
     """
 
     def __init__(self, is_fork: bool) -> None:
         self._inherited = _peak_and_faults()[0] if is_fork else 0
-        self._bytes = self._faults = 0  # at the last look
-        self._of_fault = self._next_look = 0.0
+        self._bytes = self._faults = 0  # the values at the last measurement
+        self._bytes_per_fault = self._next_measurement = 0.0
 
     def own_bytes(self, limit: int) -> int:
-        """Return the latest figure. It is a new one if it may be above a limit."""
+        """Return the private memory in bytes. Reuse a recent measurement, unless the limit may have been exceeded."""
         peak, faults = _peak_and_faults()
         began = perf_counter()
-        if began < self._next_look and not 0 < limit < self._bytes + self._of_fault * (faults - self._faults):
+        estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
+        may_exceed_limit = 0 < limit < estimate
+        if began < self._next_measurement and not may_exceed_limit:
             return self._bytes
         size = 1024 * _field("/proc/self/smaps_rollup", "Private_Dirty")
-        if 0 < _EXACT_SHARE * limit < size:  # the list of all mappings takes longer to read than their sum
+        if 0 < _EXACT_SHARE * limit < size:  # the exact value is slower to read, so small workers skip it
             size = _private_bytes_without_files()
-        size = size or max(_LEAST_BYTES, peak - self._inherited)
-        self._of_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
+        size = size or max(_MIN_BYTES, peak - self._inherited)
+        self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
         self._bytes = size
         self._faults = faults
-        self._next_look = began + _SPACING * (perf_counter() - began)
+        self._next_measurement = began + _SPACING * (perf_counter() - began)
         return size
 
 
 def _private_bytes_without_files() -> int:
-    """Return the memory that the end of this process would free, or 0 if the system doesn't tell.
+    """Return the memory that would be freed if this process exited, or 0 if the system does not report it.
 
-    Linux's Private_Dirty also counts the pages of a mapped file, if no other process has touched them, and the file
-    is in /dev/shm or was just written. Those pages belong to the file. Only copies of them count as Anonymous.
+    Private_Dirty alone is too high: it can include pages of a mapped file that is in /dev/shm or was just written.
+    Those pages outlive the process. For a mapped file, only the copied pages count, which Linux lists as Anonymous.
     """
     total = dirty = 0
     is_own_memory = False
     for line in _text("/proc/self/smaps").split("\n"):
         if line.startswith("Private_Dirty:"):
             dirty = int(line.split()[1])
-        elif line.startswith("Anonymous:"):  # the later of the two lines
+        elif line.startswith("Anonymous:"):  # within each mapping, this line comes after Private_Dirty
             total += dirty if is_own_memory else min(dirty, int(line.split()[1]))
             is_own_memory = False
         elif _OWN_SHARED_MEMORY.search(line):
@@ -163,6 +170,7 @@ def _private_bytes_without_files() -> int:
 
 
 def _peak_and_faults() -> tuple[int, int]:
+    """Return this process's peak RSS in bytes, and its number of minor page faults."""
     import resource
 
     usage = resource.getrusage(resource.RUSAGE_SELF)
@@ -170,35 +178,35 @@ def _peak_and_faults() -> tuple[int, int]:
 
 
 def free_bytes() -> int:
-    """Return the memory that this process may still take, within the limits of its container or job."""
+    """Return the memory still available to this process, within the limits of its container or job."""
     free = (
         1024 * _field("/proc/meminfo", "MemAvailable") or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     )
-    for folder in _groups("memory"):
+    for directory in _groups("memory"):
         for name in "max", "high", "limit_in_bytes":
-            limit = _text(f"{folder}/memory.{name}")
+            limit = _text(f"{directory}/memory.{name}")
             if limit.strip().isdigit():
-                kinds = (
-                    ("total_rss", "total_shmem") if name == "limit_in_bytes" else ("anon", "shmem")
-                )  # the page cache gives way
-                free = min(free, int(limit) - sum(_field(f"{folder}/memory.stat", kind) for kind in kinds))
+                # The page cache can be reclaimed, so it does not count as used.
+                kinds = ("total_rss", "total_shmem") if name == "limit_in_bytes" else ("anon", "shmem")
+                free = min(free, int(limit) - sum(_field(f"{directory}/memory.stat", kind) for kind in kinds))
     return max(0, free)
 
 
 def cpu_quota() -> float:
     """Return how many cores this process's container or job may use, or infinity."""
     cores = math.inf
-    for folder in _groups("cpu"):
-        words = (
-            _text(f"{folder}/cpu.max") or _text(f"{folder}/cpu.cfs_quota_us") + _text(f"{folder}/cpu.cfs_period_us")
-        ).split()
+    for directory in _groups("cpu"):
+        quota_and_period = _text(f"{directory}/cpu.max")
+        if not quota_and_period:  # cgroup v1
+            quota_and_period = _text(f"{directory}/cpu.cfs_quota_us") + _text(f"{directory}/cpu.cfs_period_us")
+        words = quota_and_period.split()
         if len(words) == 2 and words[0].isdigit():
             cores = min(cores, int(words[0]) / int(words[1]))
     return cores
 
 
 def _groups(controller: str) -> Iterator[Path]:
-    """Yield the folders of this process's control group and its parents, in both versions."""
+    """Yield the directories of this process's cgroup and its ancestors, for both cgroup v1 and v2."""
     for controllers, group in re.findall(r"^\d+:(.*?):/(.*)", _text("/proc/self/cgroup"), re.M):
         if not controllers or controller in controllers.split(","):
             yield from (Path("/sys/fs/cgroup", controllers, name) for name in (Path(group), *Path(group).parents))
@@ -210,7 +218,7 @@ def _field(path: str, name: str) -> int:
 
 
 def _text(path: str) -> str:
-    """Return one of Linux's files, or "" if there is none."""
+    """Return the contents of a file in /proc or /sys, or "" if it cannot be read."""
     if not is_linux():
         return ""
     try:

@@ -1,13 +1,16 @@
-"""Give each rank of a torch.distributed group the values of all ranks.
+"""Gather a value from every rank of a torch.distributed group, with a useful error if a rank is missing.
 
-A collective can't say which rank is missing, and its timeout ruins the group: with NCCL, it ends the process. So the
-ranks first hold a roll call in the key-value store that every group has, whatever its backend. They begin the
-collective only if all have come. Otherwise each raises an error that names the others, and the group stays usable.
+A collective operation cannot report which rank is missing, and a timeout breaks the group (NCCL even kills the
+process). The ranks therefore first hold a roll call in the group's key-value store:
 
-The store has the number of the current round, so a rank that has missed a round still finds the next. Each rank enters
-its name, and counts itself. The last to come, or else the first whose time is up, writes the round's verdict: the list
-of missing ranks. All ranks follow that one verdict, so none begins the collective alone. A round ends only after
-the collective. So if killed ranks have left their count in a launcher's store, the new ones still meet in that round.
+1. Each rank reads the current round number from the store. This keeps a rank in sync even if it has missed a round.
+2. Each rank marks itself as present, and increments a counter.
+3. The last rank to arrive, or the first to time out, writes the verdict: the list of missing ranks.
+4. All ranks read that verdict. If no rank is missing, they run the collective. Otherwise, they raise an error, and the
+   group remains usable.
+
+The round number advances only after the collective. If ranks are killed and restarted while torchrun's store survives,
+the new ranks therefore still meet in the same round.
 """
 
 from __future__ import annotations
@@ -21,13 +24,14 @@ from typing import Any, TypeVar
 
 _T = TypeVar("_T")
 
-_MOST_NAMED = 8  # missing ranks in a message
+_MAX_NAMED = 8  # the maximum number of missing ranks to list in an error
 
 
 def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
-    """Return the value of each rank of a group, by its global rank. The default group has all ranks, or only this process.
+    """Return the values of all ranks in the group, keyed by global rank.
 
-    Raise RuntimeError unless all have called this within the group's timeout, or within timeout seconds if that is less and not 0.
+    The default group contains all ranks, or only this process if torch.distributed is not initialized. Raise
+    RuntimeError if a rank does not arrive in time. The limit is the group's timeout, or a shorter nonzero `timeout`.
     """
     dist: Any = sys.modules.get("torch.distributed")
     if dist is None or not dist.is_available() or not dist.is_initialized():
@@ -43,14 +47,14 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
         return {ranks[0]: value}
 
     store = dist.PrefixStore(f"shardfeed/{_digest(ranks)}", dist.distributed_c10d._get_default_store())
-    of_group = _timeout_of(group, store)
-    timeout = min(timeout or of_group, of_group)
+    group_timeout = _timeout_of(group, store)
+    timeout = min(timeout or group_timeout, group_timeout)
     number = store.add("round", 0)
     try:
         missing = _call_the_roll(store, number, dist.get_rank(), ranks, timeout)
         if missing:
             raise RuntimeError(_describe(missing, len(ranks), timeout))
-        # Just after loading a state, every rank holds all ranks' states. Such equal values aren't sent.
+        # Right after a load, every rank has the same large merged state. Comparing digests avoids sending it.
         is_shared = len(set(_all_gather(_digest(value), group))) == 1
         return dict(zip(ranks, [value] * len(ranks) if is_shared else _all_gather(value, group)))
     finally:
@@ -59,12 +63,13 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
 
 
 def _call_the_roll(store: Any, number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
-    """Join a round, wait for the other ranks, and return those that haven't come."""
+    """Join round `number`, wait for the other ranks, and return those that did not arrive."""
     verdict = f"{number}/verdict"
     try:
         store.set(f"rounds of {rank}", str(number + 1))
         is_last = store.add(f"{number}/present", 1) >= len(ranks)
-        if (is_last or not _appears(store, verdict, timeout)) and store.add(f"{number}/judges", 1) == 1:
+        may_decide = is_last or not _appears(store, verdict, timeout)
+        if may_decide and store.add(f"{number}/judges", 1) == 1:  # only the first such rank writes the verdict
             missing = [] if is_last else [other for other in ranks if store.add(f"rounds of {other}", 0) <= number]
             store.set(verdict, json.dumps(missing))
         return list(json.loads(store.get(verdict)))
@@ -84,7 +89,7 @@ def _appears(store: Any, key: str, timeout: float) -> bool:
 
 
 def _timeout_of(group: Any, store: Any) -> float:
-    """Return the timeout of a group in seconds. If its backend doesn't tell, return the store's, which init_process_group sets."""
+    """Return the group's timeout in seconds, or the store's timeout if the backend does not expose one."""
     try:
         timeout = group._get_backend(group._device_types[0]).options._timeout
     except (AttributeError, IndexError, RuntimeError):
@@ -105,9 +110,9 @@ def _digest(value: object) -> str:
 
 
 def _describe(missing: list[int], size: int, timeout: float) -> str:
-    names = ", ".join(map(str, missing[:_MOST_NAMED]))
-    if len(missing) > _MOST_NAMED:
-        names += f" and {len(missing) - _MOST_NAMED} more"
+    names = ", ".join(map(str, missing[:_MAX_NAMED]))
+    if len(missing) > _MAX_NAMED:
+        names += f" and {len(missing) - _MAX_NAMED} more"
     noun = "rank" if len(missing) == 1 else "ranks"
     return (
         f"Timed out after {timeout:g} s waiting for {noun} {names} of {size} while gathering the loader states. "

@@ -1,7 +1,7 @@
 """Close a loader at any moment: between batches, from another thread, in a signal handler, or in a fork.
 
-A socket or shared memory must not be closed under a thread that uses it. So close only wakes the threads that
-wait for a batch, and the last of them to leave releases everything.
+A socket or shared memory must not be closed while a thread is using it. If threads are waiting for a batch, close
+therefore only wakes them, and the last one to return releases the resources.
 """
 
 from __future__ import annotations
@@ -22,34 +22,33 @@ OLD_ITERATOR = (
     "Restart the loop, or call iter(loader) to create a new iterator."
 )
 
-_PATIENCE = 2  # seconds that close waits for a thread. It may be in the user's code, which nothing can wake.
+_TIMEOUT = 2  # seconds that close waits for a busy thread, which cannot be woken if it is in user code
 
 
 class _Ending(NamedTuple):
-    """The functions that end a resource, which is their argument."""
+    """The callbacks that shut down a resource. Each receives the resource as its argument."""
 
     release: Callable[[Any], object]
     wake: Callable[[Any], object] | None
 
 
 class Lifetime:
-    """The resources of a loader, and the threads that use them now. name is the loader's class."""
+    """Tracks a loader's resources and the threads that are using them. name is the loader's class name."""
 
-    _kept: list[
-        tuple[object, _Ending]
-    ]  # the resources from close to their release, so that no finalizer runs on another thread meanwhile
+    # Strong references, held from close until the release, so that no finalizer runs on another thread in between.
+    _kept: list[tuple[object, _Ending]]
 
     def __init__(self, name: str) -> None:
         self.closed = False
         self._name = name
-        self._busy: list[int] = []  # the threads within run
+        self._busy: list[int] = []  # the IDs of the threads currently inside run()
         self._own_nothing()
         _lifetimes.add(self)
 
     def own(self, resource: _T, release: Callable[[_T], object], wake: Callable[[_T], object] | None = None) -> None:
-        """Release a resource at close, before those that were added earlier. This doesn't keep it alive.
+        """Register a resource, by weak reference. close releases the resources in reverse order of registration.
 
-        wake makes the threads that wait for the resource fail. It must be safe at any moment.
+        wake must interrupt any thread that is blocked on the resource, and must be safe to call at any time.
         """
         self._owned[resource] = _Ending(release, wake)
         if self.closed:
@@ -62,7 +61,10 @@ class Lifetime:
             raise self._error()
 
     def run(self, function: Callable[[], _T]) -> _T:
-        """Call a function that uses the resources. If the loader is closed, raise RuntimeError in place of any exception, even StopIteration."""
+        """Call a function that uses the resources, and keep them from being released during the call.
+
+        If the loader is closed, raise RuntimeError. This replaces any exception from the function, even StopIteration.
+        """
         thread = get_ident()
         try:
             self._busy.append(thread)
@@ -72,14 +74,14 @@ class Lifetime:
             if not self.closed:
                 raise
         finally:
-            if thread in self._busy:  # Ctrl-C may have come first
+            if thread in self._busy:  # Ctrl-C may have interrupted the call before the append
                 self._busy.remove(thread)
             if self.closed:
                 self._release_if_idle()
         raise self._error()
 
     def close(self) -> None:
-        """Release the resources, or have that done when run returns."""
+        """Release the resources now or, if they are in use, when the last call to run returns."""
         if self.closed:
             self._release_if_idle()
             return
@@ -90,7 +92,7 @@ class Lifetime:
                 ending.wake(resource)
         self._release_if_idle()
         if get_ident() not in self._busy:
-            self._released.wait(_PATIENCE)
+            self._released.wait(_TIMEOUT)
 
     def _resources(self) -> list[tuple[object, _Ending]]:
         resources = [reference() for reference in self._owned.keyrefs()]  # a copy, since other threads may add some
@@ -125,7 +127,10 @@ class Lifetime:
 
 
 class Loop(Generator[Any, None, None]):
-    """The iterator of a Loader. Once the loader is closed, each call of next fails. A generator would fail once, and then seem to end."""
+    """A Loader's iterator, which raises an error on every next() once the Loader is closed.
+
+    A plain generator would raise only once, and then appear to be exhausted.
+    """
 
     def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime) -> None:
         self._batches = batches
@@ -135,9 +140,8 @@ class Loop(Generator[Any, None, None]):
     def __next__(self) -> Any:
         profiler = sys.modules.get("torch.autograd.profiler")
         if profiler is not None and getattr(profiler, "_is_profiler_enabled", False):
-            with profiler.record_function(
-                "enumerate(DataLoader)#shardfeed.Loader.__next__"
-            ):  # viewers look for this prefix
+            # Profile viewers recognize data loading by the prefix of this name.
+            with profiler.record_function("enumerate(DataLoader)#shardfeed.Loader.__next__"):
                 return self._lifetime.run(self._batches.__next__)
         return self._lifetime.run(self._batches.__next__)
 
@@ -156,7 +160,7 @@ class Loop(Generator[Any, None, None]):
                 raise
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not is_finalizing():  # the globals of this module may be gone then
+        if not is_finalizing():  # during interpreter shutdown, this module's globals may be gone
             self.close()
 
 
@@ -165,7 +169,7 @@ _lifetimes: weakref.WeakSet[Lifetime] = weakref.WeakSet()
 
 @after_fork
 def _after_fork() -> None:
-    """Leave the resources to the parent, and forget its other threads."""
+    """In a forked child, forget the parent's resources and its other threads."""
     for lifetime in list(_lifetimes):
         lifetime._busy[:] = [thread for thread in lifetime._busy if thread == get_ident()]
         lifetime._own_nothing()

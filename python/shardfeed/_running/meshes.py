@@ -1,4 +1,8 @@
-"""Take the rank from a DeviceMesh of the program's own, and notice one that the Loader wasn't given."""
+"""Get the data-parallel rank from a DeviceMesh, and detect meshes that should have been passed to the Loader.
+
+Ranks along a data-parallel dimension must read different rows. Ranks along a model-parallel dimension, such as tensor
+or pipeline parallelism, must read the same rows.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +11,16 @@ import sys
 import weakref
 from typing import Any
 
-# The words in the usual names of dimensions: those whose ranks read different rows, and those whose ranks share them.
+# Words that commonly appear in the names of data-parallel and model-parallel dimensions.
 _DATA_WORDS = {"dp", "ddp", "fsdp", "hsdp", "efsdp", "ep", "data", "batch", "replicate", "replica", "shard"}
 _MODEL_WORDS = {"tp", "etp", "pp", "cp", "sp", "tensor", "pipeline", "context", "sequence", "model"}
 _ALL_DATA = {"dp", "data", "data_parallel"}  # names of a mesh's only data-parallel dimension
 
-_PREFIX = "mesh_"  # of the description of a dimension's process group
+_PREFIX = "mesh_"  # PyTorch describes a dimension's process group as "mesh_<name>"
 
 
 def place_in(mesh: Any) -> tuple[int, int]:
-    """Return the number of this process in a mesh, counted along its last dimension first, and the size of the mesh."""
+    """Return this process's row-major index in the mesh, and the size of the mesh."""
     is_mesh = isinstance(mesh, getattr(sys.modules.get("torch.distributed.device_mesh"), "DeviceMesh", ()))
     if not is_mesh:
         raise TypeError(f'mesh must be a data-parallel DeviceMesh, such as mesh["dp"], but got {type(mesh).__name__}.')
@@ -39,9 +43,10 @@ def place_in(mesh: Any) -> tuple[int, int]:
 
 
 def dimensions() -> dict[str, Any]:
-    """Return the process group of each dimension of this process's meshes, by its name.
+    """Return the process groups of all mesh dimensions in this process, keyed by dimension name.
 
-    PyTorch keeps no list of meshes, but their groups stay. A dimension with all ranks is missing: it uses the default group.
+    PyTorch keeps a list of process groups, but not of meshes. A dimension that spans all ranks is not found, because it
+    uses the default group.
     """
     world = getattr(sys.modules["torch.distributed"].distributed_c10d, "_world", None)
     groups = {getattr(group, "group_desc", ""): group for group in getattr(world, "pg_map", ())}
@@ -54,10 +59,13 @@ def may_share_rows() -> bool:
     groups.pop("default", None)  # a copy of the default group
     if not groups:
         return False
-    of_fsdp = _groups_of_fsdp()
-    if all(group.size() == 1 for group in groups.values()):  # the missing dimension has all ranks
-        return not _ALL_DATA.isdisjoint(groups) and not any(group.size() > 1 for group in of_fsdp)
-    return any(group.size() > 1 and not _is_data(name) and group not in of_fsdp for name, group in groups.items())
+    fsdp_groups = _groups_of_fsdp()
+    if all(group.size() == 1 for group in groups.values()):
+        # Some unlisted dimension spans all ranks. It is model-parallel if the data-parallel dimension is listed.
+        data_dimension_is_listed = not _ALL_DATA.isdisjoint(groups)
+        return data_dimension_is_listed and not any(group.size() > 1 for group in fsdp_groups)
+    unknown = [group for name, group in groups.items() if not _is_data(name) and group not in fsdp_groups]
+    return any(group.size() > 1 for group in unknown)
 
 
 def _groups_of_fsdp() -> set[Any]:

@@ -1,4 +1,7 @@
-"""Find the rank of this process, and the number of ranks."""
+"""Find this process's rank and the world size, and how many ranks share this machine.
+
+Each _of_* function queries one framework or launcher, and returns (rank, world size), or None if that is not in use.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from .._base.warning import warn
 from .._options.checks import integer
 from . import meshes
 
-# The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.
+# The environment variables of Open MPI, MVAPICH and Hydra, as (world size, ranks on this machine).
 _MPI = (
     ("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_LOCAL_SIZE"),
     ("MV2_COMM_WORLD_SIZE", "MV2_COMM_WORLD_LOCAL_SIZE"),
@@ -23,19 +26,19 @@ _MPI = (
 
 
 class Place(NamedTuple):
-    """A rank and its world size. Pickles have this class under its name."""
+    """A rank and its world size. Pickles refer to this class by name."""
 
     rank: int
     world_size: int
-    known: bool  # False if the process only seems to be alone: a group may follow
+    known: bool  # False if rank 0 of 1 is only assumed, and a process group may still be initialized
 
 
 class Ranks:
-    """The arguments rank and world_size. If one is None, each call of find looks it up."""
+    """Stores a loader's rank and world_size arguments, and looks up whichever was omitted."""
 
-    of_strategy: tuple[int, int] | None = None  # the data-parallel rank and size, as Lightning has told them
-    _process: tuple[int, int] | None = None  # the global rank and size at the time that a mesh gave the arguments
-    _has_warned = False  # of a mesh
+    of_strategy: tuple[int, int] | None = None  # the data-parallel rank and world size from Lightning's strategy
+    _process: tuple[int, int] | None = None  # the global rank and world size of the process that passed a mesh
+    _has_warned = False  # whether warn_of_mesh has warned
 
     def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:
         if mesh is not None:
@@ -59,28 +62,41 @@ class Ranks:
                 "original Loader's state_dict() into it."
             )
         rank, size = self._rank, self._world_size
-        group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
-        if rank is None and size is None and _of_torch():
-            group = self.of_strategy or _of_accelerate() or _of_fabric() or group
-        if group is None and self._last is not None and (rank, size) != (None, None):
-            return self._last  # the group that completed the arguments may have ended
+        group = self._detect()
+        has_argument = rank is not None or size is not None
+        if group is None and has_argument and self._last is not None:
+            return self._last  # the process group that supplied the other value may have been destroyed
         known = group is not None or size is not None
-        group = group or (0, 1)
-        size = size or group[1] or 1
+        group_rank, group_world_size = group or (0, 1)
+        size = size or group_world_size or 1
         if rank is None:
-            if size not in (1, group[1]):
+            if size not in (1, group_world_size):
                 raise ValueError(f"rank is required when world_size={size}. Pass a rank from 0 to {size - 1}.")
-            rank = integer("rank", group[0], 0) if size == group[1] else 0
+            rank = integer("rank", group_rank, 0) if size == group_world_size else 0
         if rank >= size:
             raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
         self._last = Place(rank, size, known)
         return self._last
 
+    def _detect(self) -> tuple[int, int] | None:
+        """Detect the rank and world size. Return None if there is no group, or if both were passed as arguments."""
+        if self._rank is not None and self._world_size is not None:
+            return None
+        group = _of_torch()
+        if group is None:
+            return _of_jax() or _of_torchrun()
+        if self._rank is not None or self._world_size is not None:
+            return group
+        data_parallel = self.of_strategy or _of_accelerate() or _of_fabric()
+        return data_parallel or group
+
     def warn_of_mesh(self) -> None:
-        """Warn once if each process gets other rows, although the program has a mesh in which some may have to share them."""
-        if self._has_warned or self._rank is not None or self._world_size is not None:
+        """Warn once if every process reads different rows, although the program may be using model parallelism."""
+        has_argument = self._rank is not None or self._world_size is not None
+        if self._has_warned or has_argument:
             return
-        if self.find().world_size == group_size() and not _of_accelerate() and meshes.may_share_rows():
+        uses_global_rank = self.find().world_size == group_size() and not _of_accelerate()
+        if uses_global_rank and meshes.may_share_rows():
             self._has_warned = True
             warn(
                 "The program uses a multi-dimensional device mesh, but the Loader yields different rows in every "
@@ -90,7 +106,7 @@ class Ranks:
 
 
 def in_group() -> bool:
-    """Report whether this process has joined a group of torch or JAX."""
+    """Report whether this process has joined a torch or JAX process group."""
     return bool(_of_torch() or _of_jax())
 
 
@@ -103,12 +119,13 @@ def group_size() -> int | None:
 def warn_if_launched() -> None:
     """Warn if srun or mpirun has started several processes.
 
-    Their variables don't set the rank, because each process may be a run of its own.
+    Their environment variables are not used as the rank, because the processes may be independent runs.
     """
     names = [size for size, _ in _MPI] + ["SLURM_STEP_NUM_TASKS"]
-    # The script of sbatch is one process, though it has the SLURM_NTASKS of the job.
-    script = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ and not _count("SLURM_PROCID")
-    if not script and "SLURM_STEP_NUM_TASKS" not in os.environ:
+    # An sbatch script is a single process, even though it sees the SLURM_NTASKS of the whole job.
+    is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
+    is_batch_script = is_outside_srun and not _count("SLURM_PROCID")
+    if not is_batch_script and "SLURM_STEP_NUM_TASKS" not in os.environ:
         names.append("SLURM_NTASKS")
     name = next((name for name in names if _count(name) > 1), "PMIX_RANK")
     if _count(name):
@@ -121,15 +138,16 @@ def warn_if_launched() -> None:
 
 def local_ranks() -> int:
     """Return the number of ranks on this machine. Without a launcher's variables, it is an estimate."""
-    told = _count("LOCAL_WORLD_SIZE") or _count("LOCAL_SIZE")  # torchrun, DeepSpeed
-    if told:
-        return told
+    declared = _count("LOCAL_WORLD_SIZE") or _count("LOCAL_SIZE")  # set by torchrun and DeepSpeed
+    if declared:
+        return declared
     torch, jax = _of_torch(), _of_jax()
     _, size = torch or jax or _of_torchrun() or (0, 1)
     launchers = [(_count(total), _count(here)) for total, here in _MPI]
     for total, here in [*launchers, (_count("SLURM_STEP_NUM_TASKS"), _slurm_tasks())]:
         if here:
-            return here * max(1, size // (total or size or 1))  # a task may start several ranks
+            ranks_per_task = max(1, size // (total or size or 1))  # a task may start several ranks
+            return here * ranks_per_task
     if torch:  # Lightning and mp.spawn start one rank for each GPU
         return min(size, _gpus() or size)
     if jax:
@@ -139,27 +157,27 @@ def local_ranks() -> int:
 
 
 def _gpus() -> int:
-    """Return the number of GPUs, or 0 if counting them would start CUDA, which the program's forks then couldn't use."""
+    """Return the number of GPUs, or 0 if counting them would initialize CUDA and so break it in forked children."""
     torch = sys.modules["torch"]
     # device_count asks the driver's management library first, and CUDA only if that fails.
-    without_cuda = getattr(
-        torch.cuda, "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml", lambda: -1
-    )
-    return int(torch.cuda.device_count()) if torch.cuda.is_initialized() or without_cuda() >= 0 else 0
+    counter = "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml"
+    count_without_cuda = getattr(torch.cuda, counter, lambda: -1)
+    is_safe = torch.cuda.is_initialized() or count_without_cuda() >= 0
+    return int(torch.cuda.device_count()) if is_safe else 0
 
 
 def ranks_on_my_cores(local: int) -> float:
-    """Return how many of the local ranks share the cores that this process may run on. It is 1 if each is bound to its own."""
-    if not is_linux():  # no other system tells
+    """Return how many of the local ranks share this process's cores. It is 1 if each rank is pinned to its own."""
+    if not is_linux():  # only Linux reports CPU affinity
         return local
-    mine = len(os.sched_getaffinity(0))
-    of_all = _slurm_cores(local) or _launcher_cores(local) or mine
-    return max(1.0, local * min(1.0, mine / of_all))
+    my_cores = len(os.sched_getaffinity(0))
+    all_cores = _slurm_cores(local) or _launcher_cores(local) or my_cores
+    return max(1.0, local * min(1.0, my_cores / all_cores))
 
 
 def _slurm_cores(local: int) -> int:
     """Return the number of cores that srun has given to the local ranks together, or 0."""
-    if _slurm_tasks() != local:  # a task has started the ranks
+    if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
         return 0
     return max(local * _count("SLURM_CPUS_PER_TASK"), _count("SLURM_CPUS_ON_NODE"))
 
@@ -171,16 +189,16 @@ def _launcher_cores(local: int) -> int:
     """
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", "SLURM_STEP_TASKS_PER_NODE", *(here for _, here in _MPI)]
     counts = {name: _slurm_tasks() if name.startswith("SLURM") else _count(name) for name in names}
-    of_ranks = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
+    rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
     cores, pid = 0, os.getppid()
-    with suppress(OSError):  # the launcher may be another user's
-        while of_ranks and pid > 0:
+    with suppress(OSError):  # the launcher may belong to a different user
+        while rank_vars and pid > 0:
             cores = len(os.sched_getaffinity(pid))
-            if of_ranks.isdisjoint(Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")):
+            if rank_vars.isdisjoint(Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")):
                 break
-            pid = int(
-                Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1]
-            )  # it was a script that starts this rank
+            # This ancestor is only a wrapper script for the rank, so continue with its parent.
+            fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+            pid = int(fields_after_name[1])
     return cores
 
 
@@ -192,18 +210,21 @@ def _of_torch() -> tuple[int, int] | None:
 
 
 def _of_accelerate() -> tuple[int, int] | None:
-    """Return the data-parallel rank and size, if Accelerate has a device mesh. Its other dimensions share their rows."""
+    """Return the data-parallel rank and world size if Accelerate has a device mesh."""
     state = getattr(getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None), "_shared_state", {})
     mesh = state.get("ds_device_mesh", state.get("device_mesh"))
     if mesh is None:
         return None
     sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
-    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)
+    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)  # the number of processes that read the same rows
     return state["process_index"] // sharing, state["num_processes"] // sharing
 
 
 def _of_fabric() -> tuple[int, int] | None:
-    """Return the data-parallel rank and size, if Lightning has made a device mesh. Fabric never sees the Loader, so its groups tell."""
+    """Return the data-parallel rank and world size if Lightning Fabric has created a device mesh.
+
+    Fabric never sees the Loader, so the mesh is recognized by the names of its process groups.
+    """
     if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
         return None
     groups = meshes.dimensions()
@@ -213,13 +234,14 @@ def _of_fabric() -> tuple[int, int] | None:
 
 
 def _of_jax() -> tuple[int, int] | None:
-    # process_count starts JAX's backends. That takes the GPUs, and jax.distributed.initialize fails afterwards.
+    # Avoid jax.process_count until JAX's backends have started. It would start them, which claims the GPUs and makes a
+    # later jax.distributed.initialize fail.
     state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
     started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
     if not started():
         if getattr(state, "client", None) is None:
             return None
-        # Only the backend of TPUs numbers the processes itself. The others take these numbers.
+        # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
         if not getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True):
             return (state.process_id, state.num_processes) if state.num_processes > 1 else None
     jax = sys.modules["jax"]

@@ -1,10 +1,16 @@
 """Inspect a custom sampler: find the samplers that it wraps, and the rows that it allows.
 
-Only an allowed row may replace a bad one.
-RandomSampler, SequentialSampler and DistributedSampler allow all rows of their data, and WeightedRandomSampler those
-with a weight above 0. Any other sampler allows the rows that it yields in this epoch. It can't be run twice to learn
-those, since it may draw random numbers. So the Loader runs it ahead, and keeps the indices for their turn. That happens
-only at the epoch's first bad row, since a sampler that reacts to the loop has no effect on those indices.
+With skip_bad, a bad row may be replaced only by a row that the sampler allows:
+
+- RandomSampler, SequentialSampler and DistributedSampler allow all rows of their dataset.
+- WeightedRandomSampler allows the rows with a positive weight.
+- Any other sampler allows the rows that it yields in the current epoch.
+
+In the last case, the sampler may be random, so it cannot be run a second time to list its rows. Instead, the Loader
+runs it ahead and buffers the indices. This is delayed until the epoch's first bad row, because a sampler that adapts to
+training can no longer influence buffered indices.
+
+Sets of rows are encoded as bytes: see _data/bad_rows.py.
 """
 
 from __future__ import annotations
@@ -20,8 +26,10 @@ import numpy
 
 from .._data.bad_rows import ALL, as_set, set_of
 
-# How many indices of an epoch count: some for each row, but within these limits, since a sampler may be endless.
-_PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
+# A sampler may be endless, so only a limited number of indices per epoch is examined.
+_INDICES_PER_ROW = 4
+_MIN_INDICES = 1 << 12
+_MAX_INDICES = 1 << 23
 
 
 def nested_samplers(
@@ -29,8 +37,9 @@ def nested_samplers(
 ) -> list[Any]:
     """Return a sampler and those that it wraps at any depth, each once, from the outside in.
 
-    wrapped_by returns the samplers that one sampler wraps directly, and may include None. Loader and DataLoader have different
-    rules for that, and their saved states depend on the result. limit ends the search if a property makes new samplers for ever.
+    wrapped_by returns the samplers that a sampler wraps directly, and may include None. It is a parameter because
+    Loader and DataLoader use different rules, on which their saved states depend. limit caps the number of results, in
+    case a property creates a new sampler on every access.
     """
     found = [outer]
     for sampler in found:
@@ -42,7 +51,7 @@ def nested_samplers(
 
 
 def known_rows(sampler: Any, rows: int) -> bytes | None:
-    """Return the rows that a list or one of PyTorch's samplers may yield in any epoch and on any rank. Return None for other samplers."""
+    """Return the rows that a list or built-in PyTorch sampler can yield in any epoch on any rank, or else None."""
     if _is(sampler, "BatchSampler"):
         return known_rows(sampler.sampler, rows)
     if _is(sampler, "SubsetRandomSampler"):
@@ -64,7 +73,7 @@ def known_rows(sampler: Any, rows: int) -> bytes | None:
 
 
 def _listed(indices: Any, rows: int) -> bytes | None:
-    """Return the set of some indices, or of some lists of them. Return None unless they are plain integers."""
+    """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
         if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):
             indices = [index for batch in indices for index in batch]
@@ -73,18 +82,18 @@ def _listed(indices: Any, rows: int) -> bytes | None:
 
 
 def _is(sampler: object, name: str) -> bool:
-    """Report whether a sampler yields what PyTorch's class with this name does."""
+    """Report whether sampler is an instance of the named PyTorch class, and does not override __iter__."""
     kind = getattr(sys.modules.get("torch.utils.data"), name, None)
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
 
 
 class SampledRows:
-    """Passes on the batches of one epoch of a sampler, and notes their rows. The method rows runs it ahead, as described above."""
+    """Iterates over one epoch of a sampler's batches, and records which rows they contain."""
 
     def __init__(self, batches: Iterator[list[object]], rows: int) -> None:
         self._batches, self._rows = batches, rows
         self._seen = numpy.zeros(rows, bool)
-        self._left = min(max(_PER_ROW * rows, _FEWEST), _MOST)  # indices that still count
+        self._left = min(max(_INDICES_PER_ROW * rows, _MIN_INDICES), _MAX_INDICES)  # the indices still to examine
         self._ahead: deque[list[object] | Exception] = deque()
 
     def __iter__(self) -> SampledRows:
@@ -97,11 +106,11 @@ class SampledRows:
         return batch
 
     def rows(self) -> bytes:
-        """Return the rows of the epoch."""
+        """Run the sampler ahead, buffering its batches, and return the set of rows in this epoch."""
         while self._left > 0:
             try:
                 self._ahead.append(self._draw())
-            except Exception as error:  # also StopIteration. The loop gets it in its turn.
+            except Exception as error:  # includes StopIteration; __next__ raises it after the buffered batches
                 self._ahead.append(error)
                 self._left = 0
         return as_set(self._seen, self._rows)

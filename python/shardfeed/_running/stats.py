@@ -1,4 +1,8 @@
-"""Where the time of a Loader has gone."""
+"""Measure where a loader spends its time, and build the result of stats().
+
+Times records each batch request of the training loop. It combines these times with those of the reader process (Go),
+and _pace/advice.py turns them into advice. "Native" means image processing that Go does in place of Python.
+"""
 
 from __future__ import annotations
 
@@ -23,36 +27,38 @@ from .._pace.usage import Stopwatch, tells_demand
 from .._workers.read_ahead.report import ReadAheadTotals
 
 _STAGES = "download", "decode", "gather", "user_code"
-_STALL = 0.1  # seconds after which a wait counts before it ends
-_FEW_BATCHES = 3  # that show no cause
-_FIRST_REPORT = 60  # seconds
+_STALL = 0.1  # a wait that is still in progress is reported once it has lasted this many seconds
+_FEW_BATCHES = 3  # the minimum number of batches for diagnosing a cause
+_FIRST_REPORT = 60  # seconds until SHARDFEED_STATS prints its first full report
 _READ_AHEAD_LINE = "\nread_ahead: {threads} threads per worker; {ready_share:.0%} of {reads} reads were ready in time"
 
 _T = TypeVar("_T")
 
 
 class Stats(dict[str, Any]):
-    """The result of a loader's method stats: a dict that prints as a short report.
+    """Performance statistics from a loader's stats() method: a dict that prints as a short report.
 
-    It covers all loops over the loader so far.
+    The statistics cover all iterations over the loader so far. The keys are:
 
-    batches: How many the loops got.
-    wait_share: The share of the loops' time that they waited for a batch, from 0 to 1.
-    recent_wait_share: The same for about the last half of the run, or its last minute, without the starts of epochs.
-    download, decode, gather, user_code: Seconds that batches spent in each stage, summed over the workers.
-    workers, prefetch: The current number of workers, and of batches that they read ahead.
-    replacements: How many workers "auto" has replaced, since they had outgrown their memory.
-    bottleneck: "download", "decode", "gather" or "user code". It is "none" if the loop has lately waited less than 5 % of its time.
-    advice: A sentence that names the measured cause of the wait, and what would help.
-    native: None, or if the program has code that may run natively, a dict with
-        samples, python_samples: How many were made natively, at least in part, and how many in Python alone.
-        transforms: The names of those that run in Go.
-        reason: Names the transform, Dataset or patch that runs in Python, or is "".
-        refused: The last file that Go has left to Python and why, or "".
-    read_ahead: None, or if the Dataset has called a method that is marked with read_ahead, a dict with
-        threads: The number of threads on which each worker calls it.
-        reads: How many of its results the batches have used.
-        ready_share: The share of those that were ready when __getitem__ asked for them, from 0 to 1.
+    batches: The number of batches delivered.
+    wait_share: The fraction of time that the training loop waited for data, from 0 to 1.
+    recent_wait_share: The same fraction for roughly the last half of the run or the last minute, whichever is shorter.
+        It excludes the start of each epoch.
+    download, decode, gather, user_code: The seconds spent in each loading stage, summed over all workers.
+    workers, prefetch: The current number of workers and of prefetched batches.
+    replacements: The number of workers that num_workers="auto" replaced because they used too much memory.
+    bottleneck: The slowest stage: "download", "decode", "gather" or "user code". It is "none" if training has recently
+        waited for data less than 5% of the time.
+    advice: A description of why training waits for data, and what would help.
+    native: None, unless the program has transforms that could run natively (in Go). It is then a dict with these keys:
+        samples, python_samples: The number of samples processed at least partly in Go, and entirely in Python.
+        transforms: The names of the transforms that run in Go.
+        reason: The transform, Dataset or patch that has to run in Python, or "".
+        refused: The last file that fell back to Python, with the reason, or "".
+    read_ahead: None, unless the Dataset has called a method decorated with read_ahead. It is then a dict with:
+        threads: The number of threads per worker that call the method.
+        reads: The number of results that were used in batches.
+        ready_share: The fraction of those results that were ready when __getitem__ needed them, from 0 to 1.
     """
 
     def __str__(self) -> str:
@@ -65,7 +71,7 @@ class Stats(dict[str, Any]):
 
 
 def are_shown() -> bool:
-    """Report whether the user wants statistics printed, for a program that can't ask for them."""
+    """Report whether SHARDFEED_STATS is set, which prints statistics without the program calling stats()."""
     return os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
 
 
@@ -75,37 +81,41 @@ def show(loader: str, after: str, stats: object) -> None:
 
 
 class Times:
-    """The seconds that Python measures: wait for a batch, work in the loop's body, user code, and decoding in workers."""
+    """Accumulates the times that are measured in Python, in seconds."""
 
     def __init__(self) -> None:
         self.batches = 0
-        self.given_at = 0.0  # when the loop got the last batch
-        self.wait = self.work = self.user = self.decode = self.collated = 0.0
+        self.given_at = 0.0  # when the last batch was delivered
+        self.wait = 0.0  # time that the training loop waited for batches
+        self.work = 0.0  # time in the body of the training loop
+        self.user = 0.0  # time in the user's Dataset and transforms
+        self.decode = 0.0  # time that workers spent decoding
+        self.collated = 0.0  # time in collate_fn in the main process
         self.native = Tally()
         self.read_ahead = ReadAheadTotals()
         self.pacer = Pacer()
-        self.runs_code = False  # whether Python makes the batches, and not Go
-        self._asked: float | None = None  # since when the loop has been waiting
-        self.at_close: Stats | None = None  # of a Loader, whose Go process no longer answers then
-        self._shown = 0  # the batches at the last report
+        self.runs_code = False  # whether Python builds the batches, rather than Go
+        self._asked: float | None = None  # when the current wait began, or None if the loop is not waiting
+        self.at_close: Stats | None = None  # a closed Loader's final statistics
+        self._shown = 0  # the batch count at the last printed report
         self._shown_rank = 0
         self._after_a_minute: weakref.ref[Callable[[str], None]] | None = None
 
     def __getstate__(self) -> dict[str, object]:
-        return {"batches": 0}  # a checkpoint must name no further class, which its owner would have to allow
+        return {"batches": 0}  # pickle no other classes, which users would have to allowlist for torch.load
 
     def __setstate__(self, attributes: dict[str, object]) -> None:
         Times.__init__(self)  # a copy starts anew
 
     def call(self, function: Callable[[object], object], batch: object) -> object:
-        """Call the collate_fn of files, which runs in the loop's process."""
+        """Call collate_fn in the main process, and measure its time."""
         began = perf_counter()
         result = function(batch)
         self.collated += perf_counter() - began
         return result
 
     def sampled(self, steps: Iterator[_T]) -> Iterator[_T]:
-        """Yield the steps of the user's sampler, and measure their time."""
+        """Yield a custom sampler's steps, and measure the time spent in the sampler."""
         began = perf_counter()
         for step in steps:
             self.pacer.latest.sampling += perf_counter() - began
@@ -113,12 +123,12 @@ class Times:
             began = perf_counter()
 
     def begin_iteration(self) -> float:
-        """Note that the loop asks for a new iteration, and return the time."""
+        """Record that a new iteration requests its first batch, and return the current time."""
         self.pacer.flush()
         return self.ask(None)
 
     def ask(self, given: float | None) -> float:
-        """Note that the loop asks for a batch, and return the time. given is when it got the last one of this iteration."""
+        """Record a batch request, and return the current time. given is when the previous batch was delivered."""
         now = self._asked = perf_counter()
         if given is not None:
             self.work += now - given
@@ -126,7 +136,7 @@ class Times:
         return now
 
     def give(self, asked: float, is_first: bool) -> float:
-        """Note that the loop gets a batch, and return the time."""
+        """Record the delivery of the batch that was requested at time `asked`, and return the current time."""
         now = self.given_at = perf_counter()
         self._asked = None
         self.wait += now - asked
@@ -139,7 +149,7 @@ class Times:
         return now
 
     def give_nothing(self, is_recent: bool = True) -> None:
-        """End a wait that has brought no batch, if there is one. Without is_recent, only wait_share counts it."""
+        """End the current wait, if any, without a batch. If is_recent is false, recent_wait_share excludes the wait."""
         asked, self._asked = self._asked, None
         if asked is not None:
             waited = perf_counter() - asked
@@ -147,7 +157,7 @@ class Times:
             self.pacer.latest.wait += waited if is_recent else 0
 
     def stats(self, setup: Setup, go: Json | None = None) -> Stats:
-        """Return the statistics. go has those of a Loader's Go process."""
+        """Return the statistics. go contains the reader process's statistics, or is None for a DataLoader."""
         stall = self._stall()
         report = self._report(stall)
         native = self.native.summary()
@@ -158,22 +168,18 @@ class Times:
             report.start += go["opening"]
             report.batch_rows = go.get("batch_rows", 0)
             if not self.runs_code:  # Go's workers make the batches
-                report = replace(
-                    report,
-                    **{
-                        name: go[name] for name in ("workers", "prefetch", "blocked", "shortfall", "fetch", "computing")
-                    },
-                )
-            if setup.streams and sum(stages.values()) > self.user + self.collated:  # all wait for the lanes
+                measured_in_go = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"
+                report = replace(report, **{name: go[name] for name in measured_in_go})
+            if setup.streams and sum(stages.values()) > self.user + self.collated:  # reading the Stream dominates
                 report = replace(report, blocked=report.wait, computing=go["computing"])
             stages["user_code"] += self.user + self.collated
             stages["decode"] += self.decode
-        if setup.streams:  # their lanes do the work, so the workers may idle for any reason
+        if setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
             report.fetch = 0
-        if self.runs_code and not is_linux():  # no other system tells what the Go processes of workers compute
+        if self.runs_code and not is_linux():  # only Linux reports the CPU use of the workers' Go subprocesses
             report.computing = max(report.computing, stages["decode"] / (sum(stages.values()) or 1))
         if self.runs_code and max(stages["download"], stages["decode"], stages["gather"]) < stall.wait:
-            stages["user_code"] += stall.wait
+            stages["user_code"] += stall.wait  # no other stage has taken long enough to explain the current stall
         stage = max(stages, key=stages.__getitem__).replace("_", " ")
         cause, advice = diagnose(report)
         if cause:
@@ -196,7 +202,7 @@ class Times:
         )
 
     def _stall(self) -> Sums:
-        """Return the wait of a loop that is stalled now. Its workers can't report yet, so watch for a moment whether they compute."""
+        """Return the wait that is in progress, if any. The workers have not reported yet, so sample their CPU use."""
         asked = self._asked
         if asked is None or perf_counter() - asked < _STALL:
             return Sums()
@@ -213,21 +219,23 @@ class Times:
         )
 
     def _report(self, stall: Sums) -> Report:
+        """Summarize the measurements for diagnose, including the stall that is in progress."""
         pacer, meter = self.pacer, self.pacer.meter
         start = meter.start or Sums()
         recent = meter.recent() + pacer.latest + stall
-        report = Report(
-            pacer.workers, pacer.depth(), start.wait, (meter.gaps + meter.others + pacer.latest).share(meter.gaps.wait)
-        )
+        after_startup = meter.gaps + meter.others + pacer.latest
+        report = Report(pacer.workers, pacer.depth(), start=start.wait, gaps=after_startup.share(meter.gaps.wait))
         recent.shortfall += meter.shortfall(pacer.latest)
-        firsts = meter.gaps if meter.gaps.steps else start
-        if not recent.wait and (not self.runs_code or firsts.need * max(1, pacer.workers) > firsts.wait / 2):
-            recent += firsts  # each iteration has had one batch, which took longer than starting the workers
+        # If every iteration had only one batch, there are no recent steps. Use the first steps instead, unless their
+        # time was mostly worker startup.
+        first_steps = meter.gaps if meter.gaps.steps else start
+        is_mostly_startup = self.runs_code and first_steps.need * max(1, pacer.workers) <= first_steps.wait / 2
+        if not recent.wait and not is_mostly_startup:
+            recent += first_steps
             recent.shortfall = recent.blocked = recent.wait
             report.gaps = 0
-        report.is_short = (
-            self.runs_code and self.batches < _FEW_BATCHES and not stall.wait
-        )  # Go measures its own stages
+        has_little_data = self.batches < _FEW_BATCHES and not stall.wait
+        report.is_short = self.runs_code and has_little_data  # Go measures its own stages, even for few batches
         report.sampling = recent.share(recent.sampling) + report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
         report.ended = round(recent.ended / max(1, recent.steps))
         report.has_bursts = self.runs_code and recent.has_bursts(pacer.workers)
@@ -245,27 +253,29 @@ class Times:
         return report
 
     def _stages_of_dataloader(self) -> dict[str, float]:
-        """Divide the time of a DataLoader's readers into native transforms, gathering a TensorDataset, and user code."""
+        """Split a DataLoader's loading time into native transforms, gathering from a TensorDataset, and user code."""
         total = self.native.total
         decode = total.seconds if total else 0.0
         gather = self.user if total and total.samples and not decode else 0.0
         return {"user_code": max(0.0, self.user - decode - gather), "download": 0.0, "decode": decode, "gather": gather}
 
     def _for_images(self, stage: str, go: Json | None) -> str:
-        """Return a cure for a stage if it has worked on images, or else ""."""
+        """Return an image-specific fix for the slowest stage, or "" if that stage did not process images."""
         native = self.native.summary()
         if stage == "decode":
-            return (go["for_images"] if go else "") or (
-                "store smaller images" if go is None or self.decode > go["decode"] else ""
-            )
-        if stage != "user code" or native is None or not (self.native.total and self.native.total.has_images):
+            if go and go["for_images"]:
+                return str(go["for_images"])
+            decodes_in_workers = go is None or self.decode > go["decode"]
+            return "store smaller images" if decodes_in_workers else ""
+        has_images = self.native.total and self.native.total.has_images
+        if stage != "user code" or native is None or not has_images:
             return ""
         if native["reason"]:
             return f"let more of the image processing run natively ({native['reason']})"
         return "store the images as plain JPEG files, which can be decoded natively" if native["refused"] else ""
 
     def show(self, loader: str, after: str, stats: Callable[[], Stats]) -> None:
-        """Print the statistics, unless those of all batches so far have been printed. Ranks other than 0 print only if they wait."""
+        """Print the statistics if there are new batches. Ranks other than 0 print only if loading is a bottleneck."""
         if self._shown != self.batches:
             self._shown = self.batches
             report = stats()
@@ -275,18 +285,22 @@ class Times:
                 show(f"{loader} on rank {self._shown_rank}", after, report)
 
     def show_first(self, owner: object, loader: str, rank: int, stats: Callable[[], Stats]) -> None:
-        """Report on the first batch. A run may never end an iteration, so also call show after a minute, and at the end of owner or the process."""
+        """Print a report for the first batch, and schedule two more, since a run may never finish an iteration.
+
+        One is printed after a minute, and the other when owner is garbage collected or the process exits.
+        """
         self._shown_rank = rank
         if rank == 0 and (native := self.native.summary()) and describe(native):
             show(loader, "its first batch", describe(native))
         pid = os.getpid()
 
         def report(after: str) -> None:
-            with suppress(RuntimeError, OSError):  # the Go process has died
+            with suppress(RuntimeError, OSError):  # the reader process may have died
                 if os.getpid() == pid:
                     self.show(loader, after, stats)
 
-        self._after_a_minute = weakref.ref(report)  # stats may refer to the workers, which must end with owner
-        multiprocessing.util.Finalize(
-            None, weakref.finalize(owner, report, "its last batch"), exitpriority=0
-        )  # a forked rank runs only these
+        # The reference is weak because stats may refer to the workers, which must not outlive owner.
+        self._after_a_minute = weakref.ref(report)
+        final_report = weakref.finalize(owner, report, "its last batch")
+        # A forked rank skips atexit handlers, and runs only multiprocessing's finalizers.
+        multiprocessing.util.Finalize(None, final_report, exitpriority=0)

@@ -60,7 +60,7 @@ def test_growing_workers_stay_within_the_budget(kind, monkeypatch):
         return numpy.full(1 << 14, row), len(leaked)
 
     steer(monkeypatch, lambda: 2, lambda: 0)
-    monkeypatch.setattr(budget, "_MOST_LOSS", 9)
+    monkeypatch.setattr(budget, "_MAX_LOSS", 9)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", str(256 << 20))
     loader = kind(Rows(80, get), shuffle=False, num_workers="auto")
     held = list(loader)

@@ -1,1 +1,1 @@
-"""The folder that python -m shardfeed puts on PYTHONPATH. Any other module here could hide one of the program's."""
+"""The directory that python -m shardfeed puts on PYTHONPATH. Add no modules here: they could shadow the user's."""

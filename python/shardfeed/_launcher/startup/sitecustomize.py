@@ -1,7 +1,7 @@
-"""Do the work of python -m shardfeed in this process, and run the sitecustomize that this one hides.
+"""Install the import hooks of python -m shardfeed, and then run any other sitecustomize that this file shadows.
 
-Every Python that the program starts runs this file, so its syntax must suit old versions too.
-It doesn't import the package shardfeed, which would import numpy.
+Every Python interpreter that the program starts runs this file, so its syntax must be valid in old versions too.
+It avoids importing the shardfeed package, because that would import numpy.
 """
 
 import os
@@ -16,7 +16,7 @@ def _load(*path):  # type: (str) -> dict[str, Any]
     """Run a file of the package, and return its globals."""
     from importlib.machinery import SourceFileLoader
 
-    file = os.path.join(os.path.dirname(os.path.dirname(_FOLDER)), *path)
+    file = os.path.join(os.path.dirname(os.path.dirname(_DIRECTORY)), *path)
     names = {"__name__": "shardfeed_startup"}
     code = SourceFileLoader(names["__name__"], file).get_code(names["__name__"])
     assert code is not None
@@ -24,9 +24,9 @@ def _load(*path):  # type: (str) -> dict[str, Any]
     return names
 
 
-def _run_hidden():  # type: () -> None
+def _run_shadowed():  # type: () -> None
     """Import the next sitecustomize on the path, if there is one."""
-    indices = [index for index, folder in enumerate(sys.path) if os.path.abspath(folder) == _FOLDER]
+    indices = [index for index, entry in enumerate(sys.path) if os.path.abspath(entry) == _DIRECTORY]
     for index in reversed(indices):
         del sys.path[index]
     this = sys.modules.pop("sitecustomize")
@@ -38,13 +38,13 @@ def _run_hidden():  # type: () -> None
     finally:
         sys.modules.setdefault("sitecustomize", this)
         for index in indices:
-            sys.path.insert(index, _FOLDER)
+            sys.path.insert(index, _DIRECTORY)
 
 
-_FOLDER = os.path.dirname(os.path.abspath(__file__))
+_DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 
 if __name__ == "sitecustomize":
     if sys.version_info >= (3, 9):  # noqa: UP036
         _importing = _load("_base/importing.py")
         _load("_launcher", "patching.py")["watch"](_importing["after_import"], _importing["FRAMEWORKS"])
-    _run_hidden()
+    _run_shadowed()
