@@ -79,7 +79,7 @@ def advise_collate_rows(error: Exception) -> None:
         KeyError: "0$",
         TypeError: "string indices",
         AttributeError: "'str' object",
-        ValueError: ".* (values to unpack|may differ in length)",
+        ValueError: ".* (values to unpack|has a variable-length list type)",  # the latter comes from Go
     }
     if any(type(error) is kind and re.match(pattern, str(error)) for kind, pattern in patterns.items()):
         error.args = (
