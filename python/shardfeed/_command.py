@@ -13,7 +13,7 @@ def path() -> str:
     program = os.path.expanduser(os.environ.get("SHARDFEED_COMMAND", "")) or str(Path(__file__).parent / "bin" / "shardfeed")
     if not os.path.exists(program):
         if not _system.is_unix():
-            raise FileNotFoundError(f"The shardfeed executable was not found at {program}. {_system.USE_WSL}")
+            raise FileNotFoundError(f"The shardfeed executable was not found at {program}. {_system.USE_WSL}.")
         raise FileNotFoundError(f"The shardfeed executable was not found at {program}. Install a shardfeed wheel, or install Go and run `pip install ./python` in a clone of the repository.")
     program = os.path.abspath(program)
     _handshake.check(program)
