@@ -1,7 +1,10 @@
-"""Work on the next batch on another thread, while the loop uses one.
+"""Process the next batch on a background thread while the training loop uses the current one.
 
-Only the loop's thread takes batches from their source. The user's sampler and code may run then, and they use
-the loop's random generators. And a thread that waits for a batch couldn't be stopped after a break.
+Only the processing, such as a copy to the GPU, runs in the background. Batches are always fetched on the training
+loop's thread, for two reasons. Fetching may run the user's sampler and Dataset, which share random number generators
+with the training loop. Also, a background thread that is blocked in a fetch could not be stopped after a break.
+
+Each batch is paired with its Step, which lists the batch's rows and its position in the epoch.
 """
 
 from __future__ import annotations
@@ -25,31 +28,39 @@ def ahead(
     thread: Executor,
     next_is_ready: Callable[[], bool],
 ) -> Iterator[tuple[Step, _Result]]:
-    """Apply a function to each batch on a thread. The next batch starts early only if it needn't be waited for."""
-    started = map(lambda item: (item[0], thread.submit(function, item[1])), batches)
+    """Yield (step, function(batch)) for each batch, running the function on a background thread.
+
+    The next batch is submitted early only if next_is_ready reports that fetching it will not block.
+    """
+    # Each next(submitted) fetches one batch, submits it, and returns its step and its future.
+    submitted = map(lambda item: (item[0], thread.submit(function, item[1])), batches)
     with thread:
-        following = next(started, None)
-        while following is not None:
+        pending = next(submitted, None)
+        while pending is not None:
+            step = pending[0]
             try:
-                current = following[0], following[1].result()
+                result = pending[1].result()
             finally:
-                following = None  # an error would else make a cycle with its traceback, and keep the workers
+                # A failed future would form a reference cycle with its traceback, which would keep the workers alive.
+                pending = None
             try:
-                if not current[0].last and next_is_ready():
-                    following = next(started, None)
+                if not step.last and next_is_ready():
+                    pending = next(submitted, None)
             except Exception:
-                yield current  # the loop gets all batches before an error
+                yield step, result  # The error belongs to the next batch, so deliver this one first.
                 raise
-            yield current
-            del current  # so that its memory is used again
-            following = following or next(started, None)
+            yield step, result
+            del step, result  # Release the memory so that the next batch can reuse it.
+            if pending is None:
+                pending = next(submitted, None)
 
 
 class Lookahead:
-    """Wraps the steps of the user's sampler, so that the sampler runs at the same moments whether or not a batch is taken early.
+    """An iterator over the steps of a custom sampler that keeps prefetching deterministic.
 
-    Whether ahead takes a batch early depends on timing, and the sampler may draw from the loop's random generators. So
-    each call of next_is_ready draws a step, even if the answer is no, and keeps it until it is asked for.
+    Whether ahead() fetches a batch early depends on timing. The sampler may share random number generators with the
+    training loop, so it must run at the same points either way. next_is_ready therefore always advances the sampler,
+    even if it returns False, and buffers the step for __next__.
     """
 
     def __init__(self, steps: Iterator[Step] | None, has_batch: Callable[[], bool]) -> None:
@@ -69,7 +80,7 @@ class Lookahead:
         return next(self._steps)
 
     def next_is_ready(self) -> bool:
-        """Report whether the source can give its next batch without waiting."""
+        """Buffer the sampler's next step, and report whether the next batch can be fetched without blocking."""
         if not self._drawn:
             try:
                 self._drawn.extend(itertools.islice(self._steps, 1))

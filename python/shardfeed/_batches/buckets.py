@@ -1,4 +1,8 @@
-"""Join the transformed rows of buckets whose lengths were given, such as seconds of audio."""
+"""Collate the rows of a bucket when the user has supplied the row lengths, such as seconds of audio.
+
+A bucket is a group of rows of similar length (see Dataset.bucket). With user-supplied lengths, there may be no token
+column, so the columns to pad are detected from their values.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +13,13 @@ from typing import Any
 from .batch import Batch
 from .collate import Columns, Stack, _is_array, _numbers, bucket
 
-GIVEN_LENGTHS = "*"  # Go's Pipeline.Buckets for such buckets
+GIVEN_LENGTHS = "*"  # The value of Go's Pipeline.Buckets when the user supplies the lengths.
 
 
 def padded(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Pad the columns whose rows differ only in length, and add attention_mask for input_ids."""
+    """Collate rows with join, padding the variable-length columns. Add attention_mask if there are input_ids."""
     if not all(isinstance(row, Mapping) and row.keys() == rows[0].keys() for row in rows):
-        return join(rows, stack)  # it says what is wrong
+        return join(rows, stack)  # This raises an error that describes the invalid row.
     ragged = [name for name in rows[0] if _is_ragged([row[name] for row in rows])]
     pad = {name: -100 if name == "labels" else 0 for name in ragged}
     return bucket(replace(join, pad={**pad, **join.pad}), "input_ids", rows, stack)
@@ -27,5 +31,5 @@ def _is_ragged(values: list[Any]) -> bool:
         return False
     if len({len(value) for value in values}) == 1:
         return False
-    items = [_numbers(value[:1]) for value in values if len(value)]
-    return all(item is not None and item.shape == items[0].shape for item in items)
+    first_items = [_numbers(value[:1]) for value in values if len(value)]
+    return all(item is not None and item.shape == first_items[0].shape for item in first_items)

@@ -1,4 +1,10 @@
-"""Join samples into a batch, if the user has no collator."""
+"""The default collate functions, which combine samples into a batch when the user has not passed one.
+
+Samples of a map-style Dataset use like_torch or like_torch_in_numpy. Rows from files are dicts, and use Columns.
+
+The functions bucket, packed and flattened wrap a Columns object, which they receive as the argument join. A bucket is a
+group of rows of similar length. A packed row contains several documents, concatenated to a fixed number of tokens.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +24,10 @@ if TYPE_CHECKING:
     import torch
     from numpy.typing import NDArray
 
-Stack = Callable[..., Any]  # stacks tensors or arrays
+Stack = Callable[..., Any]  # A function that stacks tensors or arrays along a new first axis.
 
 _NUMBERS = (int, float, numpy.number, numpy.bool_)
+_NUMERIC_KINDS = "biufc"  # NumPy's dtype.kind codes for bool, int, unsigned int, float and complex.
 
 
 def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
@@ -29,13 +36,13 @@ def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
 
 
 def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
-    """Return a function that gives the results of torch's default_collate in less time."""
+    """Return a faster equivalent of torch's default_collate."""
     import torch
     from torch.utils.data._utils.collate import collate, default_collate_fn_map
 
     def arrays(values: Sequence[NDArray[Any]], collate_fn_map: Any) -> object:
         first = values[0]
-        if first.dtype.kind in "biufc" and all(
+        if first.dtype.kind in _NUMERIC_KINDS and all(
             type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values
         ):
             return torch.from_numpy(stack(values))
@@ -44,17 +51,16 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
     def integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
         if set(map(type, values)) == {int}:
             with suppress(OverflowError):
-                return torch.from_numpy(
-                    numpy.array(values, numpy.int64)
-                )  # which is several times faster than torch.tensor
+                # Converting through NumPy is several times faster than torch.tensor.
+                return torch.from_numpy(numpy.array(values, numpy.int64))
         return torch.tensor(values)
 
     functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
 
     def join(samples: Sequence[Any]) -> Any:
-        if (
-            type(samples[0]) is tuple and tuple not in functions and len(set(map(len, samples))) == 1
-        ):  # which torch tests last
+        # Tuples are the most common samples, but torch checks for them last, so they get a fast path.
+        is_plain_tuple = type(samples[0]) is tuple and tuple not in functions
+        if is_plain_tuple and len(set(map(len, samples))) == 1:
             return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
         return collate(samples, collate_fn_map=functions)
 
@@ -62,7 +68,7 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
 
 
 def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
-    """Return the structure that default_collate returns, with numpy arrays. It needs no torch."""
+    """Return the same structure as default_collate, but with NumPy arrays. This works without torch."""
     first = samples[0]
     if isinstance(first, (str, bytes)):
         return samples
@@ -89,13 +95,13 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
 
 @dataclass
 class Columns:
-    """Joins rows into a Batch: what can be stacked is stacked, and the rest come as lists."""
+    """Collates dict rows into a Batch. Columns are stacked where possible, and become lists otherwise."""
 
-    pad: Mapping[str, float | None]
-    max_length: int | None
-    types: Mapping[str, str]  # of the stored columns that no transform touches
-    tensors: bool
-    pad_multiple: int | None = None
+    pad: Mapping[str, float | None]  # The padding value by column. None concatenates the rows instead of padding.
+    max_length: int | None  # Lists of numbers are truncated to this length.
+    types: Mapping[str, str]  # The dtypes of the stored columns that no transform changes.
+    tensors: bool  # Whether to return torch tensors instead of NumPy arrays.
+    pad_multiple: int | None = None  # The padded length is rounded up to a multiple of this.
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         for row in rows:
@@ -123,9 +129,11 @@ class Columns:
         return batch
 
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
+        """Stack the values of an unpadded column, or return a list if they cannot be stacked."""
         first = values[0]
         if _is_array(first):
-            kind, shape = first.__class__, first.shape  # for a pending tensor, type() would give another class
+            # A lazily computed tensor is a proxy object, so use __class__: type() would return the proxy's class.
+            kind, shape = first.__class__, first.shape
             if all(value.__class__ is kind and value.shape == shape for value in values):
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
@@ -138,6 +146,7 @@ class Columns:
         return self._convert(array)
 
     def _padded(self, name: str, values: list[Any]) -> dict[str, object]:
+        """Return the batch entries for a column in self.pad: a padded array, or concatenated values and offsets."""
         dtype = self.types.get(name) or stored_type(values)
         rows = [_numbers([] if value is None else value, dtype) for value in values]
         if any(row is None or row.ndim == 0 for row in rows):
@@ -152,10 +161,11 @@ class Columns:
             offsets = numpy.cumsum([0, *lengths], dtype="int32")
             return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
         width = lengths.max()
-        if self.pad_multiple:  # as Go's padding.Length
+        if self.pad_multiple:  # Round up in the same way as Go's padding.Length.
             width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
         with numpy.errstate(invalid="ignore"):
-            if items.size and items.dtype.kind in "biu" and numpy.array(value).astype(items.dtype).item() != value:
+            has_integers = items.size > 0 and items.dtype.kind in "biu"
+            if has_integers and numpy.array(value).astype(items.dtype).item() != value:
                 raise ValueError(
                     f"The padding value {value} cannot be represented in column {name!r} of type {items.dtype}."
                 )
@@ -164,51 +174,59 @@ class Columns:
         return {name: self._convert(padded)}
 
     def _convert(self, array: Any) -> object:
+        """Convert an array or tensor to the output type that self.tensors selects."""
         if not self.tensors:
             return numpy.asarray(array)
-        return (
-            sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"]))
-            if isinstance(array, numpy.ndarray)
-            else array
-        )
+        if not isinstance(array, numpy.ndarray):
+            return array
+        return sys.modules["torch"].from_numpy(numpy.require(array, requirements=["C_CONTIGUOUS", "WRITEABLE"]))
 
 
 def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Join the transformed rows of buckets. Pad what has a value for each token, and add attention_mask."""
+    """Collate the rows of a bucket, padding per-token columns and adding attention_mask. column has the tokens."""
     if not all(isinstance(row, Mapping) and column in row for row in rows):
         return join(rows, stack)
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
-    lists = [
-        name
-        for name, value in rows[0].items()
-        if numpy.ndim(_numbers(value)) and (isinstance(value, list) or len(value) == len(rows[0][column]))
-    ]
-    return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(
-        rows, stack
-    )
+    default_pad = {}
+    for name, value in rows[0].items():
+        if numpy.ndim(_numbers(value)) == 0:  # Scalars and non-numeric values are not padded.
+            continue
+        if isinstance(value, list) or len(value) == len(rows[0][column]):
+            default_pad[name] = -100 if name == "labels" else 0
+    join_padded = replace(join, pad={**default_pad, **join.pad}, types={})
+    return join_padded(rows, stack)
 
 
 def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = (), flatten: bool = False) -> Batch:
-    """Join transformed packed rows, and add the boundaries of their documents. kept is the option keep of pack."""
+    """Collate packed rows, and add the document boundaries that flash attention expects.
+
+    kept lists the columns from pack(keep=...), such as pixel_values. They are concatenated instead of stacked. The
+    exception is position_ids: listing it means that the user supplies custom positions. With flatten, all rows are
+    merged into a single long row.
+    """
     concatenated = set(kept) - {"position_ids"}
     if concatenated and all(isinstance(row, Mapping) for row in rows):
         batch = join([{name: value for name, value in row.items() if name not in concatenated} for row in rows], stack)
     else:
         batch = join(rows, stack)
+
     has_own_positions = "position_ids" in kept
     starts = _document_starts(batch, has_own_positions)
     if starts is not None:
         ends = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
+
+    # Multi-dimensional positions were stacked as [batch, axes, length], but transformers expects [axes, batch, length].
     positions: Any = batch.get("position_ids") if has_own_positions else None
-    axes = (
-        numpy.asarray(positions).swapaxes(0, 1).copy() if _is_array(positions) and numpy.ndim(positions) == 3 else None
-    )
+    axes_first = None
+    if _is_array(positions) and numpy.ndim(positions) == 3:
+        axes_first = numpy.asarray(positions).swapaxes(0, 1).copy()
     if flatten:
         _flatten(join, batch, starts)
-    if axes is not None:  # transformers takes them first
-        batch["position_ids"] = join._convert(axes.reshape(len(axes), 1, -1) if flatten else axes)
+    if axes_first is not None:
+        batch["position_ids"] = join._convert(axes_first.reshape(len(axes_first), 1, -1) if flatten else axes_first)
+
     for name in dict.fromkeys(kept):
         values = [row[name] for row in rows if name in concatenated and row.get(name) is not None]
         if values:
@@ -217,14 +235,16 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
 
 
 def flattened(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = ()) -> Batch:
-    """Join transformed packed rows as packed does, but into one row. Pickled Loaders name both functions."""
+    """Call packed with flatten=True. This is a separate function because pickled Loaders refer to it by name."""
     return packed(join, rows, stack, kept, flatten=True)
 
 
 def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.bool_] | None:
-    """Return for each token whether a document starts there, or None if the batch doesn't tell.
+    """Return a mask of the tokens that start a document, or None if the batch lacks the column that shows this.
 
-    One starts wherever position_ids doesn't rise by 1. Kept positions may do that anywhere, so their rows have seq_idx.
+    Normally, a document starts wherever position_ids does not increase by 1. Custom positions can jump anywhere, so
+    such rows also have seq_idx, the document index of each token. A document then starts wherever seq_idx changes. This
+    function removes seq_idx from the batch in that case.
     """
     marks: Any = batch.pop("seq_idx", None) if has_own_positions else batch.get("position_ids")
     if not _is_array(marks):
@@ -234,13 +254,14 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
             "Cannot find document boundaries because the transform changed the number of dimensions of position_ids. "
             'For multi-dimensional positions, create them before packing and call pack(..., keep=["position_ids"]).'
         )
-    starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != (0 if has_own_positions else 1)
+    step_within_document = 0 if has_own_positions else 1
+    starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != step_within_document
     starts[:, 0] = True
     return starts
 
 
 def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -> None:
-    """Join the rows of a packed batch into one, and add the number of each token's document."""
+    """Merge the rows of a packed batch into one row, and add seq_idx, the document index of each token."""
     if starts is None:
         raise ValueError(
             "flatten=True requires position_ids to find document boundaries (or seq_idx, if position_ids is listed in "
@@ -254,7 +275,10 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
 
 
 def _concatenated(values: Sequence[Any], tensors: bool) -> object:
-    """Concatenate arrays or tensors along their first axis. Only tensors can have the type bfloat16 without ml_dtypes."""
+    """Concatenate arrays or tensors along their first axis. Return a tensor if tensors is true, or else an array.
+
+    torch and NumPy cannot exchange bfloat16 directly, so that type is converted through an int16 view.
+    """
     torch = sys.modules.get("torch")
     if torch is None or not any(isinstance(value, torch.Tensor) for value in values):
         array = numpy.concatenate(values)
@@ -268,8 +292,9 @@ def _concatenated(values: Sequence[Any], tensors: bool) -> object:
 
 
 def _is_array(value: Any) -> bool:
+    """Report whether a value is a numeric NumPy array or a tensor, without importing torch."""
     if isinstance(value, numpy.ndarray):
-        return value.dtype.kind in "biufc"
+        return value.dtype.kind in _NUMERIC_KINDS
     return isinstance(value, getattr(sys.modules.get("torch"), "Tensor", ()))
 
 
@@ -285,13 +310,14 @@ def _numbers(values: Any, dtype: str | None = None) -> Any:
         array = numpy.asarray(values)
     except ValueError:
         return None
-    if array.dtype.kind not in "biufc":
+    if array.dtype.kind not in _NUMERIC_KINDS:
         return None
     if _is_array(values):
         return array
     if array.size == 0:
         return array.astype(dtype or "int64")
-    if array.dtype == "float64" and array.max() >= 2**63:  # numpy rounds if only some integers need uint64
+    # NumPy falls back to float64, and loses precision, if some integers fit in int64 and others require uint64.
+    if array.dtype == "float64" and array.max() >= 2**63:
         exact = numpy.array(values, object)
         if all(isinstance(number, int) for number in exact.flat):
             return exact.astype("uint64") if array.min() >= 0 else None

@@ -1,4 +1,7 @@
-"""Replace the values within a batch, and keep the types of its containers."""
+"""Map a function over the leaves of a nested batch, preserving the types of its containers.
+
+A leaf is a value that is not searched any further, such as a tensor or a string.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +13,15 @@ from collections import UserString
 from collections.abc import Callable, Mapping, MutableMapping, MutableSequence, Sequence
 from typing import Any
 
-_FLAT = (str, bytes, bytearray, memoryview, range, array.array, UserString)  # sequences that can't hold tensors
+# These sequence types cannot contain tensors, so they are treated as leaves.
+_FLAT = (str, bytes, bytearray, memoryview, range, array.array, UserString)
 
 
 def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[object], bool]) -> Any:
     """Apply a function to each value within sequences, mappings and dataclasses, always in the same order.
 
-    A container for which is_leaf holds goes to the function whole. A container is copied if a value in it changes.
+    If is_leaf returns True for a container, the whole container is passed to the function. The input is never
+    modified: a container is copied if any of its values changes.
     """
     if is_leaf(value) or isinstance(value, _FLAT):
         return function(value)
@@ -36,7 +41,7 @@ def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[ob
 
 
 def leaves(value: object, is_leaf: Callable[[object], bool]) -> list[Any]:
-    """Return what map_leaves would give to its function."""
+    """Return the leaves of a value, in the order in which map_leaves visits them."""
     found = []
 
     def note(leaf: object) -> object:
@@ -51,7 +56,7 @@ def _mapping(original: Any, values: list[object]) -> object:
     items = dict(zip(original.keys(), values))
     try:
         if isinstance(original, MutableMapping):
-            changed = copy.copy(original)  # with its attributes
+            changed = copy.copy(original)  # Copying preserves instance attributes.
             changed.update(items)
             return changed
         return type(original)(items)
@@ -62,7 +67,7 @@ def _mapping(original: Any, values: list[object]) -> object:
 def _dataclass(original: Any, values: list[object]) -> object:
     changed = copy.copy(original)
     for field, value in zip(dataclasses.fields(original), values):
-        object.__setattr__(changed, field.name, value)  # it may be frozen
+        object.__setattr__(changed, field.name, value)  # This also works for frozen dataclasses.
     return changed
 
 
@@ -71,7 +76,7 @@ def _sequence(original: Any, values: list[Any]) -> object:
         return type(original)(*values)
     try:
         if isinstance(original, MutableSequence):
-            changed = copy.copy(original)  # with its attributes
+            changed = copy.copy(original)  # Copying preserves instance attributes.
             for index, value in enumerate(values):
                 changed[index] = value
             return changed

@@ -1,4 +1,8 @@
-"""The rows that Loader(drop_bad=True) has left out of a batch."""
+"""Describe the bad rows that Loader(drop_bad=True) removed from a batch.
+
+A batch may end with padding rows: repeated rows that give all ranks the same batch size. A dropped padding row is not
+reported. It only reduces the batch's padding count.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +14,15 @@ from typing import Any, NamedTuple
 class DroppedRow(NamedTuple):
     """A row that couldn't be read or transformed."""
 
-    sample: int  # its number in the dataset
+    sample: int  # The row's index in the dataset.
     error: str
 
 
 class Drops(NamedTuple):
-    """What dropping rows has changed in a step."""
+    """The result of dropping the bad rows of one batch."""
 
-    rows: tuple[DroppedRow, ...]  # without padding
-    padded: int  # the number of padding rows that are left
+    rows: tuple[DroppedRow, ...]  # The dropped rows, excluding padding rows.
+    padded: int  # The number of padding rows that remain.
 
 
 def decode(encoded: bytes) -> tuple[DroppedRow, ...]:
@@ -27,7 +31,11 @@ def decode(encoded: bytes) -> tuple[DroppedRow, ...]:
 
 
 def drops_of(samples: Sequence[Any], padded: int, errors: Mapping[int, str]) -> Drops:
-    """Describe the drops of a step with these samples. errors has the error of each dropped row, by its place."""
+    """Return the Drops for a batch of samples, of which the last `padded` are padding rows.
+
+    errors maps the position of each dropped row in the batch to its error message.
+    """
     first_padding = len(samples) - padded
     rows = tuple(DroppedRow(int(samples[k]), errors[k]) for k in sorted(errors) if k < first_padding)
-    return Drops(rows, padded - (len(errors) - len(rows)))
+    dropped_padding = len(errors) - len(rows)
+    return Drops(rows, padded - dropped_padding)

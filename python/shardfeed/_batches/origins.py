@@ -1,4 +1,10 @@
-"""Say where the documents of a batch are stored. The tuples are made when the program first asks for them."""
+"""Decode batch.origins, which gives the source, file and row that each document of a batch came from.
+
+A row of a batch is one document, or several if the data is packed. Origins are decoded lazily, on first access.
+
+A batched transform maps many input rows to many documents. Unless it reports which input produced which document, the
+exact origin is unknown, and all input rows of that call are listed as candidates.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +19,7 @@ from typing import Any, NamedTuple
 
 OFF = "Row origins are not recorded by default. Create the Loader with origins=True."
 
-_CALL = -1  # as the number of a file: the entry stands for all rows that one call of a batched transform has got
+_CALL = -1  # A special file index that marks an entry as referring to one call of a batched transform.
 
 
 class Origin(NamedTuple):
@@ -25,18 +31,21 @@ class Origin(NamedTuple):
 
     @property
     def exact(self) -> bool:
-        """Whether the document is known to come from here. If not, this is one of the rows that a batched transform has got."""
+        """True if the document came from this row. False if the row is only one input of a batched transform."""
         return not isinstance(self, Candidate)
 
 
 class Candidate(Origin):
-    """A row that a batched transform has got, in a call that hasn't said which row has made which document."""
+    """A possible origin: one of the input rows of the batched transform call that produced the document."""
 
     __slots__ = ()
 
 
 class Origins:
-    """The origins of a batch. encoded comes from appendOrigins in Go. Without it, the rows are those of the user's own Dataset."""
+    """The lazily decoded origins of one batch.
+
+    encoded is the output of appendOrigins in Go. For a custom Dataset it is None, and the origins are just the indices.
+    """
 
     def __init__(self, encoded: bytes | None, indices: Sequence[object] = ()) -> None:
         self._encoded = encoded
@@ -46,29 +55,38 @@ class Origins:
     def rows(self) -> list[list[Origin]]:
         """Return the origins of the documents in each row."""
         if self._rows is None:
-            self._rows = (
-                [[Origin(0, None, index)] for index in self._indices]
-                if self._encoded is None
-                else _decode(self._encoded)
-            )
+            if self._encoded is None:
+                self._rows = [[Origin(0, None, index)] for index in self._indices]
+            else:
+                self._rows = _decode(self._encoded)
         return self._rows
 
 
 def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
+    """Return the origins of each row, as instances of kind.
+
+    The encoding has four sections, in which all integers have 64 bits:
+
+    1. The number of rows, and the number of batched transform calls.
+    2. For each row, a count and that many entries. An entry is (file index, row in the file) or (_CALL, call index).
+    3. For each call, a size in bytes and its candidates, which are encoded recursively as a single row.
+    4. A JSON list with the source and the base64-encoded name of each file.
+    """
     reader = io.BytesIO(encoded)
 
-    def number() -> int:
+    def read_int() -> int:
         return int.from_bytes(reader.read(8), sys.byteorder)
 
-    rows, calls = number(), number()
-    documents = [struct.iter_unpack("=2q", reader.read(16 * number())) for _ in range(rows)]
-    candidates = [_decode(reader.read(number()), Candidate)[0] for _ in range(calls)]
+    row_count = read_int()
+    call_count = read_int()
+    entries_by_row = [struct.iter_unpack("=2q", reader.read(16 * read_int())) for _ in range(row_count)]
+    candidates = [_decode(reader.read(read_int()), Candidate)[0] for _ in range(call_count)]
     files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(reader) or ()]
 
     decoded = []
-    for entries in documents:
+    for entries in entries_by_row:
         origins: list[Origin] = []
-        listed = set()  # calls, whose candidates come once in a row
+        listed = set()  # The calls whose candidates were already added to this row.
         for file, index in entries:
             if file != _CALL:
                 source, name = files[file]

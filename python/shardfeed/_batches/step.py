@@ -1,4 +1,4 @@
-"""A step names the rows of one batch, before they are read."""
+"""Define Step, which describes one batch before its rows are read, and helpers for row indices."""
 
 from __future__ import annotations
 
@@ -11,33 +11,38 @@ from .origins import Origins
 
 
 class Step(NamedTuple):
-    """What this rank reads in one step."""
+    """The rows that this rank reads for one batch, and the batch's position in the epoch."""
 
     epoch: int
-    number: int  # in the epoch
-    samples: Any
-    padded: int
-    last: bool  # of the epoch
-    positions: Sequence[int] = range(0)  # of the samples, for their seeds
-    digest: str = ""  # of all indices of the user's sampler up to here
-    sources: Any = None  # of the samples, in a mixture or concatenation
-    allowed: Any = None  # a bad_rows.Allowed, if the user's sampler may hold out rows that skip_bad would bring in
-    origins: Origins | None = None  # once the batch is there, if the Loader records them
-    dropped: Sequence[DroppedRow] = ()  # once the batch is there
+    number: int  # The index of the batch within the epoch.
+    samples: Any  # The dataset indices to read.
+    padded: int  # How many trailing samples are repeats, added so that all ranks have the same batch size.
+    last: bool  # Whether this is the last batch of the epoch.
+    positions: Sequence[int] = range(0)  # Each sample's position in the epoch, from which its seed is derived.
+    digest: str = ""  # A hash of all indices that a custom sampler has yielded so far.
+    sources: Any = None  # After mix or concat, the index of each sample's source dataset.
+    allowed: Any = None  # With a custom sampler, the rows that skip_bad may use as replacements (bad_rows.Allowed).
+    origins: Origins | None = None  # Where the rows are stored. Set after reading, with Loader(origins=True).
+    dropped: Sequence[DroppedRow] = ()  # The bad rows that drop_bad removed. Set after reading.
 
     def describe(self) -> str:
-        """Name the step and its rows, for an error."""
+        """Describe the step and its rows for an error message."""
         rows = ", ".join(map(repr, self.samples[:64])) + (", …" if len(self.samples) > 64 else "")
         return f"batch {self.number} of epoch {self.epoch}, with the rows {rows}"
 
 
 def slots(rows: int, rank: int, world: int) -> range:
-    """Return a rank's rows of a global batch with so many rows, if each rank gets a contiguous range, as with Streams."""
-    return range(-(-rank * rows // world), -(-(rank + 1) * rows // world))
+    """Return the contiguous range of a global batch that belongs to a rank. Streams divide their batches this way.
+
+    rows is the global batch size, and world is the number of ranks. Both bounds are rounded up.
+    """
+    start = (rank * rows + world - 1) // world
+    end = ((rank + 1) * rows + world - 1) // world
+    return range(start, end)
 
 
 def row_numbers(indices: Iterable[SupportsIndex], length: int) -> list[int]:
-    """Check indices of a table with this many rows. Negative ones count from the end."""
+    """Validate indices into a dataset of the given length, and convert negative indices to non-negative ones."""
     try:
         rows = list(map(operator.index, indices))
     except TypeError as error:

@@ -1,4 +1,8 @@
-"""Values that know the type that they were stored with, which Python's numbers don't. See _transforms/passing.py."""
+"""Subclasses of list, int and float that remember the dtype that they had in the file.
+
+Plain Python numbers have no dtype, so an int16 column would become int64 on its way through a transform. These classes
+preserve the dtype of values that a transform returns unchanged. See _transforms/passing.py.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,19 @@ _Number = TypeVar("_Number", bound="_StoredNumber")
 
 
 class StoredList(list[Any]):
-    """A list of numbers, or of such lists. No code of the user's gets one."""
+    """A possibly nested list of numbers with the NumPy dtype named by stored. User code never receives one."""
 
     def __init__(self, values: Iterable[object], stored: str, column: str | None = None) -> None:
         super().__init__(values)
         self.stored = stored
-        self.column = column  # as in Code, if it has the numbers of classes
+        self.column = column  # If the numbers are class indices, the source column that defines the class names.
 
 
 class _StoredNumber:
     """The base of the numbers that know their stored type."""
 
-    stored: str  # numpy's name for that type
-    column: str | None  # of the source, which has the names if this is a Code
+    stored: str  # The name of the NumPy dtype.
+    column: str | None  # The source column. For a Code, that column defines the class names.
 
     @classmethod
     def of(cls: Callable[[float], _Number], value: float, stored: str, column: str | None = None) -> _Number:
@@ -32,19 +36,19 @@ class _StoredNumber:
 
 
 class StoredFloat(float, _StoredNumber):
-    """A float that a transform of write has passed on."""
+    """A float that a transform in shardfeed.write returned unchanged."""
 
 
 class StoredInt(int, _StoredNumber):
-    """An integer that a transform of write has passed on."""
+    """An integer that a transform in shardfeed.write returned unchanged."""
 
 
 class Code(int, _StoredNumber):
-    """The number of a class or category, as a transform of write gets it. Arithmetic gives plain integers."""
+    """A class or category index that is passed to a transform in shardfeed.write. Arithmetic returns a plain int."""
 
 
 class ConvertedCode(Code):
-    """A Code that a transform has returned as a number of numpy or torch."""
+    """A Code that a transform converted to a NumPy or torch scalar. The attribute converted is that scalar."""
 
     converted: Any
 

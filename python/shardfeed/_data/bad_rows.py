@@ -1,4 +1,8 @@
-"""Rows that can't be read: the limit that skip_bad sets, and the rows that may replace them."""
+"""Helpers for skip_bad, which replaces a limited number of unreadable ("bad") rows with good ones.
+
+A replacement must be an allowed row: one that the sampler could yield anyway. This keeps validation rows out of
+training. A set of rows is stored as a bitmap in a bytes object, where row i is bit i % 8 of byte i // 8.
+"""
 
 from __future__ import annotations
 
@@ -11,35 +15,37 @@ import numpy
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-# A set of rows is bytes, in which row i is bit i % 8 of byte i // 8. This one has all rows.
+# The empty bitmap is a special value that means all rows.
 ALL = b""
 
 _keys = itertools.count()
 
 
 class Allowed:
-    """The rows that the user's sampler allows in one iteration. Finding them may be costly, so that waits for a bad row.
+    """The set of rows that a custom sampler can yield during one iteration over the loader.
 
-    A worker gets a copy that has only the key, until it says that it needs the rows.
+    Computing the set can be expensive, so find is not called until a bad row occurs. Until then, workers receive copies
+    that contain only the key, which identifies the set.
     """
 
     def __init__(self, find: Callable[[], bytes] | None, key: int | None = None, rows: bytes | None = None) -> None:
         self.key = next(_keys) if key is None else key
         self.rows = rows
-        self._find, self._found = find, rows
+        self._find = find
+        self._found = rows
 
     def __reduce__(self) -> tuple[object, ...]:
         return Allowed, (None, self.key, self.rows)
 
     def found(self) -> Allowed:
-        """Return a copy that has the rows. Only the loop's process can call this."""
+        """Compute the set if necessary, and return a copy that contains it. This only works in the main process."""
         if self._found is None and self._find is not None:
             self._found = self._find()
         return Allowed(None, self.key, self._found)
 
 
 def as_set(is_allowed: NDArray[numpy.bool_], rows: int) -> bytes:
-    """Return the set for an array of booleans, which may lack the last rows."""
+    """Convert a boolean mask to a bitmap for the given number of rows. Rows past the mask's end are excluded."""
     is_allowed = is_allowed[:rows]
     if len(is_allowed) == rows and is_allowed.all():
         return ALL
@@ -47,7 +53,7 @@ def as_set(is_allowed: NDArray[numpy.bool_], rows: int) -> bytes:
 
 
 def set_of(indices: Any, rows: int) -> bytes:
-    """Return the set of some indices, which may be negative. Raise an error unless they are integers within the rows."""
+    """Convert indices, which may be negative, to a bitmap. Non-integer or out-of-range indices raise an error."""
     is_allowed = numpy.zeros(rows, bool)
     if isinstance(indices, range) and indices.step > 0 and indices.start >= 0:
         is_allowed[indices.start : max(0, indices.stop) : indices.step] = True
@@ -57,28 +63,32 @@ def set_of(indices: Any, rows: int) -> bytes:
 
 
 def allows(rows: bytes, row: int) -> bool:
-    """Report whether a set has a row."""
+    """Report whether a bitmap contains a row."""
     return rows == ALL or bool(rows[row >> 3] >> (row & 7) & 1)
 
 
 def rows_after(row: int, length: int, allowed: bytes) -> Iterator[int]:
-    """Yield the rows of a map-style Dataset that may replace one, as Go's Pipeline.Replacements does for files."""
+    """Yield the allowed rows after a bad row, wrapping around. Go's Pipeline.Replacements does this for files."""
     others = (other % length for other in range(row + 1, row + length))
     return (other for other in others if allows(allowed, other))
 
 
 def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool:
-    """Report whether a bad row may be skipped after these others. A row counts once, however often it is read."""
+    """Report whether skipping a row stays within the limit. Each distinct row counts only once."""
     return row in skipped or len(skipped) < limit
 
 
 def samples_in(payload: bytearray) -> list[int]:
-    """Return the numbers of the rows in a payload from Go. They differ from those asked for if Go has replaced the rows of a lost shard."""
+    """Return the dataset indices of the rows in a payload, which is the reader process's response with encoded rows.
+
+    They differ from the requested indices if the reader process replaced the rows of a missing shard.
+    """
+    # The payload ends with these int64 values: count indices, count + 1 offsets, and count itself.
     numbers = memoryview(payload)
     count = numbers[-8:].cast("q")[0]
     return numbers[-8 * (2 * count + 2) : -8 * (count + 2)].cast("q").tolist()
 
 
 def too_many(limit: int) -> str:
-    """Return the end of the message for a bad row that may not be skipped."""
+    """Return the suffix for the error message of a bad row that exceeds the limit."""
     return f" (the number of bad rows exceeds skip_bad={limit})"

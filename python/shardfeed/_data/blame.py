@@ -1,4 +1,9 @@
-"""Tell the exceptions of a bad row from those of the machine, the network, the scheduler and the user."""
+"""Decide whether an exception was caused by a bad row or by the environment.
+
+skip_bad may only skip rows that are themselves at fault, such as a corrupt image. Environment errors, such as running
+out of memory, a network outage, preemption or Ctrl-C, must be raised. They are recognized by their errno, class name,
+message, HTTP status or traceback.
+"""
 
 from __future__ import annotations
 
@@ -13,51 +18,53 @@ from types import FrameType
 
 from .._feed.calls import is_of_reader
 
-_ERRNOS = {
-    getattr(errno, name, errno.ENOMEM)  # not every system has all
+_ENVIRONMENT_ERRNOS = {
+    getattr(errno, name, errno.ENOMEM)  # Some names are not defined on every platform.
     for name in (
-        "ENOMEM ENOBUFS EAGAIN EINTR EBUSY ECANCELED EMFILE ENFILE ENOLCK ENOSPC EDQUOT EROFS EIO EREMOTEIO ESTALE ENODEV ENXIO "
-        "ETIMEDOUT EPIPE ENOTCONN ESHUTDOWN EADDRNOTAVAIL ECONNABORTED ECONNREFUSED ECONNRESET ENETDOWN ENETRESET ENETUNREACH "
-        "EHOSTDOWN EHOSTUNREACH"
+        "ENOMEM ENOBUFS EAGAIN EINTR EBUSY ECANCELED EMFILE ENFILE ENOLCK ENOSPC EDQUOT EROFS EIO EREMOTEIO ESTALE "
+        "ENODEV ENXIO ETIMEDOUT EPIPE ENOTCONN ESHUTDOWN EADDRNOTAVAIL ECONNABORTED ECONNREFUSED ECONNRESET ENETDOWN "
+        "ENETRESET ENETUNREACH EHOSTDOWN EHOSTUNREACH"
     ).split()
 }
 
-# Libraries have classes of their own, which needn't derive from Python's. This matches the name of a class or of a base.
-_CLASSES = re.compile(
-    "MemoryError|OutOfMemory|ResourceExhausted|AcceleratorError|Time[dD]?[oO]ut|^timeout$|DeadlineExceeded|Connect(ion\\w*)?Error|"
-    "NetworkError|^gaierror$|IncompleteRead|^ImportError$|UncompletedJob|BrokenExecutor|Cancell?ed|Interrupt|Exit$|^BdbQuit$"
+# Exception classes are matched by name, because those of libraries often do not derive from the built-in ones.
+_ENVIRONMENT_CLASSES = re.compile(
+    "MemoryError|OutOfMemory|ResourceExhausted|AcceleratorError|Time[dD]?[oO]ut|^timeout$|DeadlineExceeded|"
+    "Connect(ion\\w*)?Error|NetworkError|^gaierror$|IncompleteRead|^ImportError$|UncompletedJob|BrokenExecutor|"
+    "Cancell?ed|Interrupt|Exit$|^BdbQuit$"
 )
 
-# Extensions report much as a plain RuntimeError or OSError.
-_TEXTS = re.compile(
-    "out of memory|(can't|cannot|failed to|unable to) allocate|insufficient memory|not enough memory|bad_alloc|can't start new thread|"
-    "resource temporarily unavailable|too many open files|no space left on device|input/output error|stale (nfs )?file handle|"
+# C extensions often raise a plain RuntimeError or OSError, which can only be recognized by its message.
+_ENVIRONMENT_MESSAGES = re.compile(
+    "out of memory|(can't|cannot|failed to|unable to) allocate|insufficient memory|not enough memory|bad_alloc|"
+    "can't start new thread|resource temporarily unavailable|too many open files|no space left on device|"
+    "input/output error|stale (nfs )?file handle|"
     "CUDA error|initialize CUDA|Numpy is not available|database( table)? is locked|disk is full|disk I/O error",
     re.IGNORECASE,
 )
 
-_ALARM = getattr(signal, "SIGALRM", None)  # Windows has none
-_KILLED = -9  # the status of a program that SIGKILL has ended, as it does if memory runs out
-_OF_SERVERS = (408, 429, 500, 502, 503, 504)  # statuses of HTTP
+_ALARM = getattr(signal, "SIGALRM", None)  # Windows has no SIGALRM.
+_KILLED = -9  # The return code of a subprocess that received SIGKILL, typically from the out-of-memory killer.
+_TRANSIENT_HTTP_STATUSES = (408, 429, 500, 502, 503, 504)
 
 
 def is_bad_row(error: BaseException) -> bool:
-    """Report whether skip_bad covers an exception that came while a row was read or transformed.
+    """Report whether skip_bad may skip a row that raised this exception while it was read or transformed.
 
-    It doesn't if the exception, or one that has led to it, says nothing about the row. Another run would read that row
-    well, so skipping it would lose it, and a resume would give other rows.
+    The result is False if the exception or any of its causes is an environment error. The row would be readable in
+    another run, so skipping it would lose valid data and make resuming nondeterministic.
     """
-    return not any(_is_of_surroundings(each) for each in _with_causes(error))
+    return not any(_is_environment_error(each) for each in _with_causes(error))
 
 
 def as_exception(error: BaseException) -> Exception:
-    """Return what the user's code has raised as an Exception. Raise it again if it is meant to end the program or the task.
+    """Convert a BaseException from user code, such as a panic in a Rust extension, to an ordinary Exception.
 
-    Other instances of BaseException, such as a panic in a Rust extension, are errors like any other.
+    Those that are meant to stop the program or task, such as KeyboardInterrupt, are re-raised instead.
     """
     if isinstance(error, Exception):
         return error
-    if _is_of_surroundings(error):
+    if _is_environment_error(error):
         raise error
     wrapped = RuntimeError(f"{type(error).__name__}: {error}")
     wrapped.__cause__ = error
@@ -65,84 +72,93 @@ def as_exception(error: BaseException) -> Exception:
 
 
 def is_from_signal(error: BaseException) -> bool:
-    """Report whether a signal handler has raised an exception. Python calls one with a number and the interrupted frame.
+    """Report whether an exception was raised by a signal handler.
 
-    SIGALRM doesn't count: with that, programs give up a row that takes too long.
+    A handler is recognized in the traceback by two consecutive arguments: a signal number and a frame. SIGALRM is
+    excluded, because programs use it to time out a slow row.
     """
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if frame.f_code.co_argcount < 2 and not frame.f_code.co_flags & inspect.CO_VARARGS:
             continue
-        names, rest, _, variables = inspect.getargvalues(frame)
-        values = [variables.get(name) for name in names]
-        if rest is not None and type(variables.get(rest)) is tuple:
-            values.extend(variables[rest])
-        if any(
-            type(first) is int and first != _ALARM and type(second) is FrameType
-            for first, second in zip(values, values[1:])
-        ):
-            return True
+        names, varargs_name, _, variables = inspect.getargvalues(frame)
+        arguments = [variables.get(name) for name in names]
+        if varargs_name is not None and type(variables.get(varargs_name)) is tuple:
+            arguments.extend(variables[varargs_name])
+        for first, second in zip(arguments, arguments[1:]):
+            is_handler = type(first) is int and type(second) is FrameType
+            if is_handler and first != _ALARM:
+                return True
     return False
 
 
-def _is_of_surroundings(error: BaseException) -> bool:
-    if is_of_reader(error) or _has_class_of_machine(error) or vars(error).get("returncode") == _KILLED:
+def _is_environment_error(error: BaseException) -> bool:
+    """Report whether this exception, ignoring its causes, comes from the environment."""
+    if is_of_reader(error) or _has_environment_class(error):
         return True
-    if isinstance(error, OSError) and error.errno in _ERRNOS:
+    if vars(error).get("returncode") == _KILLED:
         return True
-    return _has_status_of_server(error) or _has_text_of_machine(error) or is_from_signal(error)
+    if isinstance(error, OSError) and error.errno in _ENVIRONMENT_ERRNOS:
+        return True
+    return _has_transient_http_status(error) or _has_environment_message(error) or is_from_signal(error)
 
 
-def _has_class_of_machine(error: BaseException) -> bool:
-    """Report whether the name of an exception's class blames the machine. A ValueError or LookupError never does, whatever its name."""
-    return not isinstance(error, (ValueError, LookupError)) and any(
-        _CLASSES.search(kind.__name__) for kind in type(error).__mro__
-    )
+def _has_environment_class(error: BaseException) -> bool:
+    """Report whether the name of the exception's class, or of a base class, indicates an environment error."""
+    if isinstance(error, (ValueError, LookupError)):
+        return False
+    return any(_ENVIRONMENT_CLASSES.search(kind.__name__) for kind in type(error).__mro__)
 
 
-def _has_status_of_server(error: BaseException) -> bool:
-    """Report whether an exception of urllib, aiohttp, requests, httpx or botocore has an HTTP status that blames the server."""
+def _has_transient_http_status(error: BaseException) -> bool:
+    """Report whether an exception from urllib, aiohttp, requests, httpx or botocore has a transient HTTP status."""
     attributes = vars(error)
     response = attributes.get("response")
     if isinstance(response, dict):
-        return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in _OF_SERVERS
-    status = getattr(response, "status_code", None) or attributes.get(
-        "code" if isinstance(error, OSError) else "status"
-    )
-    return isinstance(status, int) and status in _OF_SERVERS
+        return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in _TRANSIENT_HTTP_STATUSES
+    status_attribute = "code" if isinstance(error, OSError) else "status"
+    status = getattr(response, "status_code", None) or attributes.get(status_attribute)
+    return isinstance(status, int) and status in _TRANSIENT_HTTP_STATUSES
 
 
-def _has_text_of_machine(error: BaseException) -> bool:
-    """Report whether the message of a vague exception blames the machine. Others may quote the row, so their text doesn't count."""
-    is_vague = isinstance(error, RuntimeError) or (isinstance(error, OSError) and error.errno is None)
-    if is_vague or type(error).__module__ in ("cv2", "sqlite3") or not isinstance(error, Exception):
-        return _TEXTS.search(str(error)) is not None
+def _has_environment_message(error: BaseException) -> bool:
+    """Report whether the exception's message indicates an environment error.
+
+    Only generic exception types are checked, because the messages of other types may quote the row's contents.
+    """
+    lacks_errno = isinstance(error, OSError) and error.errno is None
+    has_generic_type = isinstance(error, RuntimeError) or type(error).__module__ in ("cv2", "sqlite3")
+    if lacks_errno or has_generic_type or not isinstance(error, Exception):
+        return _ENVIRONMENT_MESSAGES.search(str(error)) is not None
     return False
 
 
 def _with_causes(error: BaseException) -> Iterator[BaseException]:
-    """Yield an exception, and all that have led to it."""
+    """Yield an exception and all of its direct and indirect causes, each once."""
     found = [error]
     for each in found:
         yield each
         causes = [each.__cause__]
         if type(each).__name__.endswith("ExceptionGroup"):
             causes.extend(getattr(each, "exceptions", ()))
-        if _has_led_to(each.__context__, each):
+        if _is_cause(each.__context__, each):
             causes.append(each.__context__)
         found.extend(
             cause for cause in causes if isinstance(cause, BaseException) and not any(cause is known for known in found)
         )
 
 
-def _has_led_to(context: BaseException | None, error: BaseException) -> bool:
-    """Report whether the __context__ of an exception has caused it. It may only be an exception that was being handled meanwhile."""
-    if context is None or context.__traceback__ is None:
-        return context is not None
-    handler = context.__traceback__.tb_frame
-    if any(
-        frame is handler for frame, _ in traceback.walk_stack(sys._getframe())
-    ):  # the whole loop runs in that handler
+def _is_cause(context: BaseException | None, error: BaseException) -> bool:
+    """Report whether context, the __context__ of error, caused it, and was not merely being handled at the time."""
+    if context is None:
         return False
-    if isinstance(context, ImportError):  # the handler may have fallen back on another library, which has met a bad row
-        return [frame for frame, _ in traceback.walk_tb(error.__traceback__)][-1:] == [handler]
+    if context.__traceback__ is None:
+        return True
+    handler = context.__traceback__.tb_frame  # The frame whose except block caught context.
+    if any(frame is handler for frame, _ in traceback.walk_stack(sys._getframe())):
+        return False  # The whole training loop is running inside that except block.
+    if isinstance(context, ImportError):
+        # The except block may have fallen back to a different library, which then failed on a bad row.
+        # So the ImportError is the cause only if the except block itself raised the error.
+        frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+        return bool(frames) and frames[-1] is handler
     return True

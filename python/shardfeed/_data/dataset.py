@@ -1,4 +1,10 @@
-"""The public class Dataset, and the functions concat and mix."""
+"""The public class Dataset, and the functions concat and mix.
+
+A Dataset reads no files itself. It requests rows from the reader process, a child process written in Go, and has three
+main attributes. _files describes what to read: paths, options, and operations such as pack. _feed is the connection to
+the reader process, which is opened on demand. _table is the metadata that the reader process returned, such as the row
+count ("rows"), the keys of a row ("names") and the columns in the files ("stored").
+"""
 
 from __future__ import annotations
 
@@ -46,7 +52,8 @@ if TYPE_CHECKING:
     from .._options.images import Array
 
     _Counted: TypeAlias = "Dataset | Path | HuggingFaceDataset"
-    _Base = torch.utils.data.Dataset[Any]  # PyTorch takes any object with rows, but its annotations ask for this class
+    # PyTorch accepts any indexable object at run time, but its type annotations require this base class.
+    _Base = torch.utils.data.Dataset[Any]
 else:
     _Base = object
     # For typing.get_type_hints.
@@ -55,36 +62,38 @@ else:
 
 
 class Dataset(_Base):
-    """The rows of a file, a directory, a pattern or a URL, as dicts of Python values.
+    """A map-style dataset that reads a file, directory, glob pattern or URL. Each row is a dict of Python values.
 
-    Its rows are counted and numbered, unlike those of a Stream. Counting may read all files, unless the path is an
-    index from the command `shardfeed index`. That is not the index.json that write and convert put beside their shards.
+    Pass it to shardfeed.Loader, which reads it as fast as a plain path and shards it across ranks automatically. It
+    also works with PyTorch's or shardfeed's DataLoader, which read it through Python and require a sampler for
+    distributed training. It accepts the same reading options as Loader, such as columns, fill and image_size.
 
-    It takes the options of Loader that say how to read, such as columns, fill and image_size.
-    shardfeed.Loader reads it in Go, as fast as its path, and shards it by itself. It also works in a DataLoader,
-    PyTorch's or shardfeed's, which reads it through Python and needs a sampler for several ranks. It can be pickled.
-    It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
+    Unlike a Stream, a Dataset has a length and supports indexing. Counting the rows may read every file, unless the
+    path is an index created by `shardfeed index`. (That index is different from the index.json that write and convert
+    store next to their shards.) The list of files is fixed when the Dataset is created: files added later are ignored,
+    and a modified file raises an error. A Dataset can be pickled.
 
-    select, split, weighted, pack and bucket return another Dataset, and copy no data. But an operation with a value
-    for each row, such as weighted, takes up to a few tens of bytes a row in each process that opens the result.
+    select, split, weighted, pack and bucket return a new Dataset without copying data. Operations that store a value
+    per row, such as weighted, use up to a few tens of bytes per row in each process that opens the result.
 
-    Dataset(dataset, **options) overrides options, and None removes one. A Loader's options override them too, even with
-    a default such as image_flip=False. There, None keeps the Dataset's value, except for split, config, csv, field,
-    orient, marker and copy_files.
+    Dataset(dataset, **options) overrides the options of an existing Dataset, and None removes an option. Options passed
+    to a Loader also override the Dataset's, even default values such as image_flip=False. Passing None to a Loader
+    keeps the Dataset's value, except for split, config, csv, field, orient, marker and copy_files.
 
-    The option timeout limits the wait for rows. While the data opens, it counts only the time in which a remote store
-    sends nothing, or a stopped process blocks the cache: listing, decoding and packing may take any time. A Loader
-    inherits its Dataset's timeout, and the result of an operation inherits the longest among its sources.
+    The timeout option limits how long to wait for rows. While the dataset is being opened, it only counts time during
+    which remote storage sends nothing or a stopped process blocks the cache, so listing, decoding and packing can take
+    arbitrarily long. A Loader inherits its Dataset's timeout, and the result of an operation inherits the longest
+    timeout of its sources.
 
-    For a type checker, it is a torch.utils.data.Dataset. At run time it is no subclass, and needs no torch. A subclass
-    that overrides __getitem__ annotates the index as SupportsIndex or Any.
+    Type checkers treat this class as a torch.utils.data.Dataset, but at run time it is not a subclass and does not
+    require torch. A subclass that overrides __getitem__ should annotate the index as SupportsIndex or Any.
     """
 
     _is_closed = False
 
     def __init__(self, path: _Counted, **options: Unpack[Options]) -> None:
         if TYPE_CHECKING:
-            Options(**options)  # for jedi
+            Options(**options)  # This lets editors that use Jedi complete the option names.
         if isinstance(path, Stream):
             raise TypeError(
                 "Cannot create a Dataset from a Stream, which does not support indexing. Pass the file path to "
@@ -97,18 +106,17 @@ class Dataset(_Base):
                 "with shardfeed.write first."
             )
         timeout = seconds(options.pop("timeout", 0))
-        files = (
-            path._files.changed(**options)
-            if isinstance(path, Dataset) and is_plain(path)
-            else operations.describe(path, options)
-        )
+        if isinstance(path, Dataset) and is_plain(path):
+            files = path._files.changed(**options)
+        else:
+            files = operations.describe(path, options)
         files.timeout = timeout or files.timeout
         self._describe(files, None)
         self._open()
 
     @classmethod
     def _of(cls, files: Files, table: dict[str, Any]) -> Dataset:
-        """Return a Dataset for files that a Loader has opened. It starts no process until it needs one."""
+        """Create a Dataset from known metadata. It connects to the reader process only when it is first read."""
         dataset = cls.__new__(cls)
         dataset._describe(files, table)
         return dataset
@@ -123,27 +131,25 @@ class Dataset(_Base):
 
     @property
     def columns(self) -> list[str]:
-        """The keys of a row."""
+        """The column names, which are the keys of each row."""
         return list(self._table["names"] or self._open().table["names"])
 
     @property
     def classes(self) -> list[str] | None:
-        """The names of the classes in the column "label", or else in the first column that has some. None if "label" has integers without names."""
+        """The class names of the "label" column, or otherwise of the first column that has class names.
+
+        This is None if there are no class names, or if "label" contains integers without names.
+        """
         classes = self.categories
         for column in self._table["stored"]:
-            if (
-                column["name"] == "label"
-                and column["kind"] == "number"
-                and "int" in column["type"]
-                and not column.get("shape")
-            ):
+            if column["name"] == "label" and _is_scalar_integer(column):
                 return classes.get("label") or None
         first = next((column["name"] for column in self._table["stored"] if column["name"] in classes), "")
         return classes.get("label") or classes.get(first)
 
     @property
     def categories(self) -> dict[str, list[str]]:
-        """The names for the codes in each column of categories or classes, also of those in a matrix."""
+        """The category names of each categorical or class column, indexed by code. Includes columns in matrices."""
         return {column: list(names or ()) for column, names in self._table["classes"].items()}
 
     def __getitem__(self, index: SupportsIndex) -> Row:
@@ -154,7 +160,7 @@ class Dataset(_Base):
             )
         return self._read([index])[0]
 
-    if TYPE_CHECKING:  # Python's loops call __getitem__ until it raises IndexError
+    if TYPE_CHECKING:  # At run time, Python iterates by calling __getitem__ until it raises IndexError.
 
         def __iter__(self: HasRows[_Row]) -> Iterator[_Row]: ...
 
@@ -162,12 +168,16 @@ class Dataset(_Base):
         return self._read(indices) if is_plain(self) else [self[index] for index in indices]
 
     def column(self, name: str) -> Any:
-        """Return all values of a column: numbers of one shape without nulls as a numpy array, others as a list."""
+        """Return all values of a column.
+
+        The result is a NumPy array if the column is numeric, has a fixed shape and has no nulls. Otherwise it is a
+        list.
+        """
         self._check_open()
-        if (
-            name == "file_name" and name not in self.columns and not self._files.groups
-        ):  # media folders have it on request
-            names = Dataset._of(_only(self._files, name, []), self._table)
+        # A directory of media files has a file_name column, which is hidden unless it is requested explicitly.
+        may_be_hidden = name == "file_name" and name not in self.columns
+        if may_be_hidden and not self._files.groups:
+            names = Dataset._of(_only_column(self._files, name, []), self._table)
             try:
                 names._open()
             except ValueError as error:
@@ -183,21 +193,29 @@ class Dataset(_Base):
             raise ValueError(
                 f"column() is not supported after {self._files.groups}(). Call it on the original Dataset."
             )
-        stored = [c for c in self._table["stored"] if _within(c["name"], name)]
-        files = _only(self._files, name, stored)
-        rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
-        if [c["name"] for c in stored] == [name] and "images" not in files.options:
-            with suppress(ValueError, OSError):  # it has nulls, or lists that differ in length
+        return self._read_column(name)
+
+    def _read_column(self, name: str) -> Any:
+        """Read an existing column, as one array if possible, and otherwise row by row."""
+        stored = [column for column in self._table["stored"] if _within(column["name"], name)]
+        files = _only_column(self._files, name, stored)
+        dataset = Dataset._of(files, self._table)
+        indices = range(self._table["rows"])
+        is_flat = [column["name"] for column in stored] == [name]
+        if is_flat and "images" not in files.options:
+            with suppress(ValueError, OSError):  # Nulls and variable-length lists cannot be read as one array.
                 if _is_number(stored[0]) and not _is_list(stored[0]):
-                    return _array(files, name)
-                if stored[0]["kind"] == "value" and numbers and _begins_with_number(rows._read(numbers[:1])[0][name]):
-                    return _array(files, name)
-        values = [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
-        _refuse_lost(rows._open(), name)
+                    return _read_array(files, name)
+                # The kind "value" does not reveal the type, so inspect the first row.
+                can_inspect = stored[0]["kind"] == "value" and len(indices) > 0
+                if can_inspect and _begins_with_number(dataset._read([0])[0][name]):
+                    return _read_array(files, name)
+        values = [row[name] for start in indices[::1024] for row in dataset._read(indices[start : start + 1024])]
+        _check_no_missing_shards(dataset._open(), name)
         return values
 
     def select(self, indices: Selection) -> Dataset:
-        """Return the rows with these numbers, in this order, or those for which a mask is true."""
+        """Return a Dataset with the rows at the given indices, in that order, or the rows where a mask is true."""
         return _apply("select", [self], Integers=operations.selection(indices, len(self), self._files.shown_path()))
 
     def split(
@@ -208,14 +226,16 @@ class Dataset(_Base):
         *,
         by: Literal["row", "shard"] = "row",
     ) -> tuple[Dataset, Dataset]:
-        """Return a random fraction of the rows, and the rest.
+        """Split the rows randomly into two Datasets: the given fraction, and the rest.
 
-        stratify is the name of a column, or has a value for each row. The rows of each value are
-        then split by the fraction, rounded to whole rows.
-        by="shard" keeps each shard whole, so reading one part of remote data downloads nothing of the other.
-        A shard is what is fetched at once, such as a row group of Parquet, a tar file, or a few small files.
-        This works after concat, pack and an ascending select. To hold out a share of each source, split them separately.
-        It depends on the seed and the shards' numbers of rows, so it is the same on all ranks, with or without an index.
+        For a stratified split, set stratify to a column name or to one value per row. Each group of rows with the same
+        value is then split by the fraction, rounded to whole rows.
+
+        by="shard" assigns whole shards, so reading one split of a remote dataset downloads nothing from the other. A
+        shard is the unit that is fetched at once, such as a Parquet row group, a tar file, or a few small files. The
+        result depends only on the seed and the shards' row counts, so it is the same on all ranks, with or without an
+        index. Splitting by shard also works after concat, pack, and select with ascending indices. To hold out a
+        fraction of every source, split the sources separately.
         """
         if isinstance(fraction, Mapping) or numpy.ndim(fraction):
             raise TypeError(
@@ -242,9 +262,9 @@ class Dataset(_Base):
         return _apply(name, [self], **arguments), _apply(name, [self], Rest=True, **arguments)
 
     def weighted(self, weights: Numbers, length: int | None = None) -> Dataset:
-        """Draw length rows in each epoch, with replacement. weights has one for each row.
+        """Return a Dataset that samples `length` rows per epoch with replacement, given one weight per row.
 
-        Call it last: dataset[i], your own sampler and later operations see the same draw in every epoch.
+        Apply this operation last. dataset[i], custom samplers and later operations see the same rows in every epoch.
         """
         return _apply("weighted", [self], Floats=operations.floats("weights", weights), Length=_epoch_length(length))
 
@@ -260,45 +280,49 @@ class Dataset(_Base):
         keep: Sequence[str] = (),
         too_long: Literal["drop"] | None = None,
     ) -> Dataset:
-        """Pack the documents of a column into rows of length tokens, as transformers takes them.
+        """Pack tokenized documents into rows of `length` tokens, in the format that transformers expects.
 
-        "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
-        and splits them into rows. Call the model with use_cache=False, or documents attend to each other.
-        loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
-        flatten gives batches the shape [1, batch_size * length] and the key seq_idx, which
-        models with recurrent or convolutional layers need to keep documents apart. Use it only with
-        flash attention or such layers' kernels, since other attention takes memory by the square of the length.
+        Call the model with use_cache=False, or the documents in a row will attend to each other. The first use reads
+        the lengths of all documents, and caches a packing plan of about 8 bytes per document.
 
-        column defaults to input_ids, tokens, or the only list of integers. A stored column labels replaces the tokens
-        as labels. Other columns with a value for each token are packed too, and padded with 0, but attention_mask is
-        left out. Each piece of a split document counts as a document, and so does a row's padding.
+        The strategy "best_fit" splits only documents that are longer than a row. "concat" concatenates all documents
+        and cuts the result into rows. Each piece of a split document is treated as a document, and so is a row's
+        padding. too_long="drop" drops all documents that are longer than a row.
 
-        keep names columns without a value for each token, such as pixel_values. A batch has each concatenated along its
-        first axis, in the order of the documents. If none of them has a value, a batch lacks the key, and a row has None.
-        A single number counts as a list of one, and booleans become uint8. A document with kept values is never split:
-        one that is longer than a row is an error. too_long="drop" leaves out all such documents, with or without keep.
+        column is the token column. It defaults to input_ids, tokens, or the only column of integer lists. The labels
+        are the tokens, unless the data has a labels column. loss_mask names a column such as "completion_mask", and
+        labels are set to -100 where that column is 0. Other per-token columns are also packed, and padded with 0,
+        except that attention_mask is omitted.
 
-        keep may also name position_ids, stored as [tokens] or [tokens, axes]. A batch then has [axes, batch_size, length].
-        Documents without them count from 0. Single rows get the key seq_idx, which numbers their documents.
+        flatten=True produces batches of shape [1, batch_size * length] and adds the key seq_idx, which models with
+        recurrent or convolutional layers need to separate documents. Use it only with flash attention or the kernels of
+        such layers, because other attention implementations use memory quadratic in the length.
 
-        The first use reads the lengths of all documents, and caches a plan of about 8 bytes for each.
+        keep lists columns that are not per-token, such as pixel_values. In a batch, their values are concatenated along
+        the first axis, in document order. If no document has a value, the key is missing from a batch, and is None in a
+        single row. A scalar is treated as a list of one item, and booleans become uint8. A document with kept values is
+        never split, so one that is longer than a row raises an error unless too_long="drop".
+
+        keep can also include position_ids, stored with shape [tokens] or [tokens, axes]. With axes, the shape in a
+        batch is [axes, batch_size, length]. Documents without positions count from 0. Single rows then also have the
+        key seq_idx, the document index of each token.
         """
         return _apply(
             "pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
         )
 
     def bucket(self, tokens: float, column: str | Numbers | None = None) -> Buckets:
-        """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups.
+        """Group rows of similar length into buckets of at most `tokens` tokens, including padding.
 
-        column names a column of lists, or one with the length of each row. It may also be an array
-        of lengths. Lengths can have any unit, such as seconds of audio, and tokens is then in that unit.
-        A group's number of rows times its longest length is at most tokens.
+        That is, a bucket's row count times its longest length is at most tokens. The Loader's batch_size then counts
+        buckets, and dataset[i] is a list of rows. Lists are padded with 0 and labels with -100, unless the Loader's pad
+        option says otherwise. Batches with input_ids also get an attention_mask.
 
-        A column of lengths needn't be among the option columns. Each machine reads it once. For remote tar
-        or JSON files, that downloads everything, so prefer an array.
+        column is the name of a column of lists, the name of a column of lengths, or an array of lengths. Lengths can be
+        in any unit, such as seconds of audio, and tokens is then in the same unit.
 
-        Lists are padded with 0 and labels with -100, unless the Loader has pad. Batches get an attention_mask
-        if they have input_ids. dataset[i] is a list of rows.
+        A column of lengths does not have to be listed in the columns option. Each machine reads it once. For remote tar
+        or JSON files, that downloads the whole dataset, so prefer an array.
         """
         size = operations.bucket_size(tokens)
         if column is None or isinstance(column, str):
@@ -306,9 +330,10 @@ class Dataset(_Base):
         return cast("Buckets", _apply("bucket", [self], Floats=operations.lengths(column), **size))
 
     def close(self) -> None:
-        """Close the files, and end the Go process unless other Datasets share it. Reading a row raises RuntimeError from now on.
+        """Close the files, and stop the reader process unless other Datasets share it.
 
-        Copies of this Dataset, and the Datasets and Loaders that are made from it, stay open.
+        Reading a row afterwards raises RuntimeError. Copies of this Dataset, and Datasets and Loaders that were created
+        from it, stay open.
         """
         self._is_closed = True
         self._close_feed()
@@ -346,7 +371,7 @@ class Dataset(_Base):
             feed.close()
 
     def _open(self) -> Table:
-        """Return the open data. Forks share it."""
+        """Return the connection to the reader process, opening it if necessary. Forked processes share it."""
         self._check_open()
         feed = self._feed
         if feed is None:
@@ -359,52 +384,62 @@ class Dataset(_Base):
                     "was created. Create a new Dataset."
                 )
             self._feed, self._table = feed, feed.table
-            if self._is_closed:  # by another thread, meanwhile
+            if self._is_closed:  # Another thread called close() in the meantime.
                 self._close_feed()
                 self._check_open()
         return feed
 
     def _read(self, indices: Iterable[SupportsIndex]) -> list[Any]:
+        """Return the items at the given indices. An item is a row, or a list of rows after bucket()."""
         numbers = row_numbers(indices, self._table["rows"])
         if self._table["buckets"]:
             return [self._rows(self._ask(methodcaller("resolve", [bucket]))[0]) for bucket in numbers]
         return self._rows(numbers)
 
     def _rows(self, numbers: list[int]) -> list[dict[str, Any]]:
+        """Read rows by index, replacing bad rows if skip_bad is set."""
         rows = self._fetch(numbers)
-        return [self._good(rows, k, number) for k, number in enumerate(numbers)]
+        return [self._row_or_replacement(rows, k, number) for k, number in enumerate(numbers)]
 
     def _fetch(self, numbers: list[int]) -> Sequence[dict[str, Any]]:
+        """Request rows from the reader process. The result is lazy: a bad row raises an error when accessed."""
         options = self._files.options
-        # There is no epoch here, so random crops and flips follow the generator that loaders seed.
+        # Random crops and flips are seeded by the epoch, which a Dataset does not know. Draw one from the global random
+        # number generator, which loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
         payload = self._ask(methodcaller("rows", epoch, 0, numbers))
-        if options.get("skip_bad") and (read := samples_in(payload)) != numbers:  # others have replaced lost rows
+        # With skip_bad, the reader process replaces the rows of missing shards. If it chose held-out rows, repeat the
+        # request with the set of allowed rows.
+        if options.get("skip_bad") and (read := samples_in(payload)) != numbers:
             allowed = allowed_in(self)
             if not all(allows(allowed, row) for row in read):
                 payload = self._ask(methodcaller("rows", epoch, 0, numbers, allowed=allowed))
         return decode(payload)
 
     def _replaces_rows(self) -> bool:
+        """Report whether this Dataset replaces its own bad rows. holdout.py calls this."""
         return "_files" in vars(self) and bool(self._files.options.get("skip_bad")) and not self._table["buckets"]
 
     def _ask(self, call: Callable[[Table], _Answer]) -> _Answer:
-        """Make a call. Open the data again if its process has ended, or if a loader or the parent of this fork has closed it."""
-        has_ended = False
+        """Call the reader process, reconnecting once if the connection has ended.
+
+        That happens if the process died, or if a loader or the parent of this forked process closed the connection.
+        """
+        has_retried = False
         while True:
             feed = self._open()
             try:
                 return call(feed)
             except Ended:
-                if self._feed is not feed:  # another thread has closed it
+                if self._feed is not feed:  # Another thread closed the connection. This does not count as a retry.
                     continue
-                if has_ended:
+                if has_retried:
                     raise
-                has_ended = True
+                has_retried = True
                 self._close_feed()
 
-    def _good(self, rows: Sequence[dict[str, Any]], k: int, number: int) -> dict[str, Any]:
-        """Return rows[k], or the next good row as far as skip_bad allows."""
+    def _row_or_replacement(self, rows: Sequence[dict[str, Any]], k: int, number: int) -> dict[str, Any]:
+        """Return rows[k], whose dataset index is number. If it is bad and skip_bad allows, return the next good row."""
         others = None
         while True:
             try:
@@ -436,14 +471,16 @@ if TYPE_CHECKING:
 
 
 def concat(sets: Iterable[_Counted], *, timeout: float = 0) -> Dataset:
-    """Return the rows of several Datasets or paths, in the order given. timeout is that of Dataset.
+    """Concatenate several Datasets or paths, in the given order.
 
-    The columns must fit each other as for mix, and batch.sources says where each row is from.
+    The sources must have compatible columns, as described for mix. batch.sources gives the source of each row. timeout
+    has the same meaning as for Dataset.
     """
     return _apply("concat", sets, timeout)
 
 
-# A dict is also an Iterable of paths, so the first two forms name narrower types. The last is for a list of several kinds in a variable.
+# The first two overloads avoid Iterable, because any dict with str keys would match it as an Iterable of paths. The
+# last overload covers a variable that holds a list of mixed source types.
 @overload
 def mix(  # type: ignore[overload-overlap]
     sets: Sequence[_Counted] | Mapping[str, _Counted] | Iterator[_Counted],
@@ -465,21 +502,24 @@ def mix(
     sets: Iterable[object], weights: Numbers | Mapping[str, float], length: int | None = None, *, timeout: float = 0
 ) -> Any: ...
 def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Any:
-    """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
+    """Mix several Datasets or Streams by sampling rows from them in proportion to their weights.
 
-    The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
-    A dict gives the sources names, and weights may then be one too. With names and the Loader's
-    allow_changes, a run can remove sources, and add them anywhere. timeout is that of Dataset.
-    If a source is a Stream, so is the result. It is endless, unless the mixture or each Stream has a length.
+    length is the number of rows per epoch, and defaults to the total of all sources. For packed Datasets, the weights
+    are proportions of tokens. batch.sources gives the source of each row. timeout has the same meaning as for Dataset.
 
-    At any point, each source has its share to within one row, or with a streaming order to within a global batch.
-    Weights are relative, and are rounded to a denominator of at most 65,536. For a smaller share, mix a mixture.
-    batch.samples numbers the rows of all sources end to end. dataset[i] sees the same draw in every epoch.
-    mix(...).pack(...) packs each source separately, and keeps the shares of documents.
+    Pass a dict to name the sources, in which case weights can also be a dict. With named sources and the Loader's
+    allow_changes option, a resumed run can remove sources or add them at any position.
 
-    The sources need the same columns, types, classes and categories. But integers of different widths become int64, and
-    times get the finest unit among the sources. If a nested column has other fields in each source, a batch has a list
-    with each row's value, as JSON holds it: times are numbers, and bytes are base64.
+    If any source is a Stream, the result is a Stream. It is infinite unless the mixture or every Stream has a length.
+
+    At any point, each source is within one row of its exact share, or within one global batch with a streaming order.
+    Weights are relative, and are rounded to fractions with a denominator of at most 65,536. For a smaller share, nest
+    one mixture in another. batch.samples indexes into the concatenation of all sources. dataset[i] returns the same row
+    in every epoch. mix(...).pack(...) packs each source separately, and preserves the proportions of documents.
+
+    All sources must have the same columns, types, classes and categories, with three exceptions. Integers of different
+    widths become int64. Times use the finest unit of any source. A nested column whose fields differ between sources
+    becomes a list with one JSON-style value per row, in which times are numbers and bytes are base64.
     """
     if isinstance(sets, Mapping):
         names = operations.source_names(sets)
@@ -497,8 +537,8 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
 def _shard_sizes(files: Files) -> NDArray[numpy.int64]:
     """Return the number of rows in each shard.
 
-    A split by shard stores these sizes. A Loader's options can change how tiny files are joined into shards, and the two
-    sides of the split would then overlap.
+    split(by="shard") records these sizes to fix the shard boundaries. Otherwise, a Loader's options could change how
+    small files are grouped into shards, and the two splits would overlap.
     """
     with closing(_row_feed(files)) as feed:
         return numpy.array(feed.call({"Units": True}) or [], "int64")
@@ -509,7 +549,7 @@ def _epoch_length(length: int | None) -> int:
 
 
 def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: object) -> Dataset:
-    """Return the result of an operation on counted rows."""
+    """Apply the named operation to Datasets or paths, and return the resulting Dataset."""
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
         raise TypeError(
@@ -526,9 +566,9 @@ def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: obje
     parts = []
     for i, data in enumerate(sets):
         described = is_plain(data) or isinstance(data, Stream)
-        if not (
-            described or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")
-        ):
+        is_path = isinstance(data, (str, bytes, os.PathLike))
+        is_hugging_face = type(data).__module__.startswith("datasets.")
+        if not (described or is_path or is_hugging_face):
             raise TypeError(
                 f"{name}() only supports file-based datasets, but source {i} has type {type(data).__name__}. Use "
                 "shardfeed.Dataset and move any custom code into the Loader's transform, or save the rows with "
@@ -541,12 +581,13 @@ def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: obje
 
 
 def _opened(files: Operation) -> Dataset:
-    """Return the Dataset for an operation. Go checks it, and finds its length."""
+    """Return the Dataset for an operation, after the reader process has validated it and computed its length."""
     with closing(_row_feed(files)) as feed:
         return Dataset._of(files, feed.table)
 
 
 def _row_feed(files: Files) -> Table:
+    """Open the files in the reader process for reading by index, and record which files it found."""
     feed = Table(
         {**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"},
         files.folder,
@@ -558,24 +599,29 @@ def _row_feed(files: Files) -> Table:
 
 
 def is_plain(data: Any) -> bool:
-    """Report whether data is a Dataset whose rows no subclass changes."""
+    """Report whether data is a Dataset that overrides neither __getitem__ nor __len__."""
     kind = type(data)
     return isinstance(data, Dataset) and kind.__getitem__ is Dataset.__getitem__ and kind.__len__ is Dataset.__len__
 
 
 def end_process_of(data: object) -> None:
-    """Close the files of the Datasets in some data, such as a Subset. They open them again when they are read."""
+    """Close the files of all Datasets inside data, which may be a wrapper such as Subset. Reading reopens them."""
     for part in parts_of(data):
         if isinstance(part, Dataset) and "_feed" in vars(part):  # a subclass may not have called the constructor
             part._close_feed()
 
 
 def _within(column: str, name: str) -> bool:
+    """Report whether column is name itself, or a nested field such as "name.field"."""
     return column == name or column.startswith(name + ".")
 
 
 def _is_number(column: ColumnInfo) -> bool:
     return column["kind"] in ("number", "bool")
+
+
+def _is_scalar_integer(column: ColumnInfo) -> bool:
+    return column["kind"] == "number" and "int" in column["type"] and not column.get("shape")
 
 
 def _begins_with_number(value: object) -> bool:
@@ -588,17 +634,17 @@ def _is_list(column: ColumnInfo) -> bool:
     return _is_number(column) and -1 in column.get("shape", ())
 
 
-def _only(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
-    """Return the files with one column, and without the options that are for others."""
-    if name in files.options.get("matrices", {}):  # it may be made of all other columns
+def _only_column(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
+    """Restrict files to the named column, and remove the options that only apply to other columns."""
+    if name in files.options.get("matrices", {}):  # A matrix may be built from any of the other columns.
         return files
     images = files.options.get("images")
     if isinstance(images, Mapping):
-        if any(_within(column, name) for column in images):  # a mask needs its photo
+        if any(_within(column, name) for column in images):  # A segmentation mask is cropped to match its image.
             return files
         files = files.changed(images=None)
     fill = files.options.get("fill")
-    if isinstance(fill, Mapping):  # a Series may name any columns
+    if isinstance(fill, Mapping):  # A pandas Series needs no filtering, because it may list unknown columns.
         fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
     files = files.changed(columns=[name], matrices=None, pad=None, pad_multiple=None, fill=fill)
     if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
@@ -608,23 +654,25 @@ def _only(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
     return files
 
 
-def _array(files: Files, name: str) -> NDArray[numpy.generic]:
-    """Read a column of numbers of one shape."""
-    with closing(
-        Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)
-    ) as feed:
-        if not any(
-            column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]
-        ):
+def _read_array(files: Files, name: str) -> NDArray[numpy.generic]:
+    """Read a numeric column with a fixed shape into one array."""
+    request = {**files.request(), "Order": "sequential", "BatchSize": 4096}
+    with closing(Feed(request, files.folder, files.timeout, files.warned)) as feed:
+        matching = [column for column in feed.table["columns"] if column["name"] == name]
+        if not any(_is_number(column) and not _is_list(column) for column in matching):
             raise ValueError(f"Column {name!r} is not a numeric column with a fixed shape.")
-        layout, queue = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
+        layout = Layout(feed.table["columns"], numpy.array, tensors=False)
+        queue = feed.start(epoch=0, skip=0, end=1)
         values = numpy.concatenate([layout.batch(*feed.take(queue))[name] for _ in range(feed.table["batches"])])
-        _refuse_lost(feed.calls(), name)
+        _check_no_missing_shards(feed.calls(), name)
         return values
 
 
-def _refuse_lost(calls: Caller, name: str) -> None:
-    """Fail if skip_bad has replaced the rows of a lost shard in a column. A split or selection by its values would pick other rows."""
+def _check_no_missing_shards(calls: Caller, name: str) -> None:
+    """Raise an error if skip_bad replaced the rows of a missing shard while a column was read.
+
+    The column would contain the replacements' values, so a split or selection based on it would pick the wrong rows.
+    """
     lost = calls.call({"Lost": True})
     if lost:
         raise FileNotFoundError(

@@ -1,4 +1,8 @@
-"""Name the files of a data set for the Go process."""
+"""Define Files, which describes a dataset's path and reading options to the reader process (the Go child process).
+
+Descriptions form a tree. Files objects are the leaves, and the subclass Operation (operations.py) represents inner
+nodes such as mix and pack. Several attributes and methods here are defaults that Operation overrides.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +17,26 @@ from .._options.checks import path_of
 from .._options.images import from_omegaconf
 from .._options.reading import config_of, overridden
 
-# The user and password of a URL, as in Go's package redact. The first form is a password with a slash: it can't be a port.
+# Matches the user name and password in a URL, like Go's package redact. The first alternative handles a password that
+# contains a slash, and requires a non-digit so that it does not match host:port/path.
 _USERINFO = r"://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)"
 
 
 class Files:
-    """Files, and the options that say how to read them."""
+    """A path, and the options for reading its files."""
 
-    groups = ""  # "pack" or "bucket" after these operations
-    is_streamed = False  # whether these are the files of one Stream
-    flatten = False  # the option of pack
-    was_copied = (
-        False  # whether an earlier release read a copy of this selection, so that its states don't name the selection
-    )
-    timeout = 0.0  # in seconds, or 0 for none
-    _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
+    groups = ""  # The operation that grouped the rows: "pack", "bucket", or "" for none.
+    is_streamed = False  # Whether these are the files of a single Stream.
+    flatten = False  # The flatten argument of pack.
+    # Whether this is a selection from a Hugging Face dataset. Earlier releases read a copy of the selected rows, so
+    # their saved states do not mention the selection.
+    was_copied = False
+    timeout = 0.0  # In seconds. 0 disables the timeout.
+    _snapshot: str | None = None  # Identifies the files found on first open: see Go's shards.Options.Snapshot.
 
     def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
         options = from_omegaconf(options)
-        config_of(options)  # so that a mistake shows before a datasets.Dataset is copied
+        config_of(options)  # Validate the options now, before a Hugging Face dataset is copied.
         self.options = {name: value for name, value in options.items() if value is not None}
         if type(data).__module__ == "datasets.arrow_dataset":
             from .huggingface import files_of  # imports pyarrow
@@ -40,17 +45,17 @@ class Files:
             if columns:
                 self.options["columns"] = columns
         self.path = path_of(data)
-        self.folder = folder  # of a relative path, also for a process that starts later
+        self.folder = folder  # The base directory for a relative path, fixed now in case of a later chdir.
         with suppress(FileNotFoundError):
             self.folder = folder or os.getcwd()
 
     @cached_property
     def warned(self) -> set[str]:
-        """The warnings that were given. Each Go process for these files repeats them."""
+        """The warnings already shown. Every new reader process sends them again, so they must be deduplicated."""
         return set()
 
     def shown_path(self) -> str:
-        """Return the path without the secrets of a URL."""
+        """Return the path for display, without the parts of a URL that may contain credentials."""
         start, separator, rest = re.sub(_USERINFO, "://", self.path).partition("://")
         ends = "[?#]" if start.lower().endswith(("http", "https")) else "[?]"
         return start + separator + re.split(ends, rest)[0]
@@ -68,11 +73,11 @@ class Files:
         return [leaf for leaf in self.leaves() if leaf.is_streamed]
 
     def kept(self) -> list[str]:
-        """Return the columns that pack keeps."""
+        """Return the columns that were listed in pack(keep=...)."""
         return []
 
     def changed(self, **options: object) -> Files:
-        """Return the same files with other options."""
+        """Return a copy with the given options overridden."""
         other = Files(self.path, overridden(self.options, options), self.folder)
         other._snapshot = self._snapshot
         other.timeout = self.timeout
@@ -80,7 +85,10 @@ class Files:
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:
-        """Keep the next snapshot from a Go process's list, which has one for each leaf. Later processes then read the same files."""
+        """Store this leaf's snapshot, so that later reader processes read exactly the same files.
+
+        snapshots comes from the reader process and has one item per leaf. This method consumes the next item.
+        """
         self._snapshot = next(snapshots)
 
     def request(self) -> dict[str, Any]:

@@ -1,7 +1,10 @@
-"""Keep a Dataset that replaces its own bad rows from bringing in held-out ones.
+"""Prevent skip_bad from replacing a bad training row with a held-out row, such as a validation row.
 
-dataset[i] can't know that it is read through a Subset, as after random_split, or by a sampler that yields only some rows.
-A loader knows. While it reads a batch, it tells the Dataset which rows may replace others.
+A Dataset with skip_bad chooses replacements inside dataset[i]. It cannot see that it is wrapped in a Subset, as after
+random_split, or that the sampler yields only some rows. The loader can, so it reads each batch inside a Holdout
+context, and the Dataset calls allowed_in to get the rows that it may use.
+
+Sets of rows are bitmaps, as defined in bad_rows.py.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from .wrappers import is_concatenation, is_subset
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
+# The Holdout that is active for the sample being read.
 _current: BySample[Holdout] = BySample()
 
 
@@ -37,22 +41,23 @@ def innermost(data: Any) -> Any:
 
 
 def allowed_in(dataset: Sized) -> bytes:
-    """Return the set of rows that may replace a bad one of a Dataset now. Finding them waits for this call."""
+    """Return the set of rows that may replace a bad row of dataset in the current context."""
     holdout = _current.get()
     return ALL if holdout is None else holdout.rows_of(dataset)
 
 
 class Holdout:
-    """A context in which the Datasets within some data replace bad rows only by rows that the loader may read.
+    """A context manager that restricts replacements to the rows that the loader may read.
 
-    sampled is the set of the data's rows that the sampler may yield.
+    data is the loader's dataset, including wrappers. sampled is the set of indices into data that the sampler can
+    yield.
     """
 
     def __init__(self, data: Any, sampled: bytes = ALL) -> None:
         self._data = data
         self._sampled = sampled
         self._is_needed = replaces_rows(data)
-        self._found: dict[int, bytes] = {}  # by the id of a Dataset
+        self._found: dict[int, bytes] = {}  # Caches the results of rows_of, by id(dataset).
 
     def __enter__(self) -> None:
         if self._is_needed:
@@ -66,14 +71,14 @@ class Holdout:
         """Call a function within this context, from a thread that may also run between the loader's batches."""
         if not self._is_needed:
             return function(*args)
-        with copy.copy(self):  # the reader's thread may be within the original
+        with copy.copy(self):  # Use a copy, because the loader's thread may have entered this object already.
             return function(*args)
 
     def rows_of(self, dataset: Sized) -> bytes:
         """Return the set of a Dataset's rows that the loader may read, or ALL if it isn't within the data."""
         if id(dataset) not in self._found:
             sets = list(_reachable(dataset, self._data, self._sampled))
-            masks = [_mask(rows, len(dataset)) for rows in sets]  # a ConcatDataset may have it twice
+            masks = [_mask(rows, len(dataset)) for rows in sets]  # A ConcatDataset may contain dataset twice.
             self._found[id(dataset)] = as_set(numpy.logical_or.reduce(masks), len(dataset)) if masks else ALL
         return self._found[id(dataset)]
 
@@ -86,7 +91,10 @@ def _mask(rows: bytes, length: int) -> NDArray[numpy.bool_]:
 
 
 def _reachable(dataset: object, data: Any, sampled: bytes) -> Iterator[bytes]:
-    """Yield the set of a Dataset's rows that the sampled rows of the data lead to, once for each time that the data contains it."""
+    """Translate sampled, a set of indices into the wrapper data, to indices into the inner dataset.
+
+    Yield one set for each occurrence of dataset inside data.
+    """
     if data is dataset:
         yield sampled
     elif is_subset(data):

@@ -1,4 +1,8 @@
-"""Describe a data set that is made of others. Go's package pipeline does the work."""
+"""Describe dataset operations, such as select, mix and pack, and validate their arguments.
+
+Nothing is computed here. Operations form a tree whose leaves are Files objects. The tree is sent as a request to the
+reader process (the Go child process), whose package pipeline executes it.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from numbers import Real
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy
 
@@ -25,13 +29,20 @@ _VALUES_AT_ONCE = 1 << 16
 
 
 class Operation(Files):
-    """An operation on files or other operations. arguments are the fields of Go's feed.Operation."""
+    """An inner node of the tree: an operation whose inputs, `of`, are Files or other Operations.
+
+    arguments are the fields of Go's feed.Operation.
+    """
 
     def __init__(self, name: str, of: Sequence[Files], **arguments: Any) -> None:
         if not of:
             raise ValueError(f"{name}() requires at least one dataset, but got an empty list.")
-        self._name, self._of, self._arguments = name, list(of), arguments
-        self.path, self.folder, self.options = of[0].path, of[0].folder, _common(of)
+        self._name = name
+        self._of = list(of)
+        self._arguments = arguments
+        self.path = of[0].path
+        self.folder = of[0].folder
+        self.options = _merge_options(of)
         self.groups = name if name in ("pack", "bucket") else of[0].groups
         self.flatten = arguments.get("Flatten", of[0].flatten)
         self.timeout = max(part.timeout for part in of)
@@ -53,53 +64,59 @@ class Operation(Files):
         return f"mix({sources}, [{weights}]" + (f", length={length})" if length else ")")
 
     def leaves(self) -> list[Files]:
-        """Return the Files of each path in all parts."""
+        """Return the leaves of all inputs, in order."""
         return [leaf for part in self._of for leaf in part.leaves()]
 
     def kept(self) -> list[str]:
-        """Return the columns that pack keeps in any part."""
+        """Return the columns listed in pack(keep=...) anywhere in this tree."""
         return [*self._arguments.get("Keep", ()), *(name for part in self._of for name in part.kept())]
 
     def changed(self, **options: object) -> Files:
-        """Return the same data with other options for all its files."""
+        """Return a copy with the given options overridden in every leaf."""
         other = copy(self)
         other._of = [part.changed(**options) for part in self._of]
-        other.options = _common(other._of)
+        other.options = _merge_options(other._of)
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:
-        """Keep a snapshot for each leaf, from a Go process's list."""
+        """Give each leaf its snapshot, the reader process's record of which files it found."""
         for part in self._of:
             part.remember(snapshots)
 
     def request(self) -> dict[str, Any]:
         """Return the fields of Go's feed.Request that describe this operation."""
-        return {**config_of(self.options), **self._nested(self.folder, itertools.count())}
+        return {**config_of(self.options), **self._subtree_request(self.folder, itertools.count())}
 
-    def _nested(self, folder: str, transforms: Iterator[int]) -> dict[str, Any]:
+    def _subtree_request(self, folder: str, transforms: Iterator[int]) -> dict[str, Any]:
+        """Build the request for this subtree.
+
+        folder is the reader process's working directory. transforms yields a unique index for each Stream transform.
+        """
         parts = []
         for part in self._of:
-            parts.append(part._nested(folder, transforms) if isinstance(part, Operation) else part.request())
-            if "Stream" in parts[-1] and parts[-1]["Stream"]["Transform"] != NO_TRANSFORM:
-                parts[-1]["Stream"]["Transform"] = next(transforms)
-            if "Path" in parts[-1] and part.folder != folder and "://" not in part.path:
-                parts[-1]["Path"] = os.path.join(part.folder, part.path)
+            request = part._subtree_request(folder, transforms) if isinstance(part, Operation) else part.request()
+            if "Stream" in request and request["Stream"]["Transform"] != NO_TRANSFORM:
+                request["Stream"]["Transform"] = next(transforms)
+            is_local_path = "Path" in request and "://" not in part.path
+            if is_local_path and part.folder != folder:
+                request["Path"] = os.path.join(part.folder, part.path)
+            parts.append(request)
         return {"Operation": {"Name": self._name, "Of": parts, **self._arguments}}
 
 
-def _common(parts: Sequence[Files]) -> dict[str, Any]:
-    """Return the options of an operation, from those of its sources. They apply to whole batches, so some must agree."""
+def _merge_options(parts: Sequence[Files]) -> dict[str, Any]:
+    """Merge the options of an operation's sources. Options that apply to whole batches must agree."""
     common: dict[str, Any] = {}
     for name in dict.fromkeys(name for part in parts for name in part.options):
         values = [part.options.get(name) for part in parts]
-        other = next(
-            (i for i, value in enumerate(values) if config_of({name: value}) != config_of({name: values[0]})), None
-        )
+        # Find the first source that disagrees with source 0, comparing the normalized values.
+        first_config = config_of({name: values[0]})
+        other = next((i for i, value in enumerate(values) if config_of({name: value}) != first_config), None)
         if other is None:
             common[name] = values[0]
         elif name == "skip_bad":
             common[name] = max(value or 0 for value in values)
-        elif name == "pad":  # Go refuses two values for a column
+        elif name == "pad":  # The reader process rejects conflicting values for the same column.
             common[name] = {column: x for value in values for column, x in (value or {}).items()}
         elif name.startswith("image") or name == "pad_multiple":
             raise ValueError(
@@ -110,7 +127,7 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
 
 
 def vector(name: str, values: object) -> NDArray[Any]:
-    """Return a list, an array, a tensor or an iterator as an array of one dimension. It may share their memory."""
+    """Convert a list, array, tensor or iterator to a 1-D array, which may share its memory. name is for errors."""
     if isinstance(values, range):
         return numpy.arange(values.start, values.stop, values.step)
     if isinstance(values, (set, frozenset)):
@@ -133,7 +150,7 @@ def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
 
 
 def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
-    """Return the lengths of rows as a new array of floats. None becomes NaN, for which Go names the row."""
+    """Return row lengths as a new float array. None becomes NaN, which the reader process reports with its row."""
     name = "the column of lengths"
     array = vector(name, values)
     if array.dtype == object and all(value is None or isinstance(value, Real) for value in array):
@@ -151,31 +168,29 @@ def packing(
     keep: object,
     too_long: object,
 ) -> dict[str, Any]:
-    """Return the arguments of the operation pack."""
+    """Validate the arguments of pack, and return them as fields of Go's feed.Operation."""
     if loss_mask is not None and not isinstance(loss_mask, str):
         raise TypeError(f'loss_mask must be a column name such as "completion_mask", but got {loss_mask!r}.')
-    names = (
-        list(keep)
-        if isinstance(keep, Iterable) and not isinstance(keep, (str, bytes))
-        else []
-        if keep is None
-        else [None]
-    )
-    if not all(isinstance(name, str) for name in names):
+    if keep is None:
+        keep = ()
+    is_collection = isinstance(keep, Iterable) and not isinstance(keep, (str, bytes))
+    names = list(cast("Iterable[object]", keep)) if is_collection else []
+    if not is_collection or not all(isinstance(name, str) for name in names):
         raise TypeError(f'keep must be a list of column names such as ["pixel_values"], but got {keep!r}.')
     if too_long is not None and too_long != "drop":
         raise ValueError(f'too_long must be "drop" or None, but got {too_long!r}.')
     length = integer("length", length, 1)
     pad = integer("pad", pad, -(2**53), 2**53)
-    arguments = {
+    return {
         "Length": length,
         "Column": column,
         "Strategy": strategy,
         "Pad": pad,
         "LossMask": loss_mask,
         "Flatten": bool(flatten),
+        "Keep": names,
+        "TooLong": too_long,
     }
-    return {**arguments, "Keep": names, "TooLong": too_long}
 
 
 def bucket_size(size: object) -> dict[str, Any]:
@@ -190,7 +205,8 @@ def bucket_size(size: object) -> dict[str, Any]:
 def source_names(sets: Iterable[object]) -> list[str]:
     """Return the names of a mixture's sources."""
     for name in sets:
-        if not isinstance(name, str) or not name or name != name.encode(errors="replace").decode():
+        is_valid_unicode = isinstance(name, str) and name == name.encode(errors="replace").decode()
+        if not is_valid_unicode or not name:
             raise TypeError(
                 f"Source names passed to mix() must be non-empty, valid Unicode strings, but got {name!r}. For unnamed "
                 "sources, pass a list of Datasets."
@@ -224,29 +240,38 @@ def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 
             f"Cannot select rows from {source}: expected integer indices or a boolean mask, but got values such as "
             f"{array[:3].tolist()}."
         )
-    return array.astype("int32" if array.size and array.min() >= 0 and array.max() < 2**31 else "int64")
+    fits_int32 = array.size > 0 and array.min() >= 0 and array.max() < 2**31
+    return array.astype("int32" if fits_int32 else "int64")
 
 
 def class_numbers(values: object) -> Any:
-    """Number the distinct values in the order of their first occurrence, and return the number of each value."""
+    """Encode values as integers in order of first occurrence. For example, ["b", "a", "b"] becomes [0, 1, 0]."""
     array = vector("stratify", values)
     if array.dtype == object:
         array = array.astype(str)
     classes = numpy.unique(array)
     numbers = numpy.empty(len(array), numpy.min_scalar_type(len(classes)))
-    number_of = numpy.full(len(classes), -1)
+    number_of = numpy.full(len(classes), -1)  # The number of each class, or -1 until it is first seen.
     seen = 0
-    for at in range(0, len(array), _VALUES_AT_ONCE):
-        indices = numpy.searchsorted(classes, array[at : at + _VALUES_AT_ONCE])
-        new, first = numpy.unique(indices[number_of[indices] < 0], return_index=True)
-        number_of[new[numpy.argsort(first)]] = numpy.arange(seen, seen + len(new))
-        seen += len(new)
-        numbers[at : at + _VALUES_AT_ONCE] = number_of[indices]
+    # Work in chunks to keep the temporary arrays small.
+    for start in range(0, len(array), _VALUES_AT_ONCE):
+        chunk = slice(start, start + _VALUES_AT_ONCE)
+        class_indices = numpy.searchsorted(classes, array[chunk])
+        unnumbered = class_indices[number_of[class_indices] < 0]
+        new_classes, first_positions = numpy.unique(unnumbered, return_index=True)
+        in_order_seen = new_classes[numpy.argsort(first_positions)]
+        number_of[in_order_seen] = numpy.arange(seen, seen + len(new_classes))
+        seen += len(new_classes)
+        numbers[chunk] = number_of[class_indices]
     return numbers
 
 
 def describe(data: object, options: Mapping[str, object], copy_selection: bool = False) -> Files:
-    """Return the files of a path or a datasets.Dataset, with the selection that the latter has made."""
+    """Return the tree for a path or a Hugging Face dataset.
+
+    Where possible, a filtered or shuffled Hugging Face dataset becomes a select operation on its original files. With
+    copy_selection, its rows are copied to the cache instead.
+    """
     if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
         return Files(data, options)
     from .huggingface_selection import selected  # imports pyarrow

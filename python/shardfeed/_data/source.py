@@ -1,4 +1,8 @@
-"""Decide who reads the data of a Loader, Go or the user's Dataset, and how rows become a batch."""
+"""Decide how a Loader reads its data and how it collates the rows into batches.
+
+Files are read by the reader process, a child process written in Go. A custom map-style Dataset is read in Python. In
+this module, "table" is the metadata that the reader process returns when it opens the files.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +26,20 @@ from .streamed import StreamTransform, check_max_length, transforms_of
 
 
 class Source:
-    """The data of a Loader, and the user's code.
+    """A Loader's data, together with the user's transform and collate function.
 
-    If Go reads the rows, files describes them. Otherwise, data is the user's map-style Dataset. has_code says that Python
-    has to run for each batch. The user's collator then joins the rows, or else join does.
+    Attributes:
+        files: The description of the files for the reader process, or None for a custom Dataset.
+        data: The custom Dataset, or None for files.
+        dataset: The object that the user passed. For a path, this becomes a Dataset once the files are open.
+        has_code: Whether Python code must run for each batch. If not, the reader process builds whole batches.
+        collator: The user's function that combines rows into a batch, or None.
+        join: The default collate function, which is used if collator is None.
     """
 
-    _of_path = False
-    native_columns: Sequence[str] = ()  # whose transforms may run in Go
-    has_images = False  # whether a column of the files has images
+    _of_path = False  # Whether the user passed a path instead of a dataset object.
+    native_columns: Sequence[str] = ()  # The image columns whose transforms may run in Go, with native=True.
+    has_images = False  # Whether the files have an image column.
 
     def __init__(
         self,
@@ -43,25 +52,27 @@ class Source:
         tensors: bool,
         order: str,
     ) -> None:
-        for function in [
-            *(transform.values() if isinstance(transform, Mapping) else [transform]),
-            collate_rows,
-            collate_fn,
-        ]:
+        """given contains the reading options that were passed to the Loader. batched is False for batch_size=None."""
+        transforms = transform.values() if isinstance(transform, Mapping) else [transform]
+        for function in [*transforms, collate_rows, collate_fn]:
             if function is not None and not callable(function):
                 raise TypeError(
                     f"{function!r} is not callable. collate_fn and collate_rows must be functions, and transform must "
                     "be a function or a dict that maps column names to functions."
                 )
         options = without_defaults(given)
-        config_of({**dict.fromkeys(given), **options})
+        config_of({**dict.fromkeys(given), **options})  # Validate all option names, and the non-default values.
         self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
         self._of_path = self.dataset is None
         self.files: Files | None = None
         self.data: Any = None
-        self.transform, self.collator = transform, collate_rows
-        self._collate_fn: Collator | None = None  # for files, the loop calls it: workers need no copy
-        self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
+        self.transform = transform
+        self.collator = collate_rows
+        # This stays None for files, where collate_fn runs in the main process and need not be sent to workers.
+        self._collate_fn: Collator | None = None
+        self._collate_rows = collate_rows
+        self._batched = batched
+        self._tensors = tensors
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
         if isinstance(data, Stream):
             if not batched:
@@ -71,20 +82,20 @@ class Source:
             self.files = data._files.changed(**given)
             check_max_length(self.files)
         elif self.dataset is not None and _is_map_style(data):
-            self._of_dataset(data, options, collate_fn)
+            self._use_custom_dataset(data, options, collate_fn)
         elif not batched:
             raise ValueError(
                 "batch_size=None is not supported when reading files. To read one row at a time, iterate over "
                 "shardfeed.Dataset(path), or use batch_size=1."
             )
+        elif is_plain(data):
+            self.files = data._files.changed(**given)
         else:
-            # Saved positions of the order "interleaved" depend on the shards of the copy.
-            self.files = (
-                data._files.changed(**given)
-                if is_plain(data)
-                else describe(data, options, order in ("interleaved", "lanes"))
-            )
-            if type(data).__module__ == "datasets.arrow_dataset" and collate_rows is not None and transform is None:
+            # With these sampling orders, a selection from a Hugging Face dataset must be copied, because saved states
+            # refer to the shards of the copy.
+            self.files = describe(data, options, copy_selection=order in ("interleaved", "lanes"))
+            collates_raw_rows = collate_rows is not None and transform is None
+            if type(data).__module__ == "datasets.arrow_dataset" and collates_raw_rows:
                 from .huggingface import warn_of_other_rows  # imports pyarrow
 
                 warn_of_other_rows(data, options.get("columns"))
@@ -95,12 +106,17 @@ class Source:
             )
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
-        self.has_code = self.files is None or transform is not None or self.collator is not None or self.makes_rows
+        has_user_function = transform is not None or self.collator is not None
+        self.has_code = self.files is None or has_user_function or self.makes_rows
+        self._configure_padding(options, tensors)
+
+    def _configure_padding(self, options: Mapping[str, Any], tensors: bool) -> None:
+        """Validate the padding options, and switch join to collating by column where that is required."""
         multiple = options.get("pad_multiple")
-        if self.files and self.files.groups:
-            self.join = collate.Columns(
-                options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors, multiple
-            )
+        uses_default_collate = self.has_code and self.collator is None
+        if self.files and self.files.groups:  # The rows are packed or bucketed.
+            pad = options.get("pad", {}) if self.files.groups == "bucket" else {}
+            self.join = collate.Columns(pad, None, {}, tensors, multiple)
         elif multiple and self.collator is not None:
             raise ValueError(
                 "pad_multiple cannot be combined with a custom collate function. Pad inside that function, or remove "
@@ -108,18 +124,17 @@ class Source:
             )
         elif multiple and all(value is None for value in options.get("pad", {}).values()):
             raise ValueError(
-                "pad_multiple requires at least one padded column. Specify a padding value, as in "
-                'pad={"input_ids": 0}.'
+                'pad_multiple requires at least one padded column. Specify a padding value, as in pad={"input_ids": 0}.'
             )
-        elif self.has_code and self.collator is None and (self.files or "pad" in options):
+        elif uses_default_collate and (self.files or "pad" in options):
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors, multiple)
-            self.files = self.files and self.files.changed(
-                pad=None, pad_multiple=None, max_length=None
-            )  # they apply after the transform
+            if self.files:
+                # join pads and truncates after the transform, so the reader process must not do it before.
+                self.files = self.files.changed(pad=None, pad_multiple=None, max_length=None)
 
     @property
     def asks_feed(self) -> bool:
-        """Whether the rows come from the Go process."""
+        """Whether the rows come from the reader process."""
         return self.files is not None or hasattr(self.data, "_is_held")
 
     @property
@@ -134,13 +149,15 @@ class Source:
 
     @property
     def makes_rows(self) -> bool:
-        """Whether the transform of a Stream makes rows that aren't packed. Go doesn't know their columns."""
+        """Whether a Stream's transform produces unpacked rows, whose columns the reader process does not know."""
         return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
-    def _of_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
-        for name in (
-            options.keys() - {"skip_bad", "pad_multiple"} - ({"pad", "max_length"} if "pad" in options else set())
-        ):
+    def _use_custom_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
+        """Use a custom map-style Dataset, and reject the options that only apply to files."""
+        supported = {"skip_bad", "pad_multiple"}
+        if "pad" in options:
+            supported |= {"pad", "max_length"}
+        for name in options.keys() - supported:
             if _is_list_of_paths(data):
                 raise ValueError(
                     f"The {name} option only applies to files, but Loader treats a {type(data).__name__} of paths as a "
@@ -151,7 +168,9 @@ class Source:
                 f"The {name} option only applies to files, but the dataset has type {type(data).__name__}. Implement "
                 "this step in the dataset's __getitem__ or in a transform instead."
             )
-        self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
+        self.data = data
+        self._collate_fn = collate_fn
+        self.collator = self._collator(collate_fn)
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
         if collate_fn is not None and self._collate_rows is not None:
@@ -166,11 +185,15 @@ class Source:
         if self.files or collate_fn is self._collate_fn:
             return self
         other = copy(self)
-        other._collate_fn, other.collator = collate_fn, self._collator(collate_fn)
+        other._collate_fn = collate_fn
+        other.collator = self._collator(collate_fn)
         return other
 
     def for_copy(self) -> Source:
-        """Return the source for a copy of the Loader. If the data is a path, the copy lists the files again, and its state checks them."""
+        """Return the Source for a copy of the Loader.
+
+        If the data is a path, the copy lists the files again. Its saved state detects whether they have changed.
+        """
         if self.files is None or not self._of_path:
             return self
         other = copy(self)
@@ -182,23 +205,24 @@ class Source:
         if self.files is None:
             return {"Length": len(self.data)}
         request = {**self.files.request(), "AsRows": self.has_code}
+        # Keep selects which details of the stored values the rows preserve: see Go's rows.Keep.
         if self.collator is not None:
-            request["Keep"] = getattr(self.collator, "_keeps", "")  # see Go's rows.Keep
+            request["Keep"] = getattr(self.collator, "_keeps", "")
         elif self.files.groups != "pack" or not self.transforms:
             request["Keep"] = "floats"
         return request
 
     def opened(self, table: dict[str, Any]) -> None:
-        """Check the user's code against the columns that Go has found."""
+        """Finish the setup once the files are open: validate the transform against the columns, and finalize join."""
         if self.files is None:
             return
         if self.dataset is None:
             self.dataset = Dataset._of(self.files, table)
-        self.has_images = any(column["kind"] == "image" for column in table["stored"] or ()) or isinstance(
-            self.files.options.get("images"), Mapping
-        )
-        first = self.transforms[0].function if self.makes_rows else self.transform
-        image_options.check_code(self.files.options, table["stored"] or (), first, self.has_code, self._tensors)
+        stored = table["stored"] or ()
+        declares_images = isinstance(self.files.options.get("images"), Mapping)
+        self.has_images = declares_images or any(column["kind"] == "image" for column in stored)
+        first_transform = self.transforms[0].function if self.makes_rows else self.transform
+        image_options.check_code(self.files.options, stored, first_transform, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping) and not self.transforms:
             for name in self.transform.keys() - set(table["names"]):
                 raise ValueError(
@@ -221,7 +245,7 @@ class Source:
             )
 
     def use_native(self, table: dict[str, Any]) -> None:
-        """Find the columns for native=True, in the order of the transforms. Refuse the option if it can't have an effect."""
+        """Set native_columns for native=True. Raise ValueError if the option would have no effect."""
         if self.files is None:
             raise ValueError(
                 f"native=True only applies to files, but the dataset has type {type(self.data).__name__}. Pass the "
@@ -272,11 +296,11 @@ def _is_list_of_paths(data: Any) -> bool:
 
 
 def _is_map_style(data: Any) -> bool:
-    """Report whether Python has to read the samples. Refuse data that has no samples by number."""
+    """Report whether data is a map-style Dataset that must be read in Python. Raise TypeError if it is unsupported."""
     one_split(data)
     kind = type(data)
     if kind.__module__ == "datasets.arrow_dataset":
-        return bool(data._format_kwargs)  # which hold a transform
+        return bool(data._format_kwargs)  # These hold the transform from with_transform, which only Python can run.
     streams = tuple(
         getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")
     )
@@ -287,9 +311,9 @@ def _is_map_style(data: Any) -> bool:
             "shuffled and resumed exactly. Use shardfeed.Stream(path, transform) or a Dataset with __len__ and "
             "__getitem__, or save the rows with shardfeed.write first."
         )
-    if (kind is dict and 0 not in data) or (
-        kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")
-    ):
+    is_dict_of_columns = kind is dict and 0 not in data
+    is_data_frame = kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")
+    if is_dict_of_columns or is_data_frame:
         raise TypeError(
             f"Loader does not support data of type {kind.__name__}, which is indexed by column instead of by row. Save "
             "the data with shardfeed.write first."

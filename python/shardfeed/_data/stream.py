@@ -1,4 +1,8 @@
-"""The public class Stream."""
+"""The public class Stream.
+
+A Stream only describes its files and its transform. A Loader passes that description to the reader process, a child
+process written in Go, which does the reading.
+"""
 
 from __future__ import annotations
 
@@ -25,36 +29,37 @@ else:  # for typing.get_type_hints
 
 
 class Stream:
-    """The rows of a file, a directory, a pattern or a URL, read and transformed while a Loader runs.
+    """A dataset that streams rows from a file, directory, glob pattern or URL, and transforms them on the fly.
 
-    A Stream needs only the listing of its files. It is endless, and shuffled anew at each pass over them::
+    A Stream only lists its files, without counting their rows. It is infinite, and is reshuffled on every pass::
 
         web = Stream("s3://corpus/web/*.jsonl.zst", transform=tokenize).pack(4096)
         for batch in Loader(web, batch_size=8):
             loss = model(**batch, use_cache=False).loss
 
-    A Stream is not the Loader's order="streaming" or "streaming:auto". Those read a Dataset, whose rows are
-    counted, a few shards at a time. Nor is it an IterableDataset: shardfeed.Loader reads it, and no DataLoader does.
+    Read a Stream with shardfeed.Loader. It is not an IterableDataset, and does not work with a DataLoader. It also
+    differs from the Loader's order="streaming" and "streaming:auto", which read a Dataset a few shards at a time.
 
-    It can be pickled if its transform can. It keeps to the files that it saw first: newer ones aren't read, and a changed
-    one is an error. It holds no process, so it needs no close.
+    The list of files is fixed when the Stream is created: files added later are ignored, and a modified file raises
+    an error. A Stream can be pickled if its transform can. It owns no process, so it does not need to be closed.
 
-    The transform never runs in a constructor. A Loader runs it in num_workers processes of its own, or with 0 in the
-    loop. These processes set TOKENIZERS_PARALLELISM=false, unless you have set that variable. To learn the columns, the
-    Loader may first call it for a few rows whose results aren't used.
+    The Loader runs the transform in num_workers worker processes, or in the main process if num_workers=0. The workers
+    set TOKENIZERS_PARALLELISM=false, unless that variable is already set. The transform never runs in a constructor,
+    but the Loader may first call it on a few rows to discover the columns, and discard the results.
 
     Args:
-        path: The files.
-        transform: A function from a row to a row, to None to drop it, or to a list of rows. It runs in the
-            Loader's workers, and must give the same result each time. The global generators of random,
-            numpy and torch are seeded by source, pass, file and row.
-        length: The number of rows in an epoch, or of packed rows after pack. The next epoch goes on where
-            this one ended. Without it, the Loader has no len, and a loop over it never ends.
-        batched: The transform maps a list of rows to a list of rows, as fast tokenizers need. A call gets up
-            to 256 rows with pack, and otherwise up to 32.
-        lanes: How many files all ranks together read at a time. The default depends on the files and on the
-            global batch size.
-        window: How many rows of a lane are shuffled and packed together. The default depends on their size.
+        path: The file, directory, glob pattern or URL to read.
+        transform: A function that receives a row and returns a row, a list of rows, or None to drop the row. It must
+            be deterministic. The global random number generators of random, numpy and torch are seeded from the
+            source, pass, file and row.
+        length: The number of rows per epoch, or of packed rows after pack. Each epoch continues where the previous
+            one ended. Without a length, the Loader has no len(), and iterating over it never ends.
+        batched: If True, the transform receives and returns a list of rows, which suits fast tokenizers. Each call
+            receives up to 256 rows with pack, and up to 32 otherwise.
+        lanes: The number of files that are read concurrently across all ranks. Each lane reads one file at a time.
+            The default depends on the files and on the global batch size.
+        window: The size of the shuffle window: the number of rows of a lane that are shuffled and packed together.
+            The default depends on the size of the rows.
         **options: The options of Dataset, such as columns, skip_bad, image_size and timeout.
     """
 
@@ -72,7 +77,7 @@ class Stream:
         **options: Unpack[Options],
     ) -> None:
         if TYPE_CHECKING:
-            Options(**options)  # for jedi
+            Options(**options)  # This lets editors that use Jedi complete the option names.
         if not isinstance(path, (str, bytes, os.PathLike)):
             raise TypeError(
                 f"Stream expects a single file, directory, glob pattern or URL, but got {type(path).__name__}. To "
@@ -92,10 +97,11 @@ class Stream:
         return stream
 
     def _open(self, files: Files) -> None:
-        """Let Go list the files and check the options. No transform runs."""
-        stored = (
-            files.changed(pad=None, pad_multiple=None, max_length=None) if transforms_of(files) else files
-        )  # they apply after the transform
+        """Have the reader process list the files and validate the options, without running any transform."""
+        stored = files
+        if transforms_of(files):
+            # These options apply to the transform's output, so they cannot be checked against the stored columns.
+            stored = files.changed(pad=None, pad_multiple=None, max_length=None)
         request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
         with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
             files.remember(iter(feed.table["snapshots"]))
@@ -113,12 +119,13 @@ class Stream:
         keep: Sequence[str] = (),
         too_long: Literal["drop"] | None = None,
     ) -> Stream:
-        """Pack the documents that the transform returns into rows of length tokens, as Dataset.pack does.
+        """Pack the documents that the transform returns into rows of `length` tokens. See Dataset.pack for the options.
 
-        Each window is packed alone. The length of the Stream then counts packed rows.
+        Each shuffle window is packed separately. The Stream's own length then counts packed rows.
 
-        For a document without an image, the transform may leave out a key of keep, or return None or an empty array. But
-        some source must return the key among its first 16,000 rows or so. position_ids may have the shape [axes, tokens].
+        If a document has no value for a column in keep, such as a document without an image, the transform can omit the
+        key, or set it to None or an empty array. At least one source must return the key within roughly its first
+        16,000 rows. position_ids may have the shape [axes, tokens].
         """
         packing = operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
         return Stream._of(Operation("pack", [self._files], **packing))
@@ -129,7 +136,8 @@ class Stream:
     def __bool__(self) -> bool:
         return True
 
-    # These need counted rows. A type checker doesn't see them, so it reports their use.
+    # These Dataset methods exist only to raise helpful errors. They are hidden from type checkers, so that using them
+    # is also reported statically.
     if not TYPE_CHECKING:
 
         def __len__(self) -> NoReturn:
@@ -152,26 +160,26 @@ class Stream:
             )
 
         def column(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError: a Stream has no last row."""
+            """Raise TypeError, because a Stream is infinite."""
             raise TypeError(
                 "A Stream does not support column() because it is infinite. Use shardfeed.Dataset(path) instead."
             )
 
         def select(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError: the rows have no numbers."""
+            """Raise TypeError, because a Stream has no row indices."""
             raise TypeError(
                 "A Stream does not support select(). Return None from the transform to drop a row, or use "
                 "shardfeed.Dataset(path)."
             )
 
         def split(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError: the rows have no numbers."""
+            """Raise TypeError, because a Stream has no row indices."""
             raise TypeError(
                 "A Stream does not support split(). Store each split in separate files, or use shardfeed.Dataset(path)."
             )
 
         def weighted(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError: the rows have no numbers."""
+            """Raise TypeError, because a Stream has no row indices."""
             raise TypeError(
                 "A Stream does not support weighted(). Weight whole Streams with shardfeed.mix, drop or repeat rows in "
                 "the transform, or use shardfeed.Dataset(path)."

@@ -1,4 +1,8 @@
-"""Name the files of a Stream for the Go process, and keep its transform for the workers."""
+"""The internal description of a Stream: its files, its options and its transform.
+
+The reader process (the Go child process) reads the files, while Python workers run the transform. A mixture can have
+several transforms, so requests to the reader process refer to each by an index.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +15,20 @@ from .._options.checks import integer
 from .._options.reading import config_of, overridden
 from .files import Files
 
-NO_TRANSFORM = -1
+NO_TRANSFORM = -1  # The transform index of a Stream that has no transform.
 
 
 class StreamTransform(NamedTuple):
     """The transform of a Stream."""
 
     function: Callable[[Any], Any]
-    batched: bool  # whether it maps a list of rows to a list
-    name: str  # for errors
-    skip_bad: int  # the option of its Stream
+    batched: bool  # Whether the function receives and returns a list of rows.
+    name: str  # The function's name, for error messages.
+    skip_bad: int  # The Stream's skip_bad option.
 
 
 class Streamed(Files):
-    """Files that are read from first row to last, without a count."""
+    """Files that are read sequentially, without counting their rows. See Stream for the arguments."""
 
     is_streamed = True
 
@@ -70,15 +74,18 @@ class Streamed(Files):
         )
 
     def changed(self, **options: object) -> Files:
-        """Return the same stream with other options."""
+        """Return a copy with the given options overridden."""
         other = copy(self)
         other.warned = self.warned
         other.options = {name: value for name, value in overridden(self.options, options).items() if value is not None}
-        config_of(other.options)
+        config_of(other.options)  # Validate the new options.
         return other
 
     def request(self) -> dict[str, Any]:
-        """Return the fields of Go's feed.Request that describe this Stream. An Operation renumbers the transform."""
+        """Return the fields of Go's feed.Request that describe this Stream.
+
+        The transform gets index 0. An enclosing Operation, such as mix, replaces that with a unique index.
+        """
         stream = {
             "Transform": NO_TRANSFORM,
             "Name": "",
@@ -93,13 +100,13 @@ class Streamed(Files):
 
 
 def transforms_of(files: Files | None) -> list[StreamTransform]:
-    """Return the transforms of the streams in some data, in the order of their numbers in its request."""
+    """Return the transforms of all Streams in files, ordered by their index."""
     transforms = [stream.transform() for stream in files.streams()] if files else []
     return [transform for transform in transforms if transform is not None]
 
 
 def check_max_length(files: Files) -> None:
-    """Refuse a max_length that can't apply to the results of the streams' transforms."""
+    """Raise ValueError if max_length cannot be applied to the output of the Streams' transforms."""
     transformed = [stream for stream in files.streams() if stream.function is not None]
     if files.groups == "pack":
         if any("max_length" in stream.options for stream in transformed):

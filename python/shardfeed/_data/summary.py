@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Sequence
 
 from .files import Files
 
-_MOST_ITEMS = 6
+_MAX_ITEMS = 6
 
 
 def summary(value: object, describe: Callable[[], Iterable[str]]) -> str:
-    """Return the repr of a value from its facts. Empty ones are left out."""
+    """Build a repr by joining the non-empty strings that describe returns."""
     try:
         return f"<{', '.join(filter(None, describe()))}>"
     except Exception:  # a debugger also shows objects whose constructor hasn't finished
@@ -18,7 +18,7 @@ def summary(value: object, describe: Callable[[], Iterable[str]]) -> str:
 
 
 def name_of(data: object) -> str:
-    """Name a data set. The repr of the user's own may be long or slow, or show a secret."""
+    """Return a short name for a dataset. A custom repr is never called: it may be long, slow, or reveal secrets."""
     files = getattr(data, "__dict__", {}).get("_files")
     if not isinstance(files, Files):
         return type(data).__name__
@@ -31,7 +31,7 @@ def counted(count: int, noun: str) -> str:
 
 
 def listed(items: Sequence[str]) -> str:
-    """Join some items, or the first of many."""
-    if len(items) <= _MOST_ITEMS:
+    """Join items with commas, abbreviating a long list with "... N more"."""
+    if len(items) <= _MAX_ITEMS:
         return ", ".join(items)
-    return ", ".join([*items[: _MOST_ITEMS - 1], f"... {len(items) - _MOST_ITEMS + 1} more"])
+    return ", ".join([*items[: _MAX_ITEMS - 1], f"... {len(items) - _MAX_ITEMS + 1} more"])

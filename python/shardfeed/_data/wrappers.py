@@ -49,9 +49,11 @@ def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[User
         index = index + len(concatenation)  # += would change an index that is a tensor
     if index < 0:
         raise IndexError(index)
-    number = bisect.bisect_right(ends, index)
-    return concatenation.datasets[number], index - ends[number - 1] if number else index
+    part = bisect.bisect_right(ends, index)
+    index_in_part = index - ends[part - 1] if part > 0 else index
+    return concatenation.datasets[part], index_in_part
 
 
 def _torch_class(name: str) -> type | tuple[()]:
+    """Return a class of torch.utils.data for isinstance, or (), which matches nothing, if torch is not imported."""
     return getattr(sys.modules.get("torch.utils.data"), name, ())

@@ -1,10 +1,7 @@
-"""Send a request to the Go process, and wait for its answer.
+"""Make remote calls to the reader process, the Go child process that reads the data.
 
-A request is JSON. An answer is a kind and a size, both int64, followed by that many bytes. Go may send several answers
-to one request, such as warnings. The last one is always a result or a failure.
-
-_WANTS_ARRAY asks for the values of an array in the request. _STUCK says that opening the data has timed out. _ARRIVED
-says that Go has received this socket, and calls skip it.
+A request is JSON. A response is a kind and a size, both int64, followed by that many bytes. One request can get several
+responses, such as warnings. The last one is always a result or a failure.
 """
 
 from __future__ import annotations
@@ -30,11 +27,17 @@ from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
 from .._base.hints import Array
 from .._base.warning import warn
 
-_RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK, _ARRIVED = range(6)  # the kinds of answers
+# The kinds of responses.
+_RESULT = 0
+_FAILURE = 1
+_WARNING = 2
+_WANTS_ARRAY = 3  # Asks for the values of an array in the request: see _EncodedRequest.
+_STUCK = 4  # Reports that opening the dataset has timed out.
+_ARRIVED = 5  # Acknowledges a new socket. Calls ignore it.
 
-_ARRAY_PIECE = 1 << 16  # an array is converted and sent this many values at a time
-_MOST_PIECES = 512  # the most buffers to pass to one sendmsg call
-_PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
+_ARRAY_PIECE = 1 << 16  # Arrays are converted and sent this many values at a time.
+_MAX_BUFFERS = 512  # The maximum number of buffers per sendmsg call.
+_DEFAULT_IO_TIMEOUT = 300  # In seconds. This is the default of Go's shards.Options.Timeout.
 
 Warn = Callable[[str], None]
 RequestFields = Mapping[str, object]  # fields of Go's feed.Request or feed.Call
@@ -44,20 +47,20 @@ class ColumnInfo(TypedDict, total=False):
     """A column, as Go's feed.Column describes it."""
 
     name: str
-    type: str  # numpy's name for it
+    type: str  # the name of the NumPy dtype
     shape: list[int]  # the shape of one row; it begins with -1 if rows differ in length
     kind: str  # such as "number", "string" or "image"
     pad: bool
     unit: int  # for a column of times, the nanoseconds in its unit
-    fields: dict[str, str]  # the types of the numbers in objects, by flat name
+    fields: dict[str, str]  # for a nested column, the dtype of each numeric field, by dotted name
 
 
 class Ended(RuntimeError):
-    """The Go process has ended, or has closed the table."""
+    """The reader process has exited, or has closed this dataset."""
 
 
 class WorkerEnded(RuntimeError):
-    """A worker of a Stream's transform has ended. The message names its job, or is empty."""
+    """A worker that runs a Stream's transform has exited. The message describes its job, or is empty."""
 
 
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
@@ -68,8 +71,8 @@ _TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 class _EncodedRequest:
     """A request, encoded as JSON.
 
-    A numpy array may be large, so the JSON has only its number and its length. Go then asks for the values, and
-    send_array sends them in binary. Go's side is feed.Array.
+    NumPy arrays can be large, so the JSON contains only each array's index and length. The reader process then asks
+    for the values, and send_array sends them in binary. The Go counterpart is feed.Array.
     """
 
     def __init__(self, request: RequestFields) -> None:
@@ -92,11 +95,14 @@ class _EncodedRequest:
 
 
 class Caller(ABC):
-    """The calls about one opened data set. Calls sends them to a Loader's process, and Table to the one that Datasets share."""
+    """The calls that can be made on an open dataset.
+
+    Subclasses provide the transport. Calls uses one socket, and Table uses the reader process that Datasets share.
+    """
 
     @abstractmethod
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        """Return the result of a call, or raise its error. If warn is set, Go's warnings are passed to it instead of being shown."""
+        """Return the result of a call, or raise its error. If warn is set, it receives the call's warnings."""
 
     def call(self, request: RequestFields) -> Any:
         """Return the result of a call that is answered in JSON."""
@@ -112,11 +118,16 @@ class Caller(ABC):
         allowed: bytes = b"",
         unchecked: bool = False,
     ) -> bytearray:
-        """Return the encoded rows of a step, which rows.decode reads.
+        """Fetch the encoded rows of one batch, for rows.decode.
 
-        If warnings is a list, Go's warnings are appended to it instead of being shown. files names the columns whose
-        images Go may send as rows.Undecoded. allowed is the set of rows that may replace the rows of a lost file. With
-        unchecked, Go may send JPEG files without decoding or checking them: see rows.unchecked.
+        Args:
+            epoch: The epoch of the batch.
+            index: The index of the batch within the epoch.
+            samples: The indices of the rows to read.
+            warnings: If set, warnings are appended to this list instead of being shown.
+            files: The columns whose images may be sent as encoded files (rows.Undecoded).
+            allowed: A bitmap of the rows that may replace the rows of a missing file. Empty means all rows.
+            unchecked: Whether JPEG files may be sent without being decoded or validated: see rows.unchecked.
         """
         request = {
             "Rows": {"Epoch": epoch, "Index": index, "Samples": samples},
@@ -127,7 +138,7 @@ class Caller(ABC):
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:
-        """Yield the rows that may replace a bad row, best first. allowed is the set of rows that the user's sampler draws from."""
+        """Yield candidates to replace a bad row, best first. allowed is a bitmap of the rows to choose from."""
         for attempt in itertools.count():
             request = {
                 "Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt},
@@ -139,61 +150,66 @@ class Caller(ABC):
             yield other
 
     def origins(self, samples: Sequence[int], warnings: list[str]) -> bytes:
-        """Return the origins of some rows, for origins.Origins."""
+        """Return the source, file and row that each sample came from, encoded for origins.Origins."""
         return bytes(self.exchange({"Origins": samples}, warnings.append))
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
-        """Return the row numbers of some samples, and the source of each. A sample that is a bucket gives several rows."""
+        """Map sampler indices to row indices and their sources. After bucket(), one index maps to several rows."""
         step = self.call({"Resolve": {"Samples": samples}})
         return step["Samples"] or [], step["Sources"]
 
 
 class Calls(Caller):
-    """A socket for calls. Threads may share it, and processes may not.
+    """A connection for making calls. It can be shared between threads, but not between processes.
 
-    warned has the warnings that were shown already, so that each appears once.
+    warned is the set of warnings that were already shown, so that each appears only once.
     """
 
     def __init__(self, end: socket.socket, warned: set[str]) -> None:
         self.warned = warned
         end.settimeout(None)  # the program may have set a default
-        self.socket, self._pid, self._lock = end, os.getpid(), threading.Lock()
+        self.socket = end
+        self._pid = os.getpid()
+        self._lock = threading.Lock()
         self._timeout = 0.0
         self._limits_all = False
         self._timed_out: Callable[[str], Exception] = TimeoutError
-        self.meanwhile: Callable[[socket.socket], bool] | None = None  # see Feed.meanwhile
+        # An optional callback that does other work until the socket is readable: see Feed.meanwhile. If it returns
+        # True, the timeout restarts.
+        self.meanwhile: Callable[[socket.socket], bool] | None = None
 
     def __reduce__(self) -> tuple[object, ...]:
         return Calls, (self.socket, self.warned)
 
     def usable(self) -> bool:
-        """Report whether this process has made the socket, and no call was interrupted."""
+        """Report whether the socket belongs to this process and is still open. An interrupted call closes it."""
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
     def limit(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
         """Set a timeout, in seconds, for the calls in _TIMED. With all_calls, it applies to every call.
 
-        The other calls time out only if Go reports that opening the data is stuck. timed_out makes the exception. Its
-        argument is the cause that Go has named, or "".
+        Other calls time out only if the reader process reports that opening the dataset is stuck. timed_out creates
+        the exception to raise. It receives the cause that the reader process reported, or "".
         """
         self._timeout, self._timed_out = timeout, timed_out
         self._limits_all = all_calls
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        return self._exchange(_EncodedRequest(request), warn, self._limits_all or not request.keys().isdisjoint(_TIMED))
+        may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
+        return self._exchange(_EncodedRequest(request), warn, may_wait)
 
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, may_wait: bool) -> bytearray:
-        """Make one call. may_wait says that it may wait for data, so the timeout applies, and meanwhile runs during the wait."""
+        """Make one call. may_wait marks a call that can block on data, and enables the timeout and self.meanwhile."""
         with self._lock, self._closing_on_error():
-            kind, data = self._converse(message, warn or partial(warn_once, warned=self.warned), may_wait)
+            kind, data = self._round_trip(message, warn or partial(warn_once, warned=self.warned), may_wait)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
 
     def put(self, block: Array, warnings: list[str]) -> int:
-        """Give Go an encoded block of a write to hold, and return the block's number there.
+        """Send an encoded block of output rows for shardfeed.write, and return the ID under which it is stored.
 
-        The block may refer to the rows that this socket has fetched last, so Go can copy their values.
+        Instead of repeating unchanged values, the block can refer to the rows that were last fetched on this socket.
         """
         message = _EncodedRequest({"Put": len(block)})
         message.text += block.data
@@ -202,16 +218,18 @@ class Calls(Caller):
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
         with self._closing_on_error():
-            sent = self.socket.sendmsg(pieces[:_MOST_PIECES]) if sum(map(len, pieces)) <= MOST_BYTES else 0
+            sent = self.socket.sendmsg(pieces[:_MAX_BUFFERS]) if sum(map(len, pieces)) <= MOST_BYTES else 0
+            # Send whatever sendmsg left over, skipping the first `sent` bytes.
             for piece in pieces:
                 for start in range(sent, len(piece), MOST_BYTES):
                     self.socket.sendall(memoryview(piece)[start : start + MOST_BYTES])
                 sent = max(0, sent - len(piece))
 
     def receive(self) -> bytearray:
-        """Return the next answer on a socket for jobs."""
+        """Return the body of the next response. jobs.py receives its jobs this way."""
         with self._closing_on_error():
-            return receive_exactly(self.socket, struct.unpack("=2q", receive_exactly(self.socket, 16))[1])
+            _, size = struct.unpack("=2q", receive_exactly(self.socket, 16))
+            return receive_exactly(self.socket, size)
 
     @contextmanager
     def _closing_on_error(self) -> Iterator[None]:
@@ -224,16 +242,17 @@ class Calls(Caller):
                 raise Ended("The reader process exited unexpectedly. The machine may be out of memory.") from None
             raise
 
-    def _converse(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
-        """Send a request, and return the kind and the data of its last answer."""
+    def _round_trip(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
+        """Send a request, handle any intermediate responses, and return the kind and body of the final one."""
         timeout = self._timeout if may_wait else 0
-        end = time.monotonic() + timeout
+        deadline = time.monotonic() + timeout
         try:
-            self._wait_for(timeout or None)
+            self._set_socket_timeout(timeout or None)
             self.socket.sendall(message.text)
             while True:
-                if may_wait and self.meanwhile is not None and self.meanwhile(self.socket):
-                    end = time.monotonic() + timeout
+                work_while_waiting = self.meanwhile if may_wait else None
+                if work_while_waiting is not None and work_while_waiting(self.socket):
+                    deadline = time.monotonic() + timeout
                 kind, size = struct.unpack("=2q", receive_exactly(self.socket, 16))
                 data = receive_exactly(self.socket, size)
                 if kind in (_RESULT, _FAILURE):
@@ -245,14 +264,14 @@ class Calls(Caller):
                 elif kind == _STUCK:
                     raise self._timed_out(data.decode(errors="replace"))
                 if timeout:
-                    self._wait_for(max(end - time.monotonic(), 0.001))
+                    self._set_socket_timeout(max(deadline - time.monotonic(), 0.001))
         except socket.timeout:
-            if not timeout:  # we have set none, so the user's signal handler has raised this
+            if not timeout:  # No timeout was set, so this came from one of the user's signal handlers.
                 raise
             raise self._timed_out("") from None
 
-    def _wait_for(self, seconds: float | None) -> None:
-        """Set the timeout of the socket's next operations, or remove it with None. This method itself doesn't wait."""
+    def _set_socket_timeout(self, seconds: float | None) -> None:
+        """Set the socket's timeout, or disable it with None."""
         if seconds != self.socket.gettimeout():  # a change costs a system call
             self.socket.settimeout(seconds)
 
@@ -261,14 +280,15 @@ def timeout_fields(timeout: float) -> dict[str, int]:
     """Return the fields of a request for a timeout in seconds, which may be 0."""
     if not timeout:
         return {}
-    # Go reads ahead, so it must outlast an outage that the loop is too busy to notice.
-    return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _PATIENCE))}
+    # Never shorten the reader process's own I/O timeout. It prefetches, so it should keep retrying through an outage
+    # that the training loop may never notice.
+    return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _DEFAULT_IO_TIMEOUT))}
 
 
 def awaited(calls: Calls, pid: int, **fields: object) -> str:
-    """Ask the Go process what it is waiting for, so that a timeout error can name it. Return "" if the process has ended.
+    """Ask the reader process what it is waiting for, to explain a timeout. Return "" if it has exited.
 
-    calls must be a new socket, since the call that timed out has left its own unusable. This function closes it.
+    calls must be a new connection, because the one that timed out is unusable. This function closes it.
     """
     calls.limit(5, lambda _: TimeoutError())
     with calls.socket:
@@ -290,8 +310,8 @@ def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> Runtim
 
 
 def error_of(failure: dict[str, str]) -> Exception:
-    """Return the exception for a Failure of the Go process."""
-    if failure["kind"] == "transform":  # one of our own workers has pickled a Failure
+    """Convert a failure response from the reader process to an exception."""
+    if failure["kind"] == "transform":  # The response carries an exception that one of our workers pickled.
         error: Exception = pickle.loads(b64decode(failure["exception"]))
         vars(error)["where"] = failure["error"]
     else:
@@ -302,12 +322,12 @@ def error_of(failure: dict[str, str]) -> Exception:
 
 
 def is_of_reader(error: BaseException) -> bool:
-    """Report whether an exception says that the Go process or its store has failed, and not that a row is bad."""
+    """Report whether an exception was caused by the reader process or by storage, rather than by a bad row."""
     return isinstance(error, Ended) or "_of_reader" in vars(error)
 
 
 def warn_once(message: str, warned: set[str]) -> None:
-    """Show a warning of the Go process, unless it is in warned already, and add it there."""
+    """Show a warning unless it is already in warned, and add it to that set."""
     if message not in warned:
         warn(message)
         warned.add(message)

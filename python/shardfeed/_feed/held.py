@@ -1,7 +1,7 @@
-"""Refer to rows that stay in the Go process during a write, and fetch their image files on demand.
+"""Handles to rows that the reader process (the Go child process) holds in memory during shardfeed.write.
 
-Go keeps the rows that it has read, so that it can copy the values that a transform doesn't change. Python therefore
-needs only a handle to each block of rows. It needs an image's file only if the transform uses that image.
+The reader process keeps each block of input rows, so that it can copy the values that the transform does not change.
+Python therefore needs only a handle to the block, and fetches image files only if the transform uses an image.
 """
 
 from __future__ import annotations
@@ -15,15 +15,17 @@ from typing import Any
 
 from . import originals
 
-_ROW_BITS = 36  # the low bits of a sample are the row in its file; the higher bits are the file's number
-_SAMPLE_BITS = 64  # the low bits of a FileRow are the sample; the higher bits are the path's number
+# The bits of a FileRow, from high to low, are: path index | file index (28 bits) | row in the file (36 bits).
+# The low 64 bits come from the reader process, and are called the sample.
+_ROW_BITS = 36
+_SAMPLE_BITS = 64
 
 
 class FileRow(int):
     """Identifies a row in files whose rows weren't counted, such as JSON lines.
 
-    Such a row has no known position in the whole data. So this number combines its path, its file, and its row in that
-    file. It seeds the random generators for the row, and is the same however the write is divided into parts.
+    The global index of such a row is unknown, so this ID combines its path, its file, and its row in that file. The ID
+    seeds the row's random number generators, and does not depend on how the write is divided among processes.
     """
 
     file: str
@@ -35,26 +37,29 @@ class FileRow(int):
 
     @property
     def file_number(self) -> int:
-        """A number that only the rows of this file have."""
+        """An ID of the row's file that is unique across all paths."""
         return self >> _ROW_BITS
 
     def __repr__(self) -> str:
-        return f"{self & (1 << _ROW_BITS) - 1} of {self.file}"
+        row_in_file = self & ((1 << _ROW_BITS) - 1)
+        return f"{row_in_file} of {self.file}"
 
 
 class HeldRows(Sequence[FileRow]):
-    """A handle to a block of rows that stays in the Go process.
+    """A handle to a block of rows in the reader process.
 
-    number identifies the block there. If this input's columns are in another order than the output's, names has the
-    output's order. Otherwise it is None.
+    number is the block's ID. names lists the columns in output order, or is None if the input already has that order.
     """
 
     def __init__(self, number: int, rows: range, file: str, names: list[str] | None) -> None:
-        self.number, self.rows, self.file, self.names = number, rows, file, names
+        self.number = number
+        self.rows = rows
+        self.file = file
+        self.names = names
 
     @classmethod
     def of(cls, number: int, path: int, sample: int, count: int, file: str, names: list[str] | None) -> HeldRows:
-        """Return the handle to a block of count consecutive rows. path and sample identify the first, as in FileRow.number."""
+        """Return a handle to count consecutive rows. path and sample identify the first: see FileRow.number."""
         first = FileRow.number(path, sample)
         return cls(number, range(first, first + count), file, names)
 
@@ -75,8 +80,8 @@ class HeldRows(Sequence[FileRow]):
 class HeldFiles:
     """The image files of one block of rows, which Go sends only on demand.
 
-    The first use of any image fetches the files of the whole block. Go drops them when the same socket asks for the
-    next rows. So if an image outlives its step, keep must fetch them before that.
+    The first use of any image fetches the files of the whole block. The reader process discards them when the next
+    block is requested on the same socket. Call keep() before that if an image may be used later.
     """
 
     def __init__(self, fetch: Callable[[], bytearray]) -> None:
@@ -85,7 +90,7 @@ class HeldFiles:
         self._lock = threading.Lock()
 
     def image(self, span: tuple[int, int], *others: Any) -> Any:
-        """Return an unopened image. span is the start and end of its file among the bytes that fetch returns."""
+        """Return a lazily opened image. span is the byte range of its file within the result of fetch."""
         _unfetched.add(self)
         return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *others)
 
@@ -109,6 +114,7 @@ class HeldFiles:
                 self._fetched()
 
 
+# The blocks that have live images whose files have not been fetched yet.
 _unfetched: weakref.WeakSet[HeldFiles] = weakref.WeakSet()
 
 

@@ -1,7 +1,8 @@
-"""Read and change the metadata in the info of a Pillow image: EXIF, XMP, the color profile, comments and other text.
+"""Read and edit the metadata of a Pillow image: EXIF, XMP, the color profile, comments and other text.
 
-An orientation is EXIF's number, from 1 to 8, for how to turn or flip the stored pixels so that the image is upright.
-For example, 1 changes nothing, and 3 turns them by 180 degrees.
+"Info" means the dict Image.info, where Pillow stores this metadata. An orientation is the EXIF value, from 1 to 8, that
+says how to rotate or flip the stored pixels to make the image upright. For example, 1 changes nothing, and 3 rotates by
+180 degrees.
 """
 
 from __future__ import annotations
@@ -19,13 +20,14 @@ if TYPE_CHECKING:
 
 Info = dict[Any, Any]
 
-ORIENTATION = 0x112  # the tag in EXIF
+ORIENTATION = 0x112  # The EXIF tag for the orientation.
 EXIF_PREFIX = b"Exif\0\0"
-RAW_EXIF = "Raw profile type exif"  # in PNG files, as text
-XMP_TEXT = "XML:com.adobe.xmp"  # in PNG files
+RAW_EXIF = "Raw profile type exif"  # The info key under which PNG files store EXIF as hexadecimal text.
+XMP_TEXT = "XML:com.adobe.xmp"  # The info key under which PNG files store XMP.
 
 _ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}
-_BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # the entries of metadata that need not be text
+_BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
+# Valid EXIF data without any tags.
 _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
 _DIRECTORIES = (0x8769, 0x8825)  # the EXIF tags that point to the camera's tags and to the GPS tags
 _XMP_ORIENTATION = re.compile(rb'tiff:Orientation="[0-9]"|<tiff:Orientation>[0-9]</tiff:Orientation>')
@@ -39,7 +41,7 @@ _SPACES = {
 
 
 class OwnText(str):
-    """Text that shardfeed has put into an image's info. It doesn't count as metadata, so it is never written to a file."""
+    """Marks text that shardfeed added to an image's info. It is not metadata, and is never written to a file."""
 
 
 def as_bytes(value: str | bytes) -> bytes:
@@ -53,11 +55,11 @@ def without(info: Info, name: str) -> Info:
 
 def _entries(info: Info) -> Info:
     """Return the metadata of an info under its original keys. Empty values and settings such as dpi are left out."""
-    return {
-        key: value
-        for key, value in info.items()
-        if value and (key in _BINARY or (isinstance(value, str) and not isinstance(value, OwnText)))
-    }
+    return {key: value for key, value in info.items() if value and (key in _BINARY or _is_text_metadata(value))}
+
+
+def _is_text_metadata(value: object) -> bool:
+    return isinstance(value, str) and not isinstance(value, OwnText)
 
 
 def _canonical(entries: Info) -> Info:
@@ -65,10 +67,11 @@ def _canonical(entries: Info) -> Info:
     result = {key: value for key, value in entries.items() if key not in _ALIASES}
     if XMP_TEXT in entries:
         result.setdefault("xmp", entries[XMP_TEXT])
-    if RAW_EXIF in entries:
+    if RAW_EXIF in entries and not result.get("exif"):
         result.setdefault("exif", None)
+        hex_lines = (entries[RAW_EXIF] or "").split("\n")[3:]  # The first three lines are a header.
         with suppress(ValueError):
-            result["exif"] = result["exif"] or bytes.fromhex("".join((entries[RAW_EXIF] or "").split("\n")[3:])) or None
+            result["exif"] = bytes.fromhex("".join(hex_lines)) or None
     return result
 
 
@@ -81,7 +84,7 @@ def changes(before: Info, after: Info) -> Info:
     """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
     then, now = _entries(before), _entries(after)
     changed = {key: now.get(key) for key in {**then, **now} if then.get(key) != now.get(key)}
-    if after.get("exif") == b"" and "exif" not in before:  # see with_edits
+    if after.get("exif") == b"" and "exif" not in before:  # This is how with_edits marks deleted TIFF tags.
         changed["exif"] = None
     return _canonical(changed)
 
@@ -92,7 +95,7 @@ def _parsed(info: Info) -> Exif | None:
     image.info = {key: value for key, value in info.items() if value}
     try:
         exif: Exif = image.getexif()
-        exif.get(ORIENTATION)
+        exif.get(ORIENTATION)  # Pillow parses tags lazily, so trigger any error now.
     except Exception:  # the parser raises many types
         return None
     return exif
@@ -106,16 +109,20 @@ def exif_in(info: Info) -> Exif:
 
 def orientation_of(image: Image) -> int:
     """Return the orientation that ImageOps.exif_transpose would apply, or 1 if the EXIF data is broken."""
-    orientation = exif_in(image.info).get(ORIENTATION, 1)  # Pillow itself turns a TIFF file
+    orientation = exif_in(image.info).get(ORIENTATION, 1)  # Pillow already rotates TIFF files when it loads them.
     return int(orientation) if orientation in range(2, 9) else 1
 
 
 def plain_orientation(info: Info) -> int:
-    """Return the orientation that Go's decoders apply: see orientationIn in the package images."""
+    """Return the orientation that the Go decoders apply. Unlike Pillow, they read only binary EXIF data, not XMP.
+
+    This mirrors orientationIn in the Go package images.
+    """
     tiff = bytes(info.get("exif") or b"").removeprefix(EXIF_PREFIX)
     order = {b"II": "<", b"MM": ">"}.get(tiff[:2])
     if order is None:
         return 1
+    # EXIF uses the TIFF layout: the header points to a directory, which is a count followed by 12-byte entries.
     with suppress(struct.error):
         (first,) = struct.unpack_from(order + "I", tiff, 4)
         (count,) = struct.unpack_from(order + "H", tiff, first)
@@ -127,7 +134,7 @@ def plain_orientation(info: Info) -> int:
 
 
 def oriented(entries: Info, orientation: int) -> Info:
-    """Return the entries exif and xmp of some metadata, changed so that every reader finds this orientation."""
+    """Return the exif and xmp entries, rewritten so that EXIF has the given orientation and XMP has none."""
     result = {}
     if entries.get("xmp"):
         result["xmp"] = _XMP_ORIENTATION.sub(b"", as_bytes(entries["xmp"]))
@@ -140,11 +147,12 @@ def oriented(entries: Info, orientation: int) -> Info:
 def _exif_with(data: Any, orientation: int) -> bytes:
     """Return EXIF data with this orientation. The other tags are kept if Pillow can read and write them."""
     if data and not isinstance(data, bytes):
-        data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # save also takes an Exif
+        data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # It may be an Exif object.
     exif = _parsed({"exif": data})
-    if data and exif is not None and exif.get(ORIENTATION, 1) == orientation == plain_orientation({"exif": data}):
-        return bytes(data)
     if exif is not None:
+        pillow_agrees = bool(data) and exif.get(ORIENTATION, 1) == orientation
+        if pillow_agrees and plain_orientation({"exif": data}) == orientation:
+            return bytes(data)
         exif.pop(ORIENTATION, None)
         if orientation != 1:
             exif[ORIENTATION] = orientation
@@ -154,11 +162,17 @@ def _exif_with(data: Any, orientation: int) -> bytes:
 
 
 def upright(info: Info, orientation: int) -> Info:
-    """Return the info of an image to which an orientation was applied. Broken EXIF data becomes empty, so that getexif works."""
+    """Return the info for an image that has been rotated upright, with the applied orientation removed.
+
+    Corrupt EXIF data is replaced with empty EXIF data, so that Image.getexif does not fail.
+    """
     if orientation == 1 and _parsed(info) is not None:
         return info
     result = {key: value for key, value in info.items() if key != RAW_EXIF}
-    changed = oriented({**metadata(info), **({"exif": _NO_TAGS} if _parsed(info) is None else {})}, 1)
+    entries = metadata(info)
+    if _parsed(info) is None:
+        entries["exif"] = _NO_TAGS
+    changed = oriented(entries, 1)
     if "exif" in changed:
         result["exif"] = changed["exif"]
     if info.get("xmp"):
@@ -169,12 +183,13 @@ def upright(info: Info, orientation: int) -> Info:
 
 
 def as_given(image: Image, orientation: int, mode: str) -> Info:
-    """Return the info that a transform sees, once an opened image is turned by orientation and converted to mode.
+    """Return the info that a transform sees after the image is rotated by orientation and converted to mode.
 
-    The color profile is dropped if it doesn't fit that mode, as after a conversion from CMYK to RGB.
+    The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
     """
     info = dict(upright(image.info, orientation))
-    if not profile_fits(info.get("icc_profile"), mode, if_unknown=mode == image.mode or image.mode in _SPACES[b"RGB "]):
+    keeps_color_space = mode == image.mode or image.mode in _SPACES[b"RGB "]
+    if not profile_fits(info.get("icc_profile"), mode, if_unknown=keeps_color_space):
         del info["icc_profile"]
     return info
 
@@ -200,14 +215,16 @@ def with_edits(image: Any) -> Info:
     exif = getattr(image, "_exif", None)
     if exif is None:
         return info
-    if hasattr(image, "tag_v2"):  # a TIFF file's tags aren't in its info
-        return info if set(image.tag_v2) <= {*exif, ORIENTATION} else {**info, "exif": b""}
+    if hasattr(image, "tag_v2"):
+        # A TIFF file's tags are not in its info. If any were deleted, signal that with an empty exif entry.
+        has_all_tags = set(image.tag_v2) <= {*exif, ORIENTATION}
+        return info if has_all_tags else {**info, "exif": b""}
     before = _parsed(info)
     # If the program has replaced info["exif"] after it called getexif, the info wins.
     if before is None or before._loaded_exif != exif._loaded_exif:
         return info
     tags = _tags(exif, before)
-    if repr(tags) == repr(_tags(before, before)):  # a rational may be NaN
+    if repr(tags) == repr(_tags(before, before)):  # Compare by repr, because a tag may be NaN.
         return info
     info = without(info, "exif")
     if tags:
@@ -218,22 +235,29 @@ def with_edits(image: Any) -> Info:
 
 
 def _tags(exif: Any, before: Exif) -> dict[int, Any]:
-    """Return the tags of EXIF data, with a dict for each directory. before is the data as it was read."""
+    """Return the EXIF tags, with each subdirectory expanded to a dict. before is the EXIF data before any edits."""
     tags = dict(sorted(exif.items()))
     for tag in _DIRECTORIES:
-        if not isinstance(tags.get(tag), dict) and (tag in tags or (tag not in before and exif._ifds.get(tag))):
+        if isinstance(tags.get(tag), dict):
+            continue  # The directory is already expanded.
+        was_added = tag not in before and exif._ifds.get(tag)
+        if tag in tags or was_added:
             tags[tag] = {}
-            with suppress(Exception):  # a broken directory
+            with suppress(Exception):  # A corrupt directory stays empty.
                 tags[tag] = dict(exif.get_ifd(tag))
-                tags[tag].pop(0xA005, None)  # the offset of a further directory, which a new file lacks
+                tags[tag].pop(0xA005, None)  # This offset of a nested directory would be invalid in a new file.
     return {tag: value for tag, value in tags.items() if value != {}}
 
 
 def png_chunks(file: bytes) -> Iterator[tuple[bytes, int, int]]:
     """Yield the type, start and end of each whole chunk of a PNG file."""
-    start = 8
+    start = 8  # Skip the PNG signature.
     kind = b""
-    while kind != b"IEND" and (end := start + 12 + int.from_bytes(file[start : start + 4], "big")) <= len(file):
+    while kind != b"IEND":
+        data_size = int.from_bytes(file[start : start + 4], "big")
+        end = start + 12 + data_size  # The size, type and checksum take 4 bytes each.
+        if end > len(file):
+            return
         kind = file[start + 4 : start + 8]
         yield kind, start, end
         start = end

@@ -1,4 +1,8 @@
-"""Get the jobs of a Stream's transform from Go, and send their results: see cmd/shardfeed/internal/feed/jobs."""
+"""The worker's side of the protocol for running a Stream's transform.
+
+The reader process (the Go child process) sends a worker a job, which is a group of rows to transform. The worker sends
+back the result, which also requests the next job. The Go counterpart is cmd/shardfeed/internal/feed/jobs.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from typing import Any, NamedTuple
 
 from .calls import Calls
 
-LOOP = -1  # the worker number of the training loop's process, if that runs the transform itself
+LOOP = -1  # The worker ID of the main process, when it runs the transform itself.
 
 _SIZE = struct.Struct("=q")
 
@@ -19,22 +23,22 @@ class Job(NamedTuple):
 
     transform: int  # the index of the transform to run
     packed: bool  # whether Go will pack the results
-    per_token: list[str] | None  # the columns with a value for each token that pack takes, if they are known
-    keep: list[str]  # the option keep of pack
-    tokens: str  # the column that pack was given, or ""
+    per_token: list[str] | None  # the per-token columns to pack, or None if they are not known yet
+    keep: list[str]  # the columns listed in pack(keep=...)
+    tokens: str  # the token column from pack(column=...), or "" for the default
     seeds: list[int]  # the random seed of each row
     payload: memoryview | bytearray  # the encoded rows, which rows.decode reads
-    is_trial: bool = False  # whether the result only shows Go the columns
-    origins: bool = False  # whether a wrong __input__ is an error
+    is_trial: bool = False  # whether the job only serves to discover the output columns
+    origins: bool = False  # whether origins are recorded, so an output's __input__ (its input row) must be valid
     optional: Sequence[str] = ()  # the token columns that a document may lack
 
 
 class Column(NamedTuple):
-    """A column of a result, whose rows differ in length."""
+    """A column of a job's result. Its variable-length rows are concatenated in values."""
 
     name: str
     type: str
-    offsets: Any  # an array of int32
+    offsets: Any  # an int32 array with the row boundaries in values
     values: Any  # an array, or bytes
     shape: tuple[int, ...] = ()  # the shape of one item of a row
 
@@ -42,15 +46,19 @@ class Column(NamedTuple):
 def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list[bytes | memoryview]:
     """Encode the result of a job as buffers for send. description has the fields of Go's jobs.Result, without Columns.
 
-    The first part is JSON, and each column adds its offsets and its values. Each part follows its size, and is padded
-    to a multiple of 8 bytes.
+    The message consists of parts: a JSON header, then the offsets and the values of each column. Each part is prefixed
+    with its size, and padded to a multiple of 8 bytes.
     """
     fields = [{"name": column.name, "type": column.type, "shape": column.shape} for column in columns]
     text = json.dumps({**description, "Columns": fields})
+    parts: list[Any] = [text.encode()]
+    for column in columns:
+        parts += column.offsets, column.values
     pieces: list[bytes | memoryview] = []
-    for part in text.encode(), *(part for column in columns for part in (column.offsets, column.values)):
+    for part in parts:
         data = memoryview(part).cast("B") if len(part) else b""
-        pieces += _SIZE.pack(len(data)), data, bytes(-len(data) % 8)
+        padding = bytes(-len(data) % 8)
+        pieces += _SIZE.pack(len(data)), data, padding
     return pieces
 
 
@@ -66,10 +74,12 @@ def receive(calls: Calls) -> Job:
     text, rest = _split_first(answer)
     seeds, payload = _split_first(rest)
     job = json.loads(bytes(text))
-    packing = job["Packed"], job["PerToken"], job["Keep"] or [], job["Tokens"]
     return Job(
         job["Transform"],
-        *packing,
+        job["Packed"],
+        job["PerToken"],
+        job["Keep"] or [],
+        job["Tokens"],
         seeds.cast("Q").tolist(),
         payload,
         job["Trial"],
@@ -79,6 +89,6 @@ def receive(calls: Calls) -> Job:
 
 
 def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:
-    """Return the first part of a message, and what follows it."""
+    """Return the first size-prefixed part of a message, and the remainder after that part's padding."""
     end = 8 + _SIZE.unpack_from(message)[0]
     return message[8:end], message[end + -end % 8 :]

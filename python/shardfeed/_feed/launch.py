@@ -1,4 +1,8 @@
-"""Start the Go process, and connect to it."""
+"""Start, connect to and stop the reader process, the Go child process that reads the data.
+
+The process starts with one control socket. A control message is a list of int64 values in a length-prefixed frame.
+Remote calls (calls.py) use additional sockets, which are passed to the process over the control socket.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +19,9 @@ from .._base import frames, system
 from .._base.forks import starting_child
 from .calls import Calls
 
-_SHORT_FRAME, _LONG_FRAME = 1 << 10, 1 << 15  # bytes
-_ARRIVAL = 2000  # milliseconds to wait for the Go process to receive a new socket
+_PORTABLE_FRAME_BYTES = 1 << 10  # The frame size limit on systems other than Linux.
+_LINUX_FRAME_BYTES = 1 << 15
+_ACK_TIMEOUT_MS = 2000  # How long to wait for the reader process to acknowledge a new socket.
 
 
 def program() -> str:
@@ -25,20 +30,20 @@ def program() -> str:
 
 
 def check_before_forks() -> None:
-    """Check the version of the Go program now, so that forked workers inherit the answer and needn't each ask for it."""
-    with suppress(OSError):  # a worker that needs the program reports it
+    """Run the cached version check of the Go program now, so that forked workers do not each repeat it."""
+    with suppress(OSError):  # A worker that needs the program will raise the error itself.
         program()
 
 
 def usable_folder(folder: str) -> str | None:
-    """Return a folder if a process can start there, or else None for the current one."""
+    """Return folder if it can be a working directory. Otherwise return None, which means the current directory."""
     return folder if os.access(folder, os.X_OK) else None
 
 
 def launch(
     folder: str, *flags: str, environment: dict[str, str] | None = None
 ) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    """Start the command feed, and return it with the socket for its messages."""
+    """Run `shardfeed feed` in the directory folder, and return the process and its control socket."""
     system.require_unix()
     system.allow_more_files()
     command = program()
@@ -61,29 +66,35 @@ def launch(
 
 
 def most_numbers(to: socket.socket) -> int:
-    """Return how many numbers a message may have, so that its frame is written whole. The package comment of Go's feed says why."""
-    size = _SHORT_FRAME
+    """Return the maximum number of values in a control message that can still be written atomically.
+
+    Threads and forked processes share the socket, so frames must not interleave. See the Go package feed.
+    """
+    size = _PORTABLE_FRAME_BYTES
     if system.is_linux():
-        size = min(
-            _LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
-        )  # the socket's largest packet
-    return size // 8 - 1
+        largest_packet = to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
+        size = min(_LINUX_FRAME_BYTES, largest_packet)
+    return size // 8 - 1  # Leave space for the length prefix.
 
 
 def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
-    """Send a short message to the Go process. This is safe in forks, finalizers and signal handlers."""
+    """Send a control message. This is safe in forked processes, finalizers and signal handlers."""
     frames.send(to, array.array("q", numbers).tobytes(), descriptors)
 
 
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
-    """Open a new socket for calls: pass one end to the Go process with a message, and return the other. This is safe in forks."""
+    """Open a new connection for calls. This is safe in forked processes.
+
+    One end of a new socket pair is sent over the control socket `to`, attached to the given message.
+    """
     ours, theirs = frames.socket_pair()
-    with theirs, suppress(OSError):  # the first call reports that the process has ended
+    with theirs, suppress(OSError):  # If the process has exited, the first call will report it.
         send(to, message, [theirs.fileno()])
-        if not system.is_linux():  # macOS may shut down a socket that is on its way, if no process has it open
+        # macOS may shut down a socket in transit if no process has it open, so wait for the acknowledgment.
+        if not system.is_linux():
             arrival = select.poll()
             arrival.register(ours, select.POLLIN)
-            arrival.poll(_ARRIVAL)
+            arrival.poll(_ACK_TIMEOUT_MS)
     return Calls(ours, warned)
 
 

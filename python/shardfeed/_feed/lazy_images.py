@@ -1,13 +1,12 @@
-"""Keep the image of a row encoded until the user's code needs its pixels.
+"""Keep the images in a Stream's rows encoded until user code needs their pixels.
 
-Such an image is a lazy one, as lazy_pixels explains, whose promise is a Content. In a Stream's transform, the Content
-has an intact image file and its crop, which the feed's protocol calls a photo. If the transform doesn't touch the image,
-the row keeps that small form while it waits in Go. The worker that makes its batch has Go decode the files into shared
-memory, where the loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
+A lazy image is a Pillow image that has a placeholder, called a promise, instead of pixels (see lazy_pixels). The
+promise's get method supplies the pixels on first use. Here the promise is a Content, which holds a validated image file
+and its crop. It keeps those bytes alive, so the image stays valid indefinitely.
 
-A lazy image keeps its bytes alive, so it stays valid for any time.
-
-A promise is the object that a lazy image has in place of pixels. Its method get supplies them at their first use.
+If the Stream's transform does not touch an image, the image stays in this compact form while its row is buffered in the
+reader process (the Go child process). When a worker builds the batch, it has Go decode the files into shared memory.
+The main process then creates ordinary images from those pixels, so Pillow converts each image only once.
 """
 
 from __future__ import annotations
@@ -67,7 +66,10 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
 
 
 def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
-    """Stand for an encoded image in the pickle of a row. rows.decode calls its make_image instead of this function."""
+    """Act as the placeholder for an encoded image in a pickled row.
+
+    This is normally never called, because rows.decode substitutes its make_image argument while unpickling.
+    """
     raise RuntimeError(
         "Cannot decode an image in a Stream because no native decoder is available. Set SHARDFEED_NATIVE=0 to disable "
         "native decoding."
@@ -88,15 +90,17 @@ def lazy(content: Content) -> Any:
 
 
 def content_of(value: Any) -> Content | None:
-    """Return the content of a lazy image that nothing has changed, or None for any other value."""
+    """Return the Content of an unmodified lazy image, or None for any other value."""
     content = lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
-    if type(content) is not Content or value.info != {} or value.palette is not None:
+    if type(content) is not Content:
+        return None
+    if value.info != {} or value.palette is not None:
         return None
     return content if (value.mode, value.size) == (content.mode, content.size) else None
 
 
 def reduced(value: Any) -> Any:
-    """Return how to pickle a lazy image for another of our processes, or NotImplemented for any other value."""
+    """Return the __reduce__ tuple for an unmodified lazy image, or NotImplemented for any other value."""
     content = content_of(value)
     if content is None:
         return NotImplemented

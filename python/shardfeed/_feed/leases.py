@@ -1,7 +1,8 @@
 """Track which buffers in shared memory are still in use, so that none is overwritten too early.
 
-A lease is a weak reference to a buffer. It ends when this process has dropped the buffer, and all forks that inherited
-the buffer have ended. Each such fork holds one end of a pipe, and the parent sees that pipe close.
+A lease is a weak reference to a buffer. It ends when this process has dropped the buffer, and every forked child that
+inherited the buffer has exited. To detect that exit, the child holds the write end of a pipe, called its lifeline.
+The parent polls the read end, which reports end-of-file once the child is gone.
 """
 
 from __future__ import annotations
@@ -35,14 +36,14 @@ class _Fork:
     def __init__(self, inherited: set[int]) -> None:
         self.inherited = inherited  # the ids of the inherited leases
         self.waiting: list[_Lease] = []  # the leases whose buffers the parent has dropped, but the child may still read
-        self.pipe: Connection | None = None  # it hangs up when the child and its own forks have ended
+        self.pipe: Connection | None = None  # the read end, which reports EOF when the child and its descendants exit
 
 
 class Leases:
-    """The buffers that are in use. Each has a label, which says where its memory is."""
+    """The buffers that are in use. The caller identifies each by a label, such as its index in shared memory."""
 
     def __init__(self) -> None:
-        self._leases: dict[int, _Lease] = {}  # by their ids
+        self._leases: dict[int, _Lease] = {}  # keyed by id(lease)
         self._dead: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
         self._forks: list[_Fork] = []
         self._ending = threading.Lock()
@@ -56,14 +57,13 @@ class Leases:
         return len(self._leases) - len(self._dead)
 
     def labels(self) -> list[Any]:
-        """Return the labels of all leases that the method ended hasn't reported yet."""
+        """Return the labels of all leases that ended() has not returned yet."""
         return [lease.label for lease in list(self._leases.values())]
 
     def ended(self) -> list[Any]:
         """Return the labels of the leases that have ended since the last call."""
-        if (
-            self._ending.locked()
-        ):  # a finalizer or signal handler may have interrupted this method, so waiting could deadlock
+        # A finalizer or signal handler may re-enter this method, so waiting for the lock could deadlock.
+        if self._ending.locked():
             return []
         with self._ending:
             if self._forks:
@@ -93,7 +93,7 @@ class Leases:
         """Extend the leases whose buffers a child is about to inherit, if there are any."""
         if not self._ending.locked():
             with self._ending:
-                self._forget_ended_forks()  # or a program that only forks would run out of descriptors
+                self._forget_ended_forks()  # Close old pipes here too, in case ended() is never called.
         # These strong references keep the buffers alive until the fork is in the list.
         buffers = {key: lease() for key, lease in list(self._leases.items())}
         fork = _Fork({key for key, buffer in buffers.items() if buffer is not None})
@@ -104,23 +104,22 @@ class Leases:
 
 
 def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
-    """Give the pages of shared memory back to the system, except for the used byte ranges. Each is a start and a size."""
-    start = 0
-    for end, size in [*sorted(used), (len(memory), 0)]:
-        if start < end:
-            discard(memory, start, end - start)
-        start = end + size
+    """Release the pages of shared memory to the operating system, except for the (start, size) ranges in used."""
+    gap_start = 0
+    for used_start, used_size in [*sorted(used), (len(memory), 0)]:
+        if gap_start < used_start:
+            discard(memory, gap_start, used_start - gap_start)
+        gap_start = used_start + used_size
 
 
-_all: weakref.WeakSet[Leases] = weakref.WeakSet()
-_fork = threading.local()
-_lifelines: list[
-    Connection | None
-] = []  # the ends of pipes that stay open until this process ends or runs another program
+_all: weakref.WeakSet[Leases] = weakref.WeakSet()  # Every Leases object in this process.
+_fork = threading.local()  # Passes the lifeline from _before_fork to the hooks that run after the fork.
+_lifelines: list[Connection | None] = []  # Keeps this process's lifelines open until it exits or calls exec.
 
 
 def _before_fork() -> None:
-    # Extend the leases before making the pipe. If that fails for lack of descriptors, they last forever, which is safe.
+    # Extend the leases before creating the pipe. If there are no file descriptors left for the pipe, the leases then
+    # never end, which is safe.
     forks = [fork for leases in list(_all) if (fork := leases._add_fork())]
     if forks:
         watched, _fork.lifeline = multiprocessing.Pipe(duplex=False)
@@ -139,5 +138,5 @@ def _in_child() -> None:
     _all.clear()  # only the parent may free the inherited buffers
 
 
-if hasattr(os, "register_at_fork"):  # Windows has none
+if hasattr(os, "register_at_fork"):  # Windows has no fork.
     os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)

@@ -1,16 +1,21 @@
-"""Let an image remember the file that it was read from, so that write can store that file again.
+"""Track the file that each Pillow image came from, so that shardfeed.write can store it without re-encoding.
 
-A transform of write gets an image that hasn't opened its file. At the first access to an attribute, it reads the header and
-becomes an ordinary image. Its pixels are decoded when they are needed. So a filter on other columns costs nothing for the
-image, and one on its size decodes nothing.
+An Original holds the bytes of such a file. An image refers to its Original through a private attribute (a _Link).
+During a write, it also has an _Entry in its metadata dict, Image.info. Pillow copies that dict to derived images, such
+as crops, so they can be traced too. A reference does not prove that the image still matches the file, so the pixels
+are compared before the file is reused, unless the image was never decoded.
 
-An image has its Original in an attribute, which programs don't see. In a write, it also has it in its info, which Pillow copies
-to each image that it derives from another. Either way the file is only a candidate: the pixels are compared, unless the image
-has never had any.
+Images are loaded in stages. A transform receives an unopened image. The first attribute access reads the header, and
+the pixels are decoded only when they are used. Filtering by image size therefore decodes nothing.
 
-An image is "bare" if it comes from a Dataset's row with an empty info, because Go has decoded it and sent no metadata.
-An image is "untouched" if it was neither decoded nor edited. An "unchanged" one may have been decoded, but still equals
-its file.
+This module uses these terms for images:
+
+- unopened: not even the header has been read.
+- untouched: the image has been neither decoded nor edited.
+- unchanged: the image may have been decoded, but its pixels and metadata still match the file.
+- bare: the image is from a Dataset row and has an empty info, because Go decoded it and sent only the pixels.
+
+The parameter `where` is always a description of the file for error messages.
 """
 
 from __future__ import annotations
@@ -33,15 +38,14 @@ if TYPE_CHECKING:
     from PIL.ImageFile import ImageFile
 
 KEY = "shardfeed"  # the key of our _Entry in an image's info
-# If the program itself has opened a file of one of these formats, write can store that file.
+# write can also reuse the file of an image that user code opened, if it has one of these formats.
 OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 
-_LINK = "_shardfeed_file"  # the attribute with an image's _Link
-_INHERITED = (
-    "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
-)
+_LINK = "_shardfeed_file"  # the name of the image attribute that stores the _Link
+# For an image without a known file, this attribute stores the info that it had when write first copied it.
+_INHERITED = "_shardfeed_info"
 _ALL = "*"  # in a set of removed metadata, this stands for all of it
-_GO_PIXELS = 1 << 20  # maxPixels in Go's package rows
+_GO_PIXELS = 1 << 20  # Go leaves larger JPEG and PNG images to Pillow: see maxPixels in the Go package rows
 _JPEG = ("JPEG", "MPO")
 _TRANSPOSITIONS = {
     2: "FLIP_LEFT_RIGHT",
@@ -56,17 +60,17 @@ _SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 
 
 class Turning(Enum):
-    """Says whether an image is rotated upright, and which metadata decides that."""
+    """The rule for rotating an image upright according to its metadata."""
 
-    NEVER = 0  # as by Image.open
-    AS_PILLOW = 1  # as by ImageOps.exif_transpose, which also looks at XMP
-    AS_ROWS = 2  # as in a Dataset's rows, in which Go decodes small photos and reads only plain EXIF data
+    NEVER = 0  # Do not rotate, like Image.open.
+    AS_PILLOW = 1  # Use EXIF or XMP, like ImageOps.exif_transpose.
+    AS_ROWS = 2  # Match a Dataset's rows: use only binary EXIF for images that Go decodes, and AS_PILLOW otherwise.
 
 
 class Header(NamedTuple):
     """The facts about an image that are known without decoding it.
 
-    mode, size and info describe the image that the program gets, after it is turned upright and converted.
+    mode, size and info describe the image that user code receives, after rotation and mode conversion.
     """
 
     format: str | None
@@ -74,11 +78,11 @@ class Header(NamedTuple):
     size: tuple[int, int]
     orientation: int  # the EXIF orientation that is applied; 1 changes nothing
     info: Info
-    is_as_opened: bool  # whether the program gets the object that Image.open returns
+    is_as_opened: bool  # whether the result of Image.open can be given to user code as it is
 
 
 def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
-    """Return the upright image in a file. where names the file in errors."""
+    """Decode an image file and rotate it upright. If rgb is true, also convert it to RGB."""
     image = _loaded(opened(file, where), where)
     orientation = image_info.orientation_of(image)
     info = image_info.upright(image.info, orientation)
@@ -86,7 +90,7 @@ def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
 
 
 def opened(file: bytes | memoryview, where: str) -> ImageFile:
-    """Return the image in a file, of which only the header is read."""
+    """Open an image file, reading only its header."""
     pil = pillow()
     try:
         image: ImageFile = pil.Image.open(io.BytesIO(file))
@@ -100,7 +104,7 @@ def opened(file: bytes | memoryview, where: str) -> ImageFile:
 
 
 def _loaded(image: Image, where: str) -> Image:
-    """Decode an opened image, and return it. Any failure becomes an OSError that begins with where, the file's name."""
+    """Decode an opened image and return it. Any failure is raised as an OSError."""
     try:
         image.load()
     except Exception as error:  # Pillow's decoders raise many types
@@ -119,13 +123,13 @@ def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
 class Original:
     """The file that an image was read from, and the way to decode it.
 
-    It also supplies the pixels of its lazy images when they are first used. lazy_pixels calls that role a promise.
+    It also acts as the "promise" of a lazy image: the object that supplies the pixels on first use (see lazy_pixels).
     """
 
     def __init__(
         self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS
     ) -> None:
-        """file may be a function, which is called when the bytes are first needed. rgb says whether the image is converted to RGB."""
+        """file is the bytes, or a function that fetches them on first use. rgb enables conversion to RGB."""
         self._file = file
         self._where = where
         self._rgb = rgb
@@ -146,7 +150,7 @@ class Original:
         return self._file
 
     def image(self) -> Image:
-        """Return a new image, which hasn't opened the file."""
+        """Return a new unopened image for this file."""
         image: Image = object.__new__(_unopened_class())
         object.__setattr__(image, _LINK, _Link(self))
         return image
@@ -158,8 +162,9 @@ class Original:
         image = opened(self.file, self._where)
         if not self._has_whole_header(image):
             _loaded(image, self._where)
-        is_small = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
-        is_from_go = self.turning is Turning.AS_ROWS and self._rgb and is_small
+        # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
+        within_go_limit = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
+        is_from_go = self.turning is Turning.AS_ROWS and self._rgb and within_go_limit
         orientation = 1
         if is_from_go:
             orientation = image_info.plain_orientation(image.info)
@@ -170,16 +175,16 @@ class Original:
         if mode != image.mode:
             info.pop("transparency", None)
         size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
-        self._header = Header(
-            image.format, mode, size, orientation, info, orientation == 1 and mode == image.mode and not is_from_go
-        )
+        needs_conversion = orientation != 1 or mode != image.mode
+        is_as_opened = not needs_conversion and not is_from_go
+        self._header = Header(image.format, mode, size, orientation, info, is_as_opened)
         return self._header
 
     def _has_whole_header(self, image: Image) -> bool:
-        """Report whether Image.open is known to have found all metadata, so that the file needn't be decoded for that."""
-        return image.format in (*_JPEG, "WEBP") or (
-            image.format == "PNG" and not image_info.has_late_metadata(self.file)
-        )
+        """Report whether Image.open is known to have found all metadata without decoding the pixels."""
+        if image.format == "PNG":
+            return not image_info.has_late_metadata(self.file)
+        return image.format in (*_JPEG, "WEBP")
 
     def opened(self) -> Image:
         """Return a new ordinary image, which is undecoded if possible."""
@@ -189,7 +194,9 @@ class Original:
             image = opened(self.file, self._where)
             if not self._has_whole_header(image):
                 _loaded(image, self._where)
-            if header.format != "TIFF":  # a TIFF file's tags aren't in its info, so they must stay here
+            # Clear Pillow's EXIF cache, so that it is rebuilt from the info that is set below. TIFF files keep the
+            # cache, because their tags are not in the info.
+            if header.format != "TIFF":
                 image._exif = None
         elif lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
             image = pillow().Image.Image()._new(self)
@@ -208,7 +215,7 @@ class Original:
         return self.header().size
 
     def decoded(self) -> Image:
-        """Return the image as it was read. It must not be changed."""
+        """Return the cached decoded image. The caller must not modify it."""
         if self._decoded is None:
             header = self.header()
             image = _loaded(opened(self.file, self._where), self._where)
@@ -222,17 +229,16 @@ class Original:
     def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
         """Report whether an image still has the pixels of this file.
 
-        An image of this file that was never decoded can't have changed, so it needs no comparison. is_its_file says
-        that the program itself has opened the image from this file.
+        The comparison is skipped for an image that came from this file and was never decoded. Pass is_its_file=True if
+        user code opened the image from this file, in which case the image has no _Link to show that.
         """
         header = self.header()
-        if (image.mode, image.size, image.info.get("transparency")) != (
-            header.mode,
-            header.size,
-            header.info.get("transparency"),
-        ):
+        if image.mode != header.mode or image.size != header.size:
             return False
-        if (is_its_file or _linked_original(image) is self) and _is_undecoded(image):
+        if image.info.get("transparency") != header.info.get("transparency"):
+            return False
+        is_from_this_file = is_its_file or _linked_original(image) is self
+        if is_from_this_file and _is_undecoded(image):
             return True
         try:
             return are_equal(image, self.decoded())
@@ -240,7 +246,7 @@ class Original:
             return False
 
     def changes_in(self, image: Image) -> Info:
-        """Return the metadata in which an image differs from the file. An entry that the image has lost has the value None."""
+        """Return the metadata entries in which an image differs from the file. Removed entries are None."""
         return image_info.changes(self.header().info, info_of(image))
 
 
@@ -249,7 +255,7 @@ class _Link(NamedTuple):
 
     original: Original
     is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
-    removed: frozenset[str] = frozenset()  # what the program has removed from a bare image, or has found it to lack
+    removed: frozenset[str] = frozenset()  # for a bare image, the metadata keys to strip: see _BareInfo
 
 
 class _BareInfo(dict[Any, Any]):
@@ -282,7 +288,7 @@ class _BareInfo(dict[Any, Any]):
 
 
 class _Entry(image_info.OwnText):
-    """The entry in an image's info that refers to its Original. It is a str, since programs may print or store an info."""
+    """The entry in Image.info that refers to the Original. It is a str, so the info can be printed or serialized."""
 
     original: Original
 
@@ -291,15 +297,15 @@ class ReleasedEntry(image_info.OwnText):
     """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
 
     def untouched(self, image: Image) -> Any:
-        """Do the work of this module's function untouched, by the rules of those releases."""
+        """Implement the module-level function untouched() as those releases did."""
         raise NotImplementedError
 
 
 class _Unopened:
-    """An image that hasn't opened its file. It has no attribute but its _Link."""
+    """The methods of an unopened image. Any attribute access turns the object into an ordinary image."""
 
     def __getattribute__(self, name: str) -> Any:
-        if name == "__class__":  # which isinstance and == ask for
+        if name == "__class__":  # isinstance and == read this, and should not open the file.
             return sys.modules["PIL.Image"].Image
         if name == "__reduce_ex__":
             original = unopened(self)
@@ -318,10 +324,9 @@ class _Unopened:
 
 @functools.cache
 def _unopened_class() -> type:
-    """Return a subclass of Pillow's Image with the methods of _Unopened. It is made on demand, since Pillow is optional."""
-    return type(
-        "Image", (pillow().Image.Image,), {name: member for name, member in vars(_Unopened).items() if callable(member)}
-    )
+    """Return a subclass of Pillow's Image with _Unopened's methods. It is created lazily, as Pillow is optional."""
+    methods = {name: member for name, member in vars(_Unopened).items() if callable(member)}
+    return type("Image", (pillow().Image.Image,), methods)
 
 
 def unopened(value: object) -> Original | None:
@@ -333,7 +338,7 @@ def unopened(value: object) -> Original | None:
 
 
 def _open(value: object) -> object:
-    """Turn an image that hasn't opened its file into an ordinary one."""
+    """Turn an unopened image into an ordinary one, in place. Other values are returned unchanged."""
     original = unopened(value)
     if original is not None:
         image = original.opened()
@@ -343,7 +348,7 @@ def _open(value: object) -> object:
 
 
 def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bool, is_checked: bool = False) -> Image:
-    """Return the image of a row for write. With is_checked, a damaged file raises OSError now."""
+    """Return an unopened image for write. With is_checked, a corrupt file raises OSError immediately."""
     original = Original(file if callable(file) else bytes(file), where, rgb)
     if is_checked:
         original.decoded()
@@ -351,27 +356,27 @@ def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bo
 
 
 def in_place_of_go(file: memoryview, where: str) -> Image:
-    """Return the image that Go would have decoded if it had libjpeg-turbo: the pixels of a JPEG file, without its metadata."""
+    """Decode a JPEG file on behalf of Go, when Go lacks libjpeg-turbo. Like Go, return RGB pixels and no metadata."""
     image = Original(bytes(file), where, True).decoded().copy()
     image.info = {}
     return image
 
 
 def as_in_datasets(file: bytes, where: str) -> Image:
-    """Return the image that the library datasets would decode."""
+    """Return an unopened image that decodes as it would in the Hugging Face datasets library."""
     return Original(file, where, False, Turning.AS_PILLOW).image()
 
 
 def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
-    """Let the decoded image of a Dataset's row remember its file."""
-    vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), not image.info)
+    """Link a decoded image from a Dataset row to its file, and return the image."""
+    vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), is_bare=not image.info)
     if not image.info:
         image.info = _BareInfo()
     return image
 
 
 def linked(image: Image, original: Original) -> Image:
-    """Let an image, and all that Pillow derives from it, remember a file."""
+    """Link an image, and any images that Pillow later derives from it, to a file. Return the image."""
     vars(image)[_LINK] = _Link(original)
     entry = image.info[KEY] = _Entry("original")
     entry.original = original
@@ -379,17 +384,16 @@ def linked(image: Image, original: Original) -> Image:
 
 
 def prepare(value: object) -> None:
-    """Prepare the images in a row of Python's for a transform: they show their files' metadata, and keep their files if they are loaded.
+    """Prepare all images in a row that came from Python code, before the row is passed to a transform.
 
-    A list that begins and ends with a number is taken to have no images, so long lists of tokens aren't searched.
+    Bare images get their file's metadata back. Other images are linked to their file now, because Pillow drops its
+    reference to the file when it loads the pixels.
     """
-    if (
-        isinstance(value, (list, tuple))
-        and value
-        and isinstance(value[0], (int, float))
-        and isinstance(value[-1], (int, float))
-    ):
-        return
+    # Do not search long token lists: a list that starts and ends with a number is assumed to contain no images.
+    if isinstance(value, (list, tuple)) and value:
+        looks_numeric = isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float))
+        if looks_numeric:
+            return
     if isinstance(value, (dict, list, tuple)):
         for item in value.values() if isinstance(value, dict) else value:
             prepare(item)
@@ -405,19 +409,17 @@ def prepare(value: object) -> None:
 
 
 def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
-    """Return the state that a copy of an image needs, so that write stores the same file for the copy.
+    """Capture the state that a copy of an image needs, so that write stores the same file for the copy.
 
-    The first result is the image's info if its EXIF data was edited, or else None. The second has the attributes that
-    link the image to its file. with_memory applies both to the copy.
+    Return (info, attributes), which with_memory applies to the copy. info is None unless the EXIF data was edited.
+    attributes are the private attributes that link the image to its file.
     """
     if isinstance(image.info.get(KEY), ReleasedEntry):
         return None, {}
     info = image_info.with_edits(image)
     edited = None if info == image.info else info
-    members = vars(image)
-    link = members.get(_LINK)
-    is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
-    if link is None and is_in_memory and image.format in OPENED_FORMATS and not lazy_pixels.has_core(image):
+    link = vars(image).get(_LINK)
+    if link is None and _has_reusable_buffer(image):
         file = read_again(image)
         link = _Link(Original(file, "the image's file", False, Turning.NEVER)) if file else None
     if link is None:
@@ -425,8 +427,14 @@ def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
     return edited, {_LINK: link._replace(removed=_removed(image, link))}
 
 
+def _has_reusable_buffer(image: Image) -> bool:
+    """Report whether an image is still undecoded, and was opened from an in-memory file that write can store."""
+    is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
+    return is_in_memory and image.format in OPENED_FORMATS and not lazy_pixels.has_core(image)
+
+
 def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> Image:
-    """Give an image the result of memory_of."""
+    """Apply the state that memory_of captured to a copy of the image."""
     if info is not None:
         image.info = info
     vars(image).update(attributes)
@@ -436,21 +444,23 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
 
 
 def inherited_by(image: Image) -> Info:
-    """Return the info that an image of an unknown file had before the program changed it, as far as that is known."""
+    """Return the earliest recorded info of an image without a known file, or else its current info."""
     inherited: Info | None = vars(image).get(_INHERITED)
     return dict(image.info) if inherited is None else inherited
 
 
 def _removed(image: Image, link: _Link) -> frozenset[str]:
-    """Return the names of the metadata that the program believes a bare image to lack: see _BareInfo."""
+    """Return the metadata keys that user code removed from a bare image or saw to be absent: see _BareInfo."""
     if not link.is_bare:
         return frozenset()
+    # If user code replaced the whole info dict, all metadata counts as removed.
     removed = link.removed | (image.info.removed if type(image.info) is _BareInfo else {_ALL})
-    return removed | {"exif"} if getattr(image, "_exif", None) is not None else removed
+    called_getexif = getattr(image, "_exif", None) is not None
+    return removed | {"exif"} if called_getexif else removed
 
 
 def info_of(image: Image) -> Info:
-    """Return an image's info with the program's edits. For a bare image, add the file's metadata that wasn't removed."""
+    """Return an image's info with the user's edits. For a bare image, add the file's remaining metadata."""
     info = image_info.with_edits(image)
     link = vars(image).get(_LINK)
     if link is None or not link.is_bare:
@@ -487,15 +497,15 @@ def original_of(image: Image) -> Original | None:
 
 
 def _is_undecoded(image: Image) -> bool:
-    """Report whether an image has never had pixels, and would get those of its file's first frame.
-
-    Two cases don't count, since the image can change without being decoded: Image.draft has set the decoder to another
-    size or mode, or the image has a palette (mode P), which the program may have edited.
-    """
+    """Report whether an image is still undecoded, and decoding it would give exactly its file's first frame."""
     if type(lazy_pixels.promise_of(image)) is Original:
         return True
+    if lazy_pixels.has_core(image) or image.tell() != 0:
+        return False
+    # An image can change without being decoded in two ways: Image.draft selects a different size or mode, or user
+    # code edits the palette (mode P).
     is_drafted = bool(getattr(image, "decoderconfig", ()))
-    return not lazy_pixels.has_core(image) and image.tell() == 0 and not is_drafted and image.mode != "P"
+    return not is_drafted and image.mode != "P"
 
 
 def untouched(image: Image) -> Any:
@@ -509,13 +519,17 @@ def untouched(image: Image) -> Any:
     entry = getattr(image, "info", {}).get(KEY)
     if isinstance(entry, ReleasedEntry):
         return entry.untouched(image)
-    if not isinstance(entry, _Entry) or _linked_original(image) is not entry.original or not _is_undecoded(image):
+    if not isinstance(entry, _Entry):
         return None
-    return entry.original if image_info.with_edits(image) == {**entry.original.header().info, KEY: entry} else None
+    is_derived = _linked_original(image) is not entry.original
+    if is_derived or not _is_undecoded(image):
+        return None
+    initial_info = {**entry.original.header().info, KEY: entry}
+    return entry.original if image_info.with_edits(image) == initial_info else None
 
 
 def unchanged(value: Any) -> Original | None:
-    """Return the Original of an image whose pixels and metadata are still as the row gave them, or None for any other value."""
+    """Return the Original of an image whose pixels and metadata are unmodified, or None for any other value."""
     original = unopened(value)
     if original is not None or not is_image(value):
         return original
@@ -524,17 +538,18 @@ def unchanged(value: Any) -> Original | None:
         return None
     header = original.header()
     if original.turning is Turning.AS_PILLOW and not reads_back(original.file, header):
-        return None  # the transform has seen another mode or orientation than a copy would have
+        return None  # Reading the stored file would give a different mode or orientation than the transform saw.
     return original
 
 
 def _as_in_rows(file: bytes) -> Header:
-    """Return the Header that a Dataset would give a stored file. It converts only JPEG files, which begin with FF D8, to RGB."""
-    return Original(file, "the image's file", file.startswith(b"\xff\xd8")).header()
+    """Return the Header that a file would have when read by a Dataset, which converts only JPEG files to RGB."""
+    is_jpeg = file.startswith(b"\xff\xd8")
+    return Original(file, "the image's file", rgb=is_jpeg).header()
 
 
 def reads_back(file: bytes, header: Header) -> bool:
-    """Report whether a Dataset gives the image of a stored file this mode, size and orientation."""
+    """Report whether reading the file through a Dataset gives the mode, size and orientation in header."""
     try:
         stored = _as_in_rows(file)
     except OSError:
@@ -545,7 +560,7 @@ def reads_back(file: bytes, header: Header) -> bool:
 def read_again(image: Any) -> bytes | None:
     """Return the file that the image was opened from, if it is still there."""
     stream = getattr(image, "fp", None)
-    with suppress(OSError, ValueError):  # closed, or moved
+    with suppress(OSError, ValueError):  # The file may have been closed or moved.
         if stream is not None:
             offset = stream.tell()
             stream.seek(0)

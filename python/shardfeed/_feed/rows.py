@@ -1,15 +1,16 @@
-"""Decode the rows that the Go process sends. Go's side is cmd/shardfeed/internal/feed/rows.
+"""Decode the rows sent by the reader process, the Go child process. Its encoder is cmd/shardfeed/internal/feed/rows.
 
-A payload is one answer with the rows of a step. It has attachments, such as image files, then a pickle for each row,
-and then the offsets of the pickles. The pickles have only plain values. Anything else, such as an image or a date, is a
-persistent id: a tuple of a kind and its arguments. Most kinds name a function in _OBJECTS.
+A payload is one response with the rows of a batch. It contains attachments, such as image files, then one pickle per
+row, and finally the offsets of the pickles and the row count. The pickles contain only plain values. Anything else,
+such as an image or a date, is stored as a pickle persistent ID of the form (kind, *arguments). For most kinds, _OBJECTS
+has the function that builds the object. A bad row is one that raises an error while it is unpickled.
 
-An image that is still encoded may have one of these kinds:
+Four kinds stand for images that are still encoded. The first two go to the caller's make_image callback:
 
-- "photo": Go has checked the file, so decoding it later will succeed. make_image gets its bytes.
-- "unchecked": a JPEG file that may turn out to be damaged. make_image gets its start and end in the payload.
-- "undecoded": the row gets an Undecoded in place of an image.
-- "held": in a write, Go keeps the file, and the payload only refers to it.
+- "photo": a file that Go has validated, so decoding it later will succeed. make_image receives its bytes.
+- "unchecked": a JPEG file that may be corrupt. make_image receives its byte range in the payload.
+- "undecoded": the row contains an Undecoded tuple instead of an image.
+- "held": during shardfeed.write, the file stays in the reader process until it is needed (see held.py).
 """
 
 from __future__ import annotations
@@ -49,11 +50,10 @@ class Undecoded(NamedTuple):
 def decode(
     payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image
 ) -> Sequence[dict[str, Any]]:
-    """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
+    """Return the rows of a payload as a lazy sequence. Each row is decoded on access, and owns its memory.
 
-    A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step of data
-    with Streams, whose transforms may have made rows of any type. make_image makes the images that are still encoded. It
-    gets their bytes, or for an unchecked file, its start and end in the payload.
+    Accessing a bad row, such as one with a corrupt image, raises OSError. Set streams if the data includes Streams,
+    whose transforms can produce rows of any type. make_image is described at the top of this module.
     """
     return (_StreamRows if streams else _Rows)(payload, _Unpickler, make_image)
 
@@ -73,19 +73,20 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
 
 
 def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
-    """Yield the rows of a payload in turn, or the exception of a bad row. This takes less time than decode."""
+    """Yield each row of a payload, or the exception for a bad row. This is faster than decode()."""
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
     for k in range(len(rows)):
         try:
             row = load()
         except Exception as error:
-            row, load = error, rows.loader(k + 1)
+            row = error
+            load = rows.loader(k + 1)  # The unpickler stopped mid-row, so start a new one at the next row.
         yield row
 
 
 def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
-    """Return the rows of a payload, or None if one is bad. This takes less time than each."""
+    """Return all rows of a payload, or None if any row is bad. This is faster than each()."""
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
     try:
@@ -95,7 +96,7 @@ def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.
 
 
 def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
-    """Return the rows of a write's payload. image is HeldFiles.image, which makes the images whose files Go still holds.
+    """Return the rows of a payload for shardfeed.write. image is HeldFiles.image, which creates the "held" images.
 
     If all rows are good, the result is a list. Otherwise it is a lazy sequence, in which only the bad rows raise
     errors.
@@ -110,24 +111,24 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
-    """Return each row's value in a column if it is an Undecoded, or else None. This decodes no image, and ignores bad rows."""
+    """Return each row's Undecoded in a column, or None if it has none. No image is decoded, and no row raises."""
     values = [row and row[column] for row in _Rows(payload, _Skimmer)]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
 def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
-    """Return the bytes, mode and size of each image file that Go has neither decoded nor checked, by its start and end in the payload."""
+    """Return the (bytes, mode, size) of each "unchecked" image, keyed by its byte range in the payload."""
     files = {}
 
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
         files[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
-    list(_Rows(payload, _Skimmer, note))
+    list(_Rows(payload, _Skimmer, note))  # Unpickling the rows calls note for each such image.
     return files
 
 
 class _Rows(Sequence[dict[str, Any]]):
-    """The rows of a payload. The payload ends with the offsets of their pickles, and their number."""
+    """A lazy sequence of the rows in a payload."""
 
     def __init__(
         self,
@@ -138,11 +139,13 @@ class _Rows(Sequence[dict[str, Any]]):
         self._make_image = make_image
         self._payload = memoryview(payload)
         self._unpickler = unpickler
-        self._rows = range(self._payload[-8:].cast("q")[0])
-        self._offsets = self._payload[-8 * (len(self._rows) + 2) : -8].cast("q")
+        # The payload ends with these int64 values: count + 1 pickle offsets, and then count itself.
+        count = self._payload[-8:].cast("q")[0]
+        self._rows = range(count)
+        self._offsets = self._payload[-8 * (count + 2) : -8].cast("q")
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Pickle the payload, so that the process that needs a row makes it."""
+        """Pickle the raw payload, so that rows are decoded only in the process that uses them."""
         return type(self), (self._payload.obj, self._unpickler, self._make_image)
 
     def __len__(self) -> int:
@@ -168,11 +171,13 @@ class _Rows(Sequence[dict[str, Any]]):
     def piece(self, first: int, end: int) -> _Rows:
         """Return a copy of some rows. They must have no attachments."""
         offsets = self._offsets[first : end + 1]
-        numbers = array("q", [*(offset - offsets[0] for offset in offsets), end - first])
-        return _Rows(b"".join([self._payload[offsets[0] : offsets[-1]], numbers]), self._unpickler, self._make_image)
+        pickles = self._payload[offsets[0] : offsets[-1]]
+        trailer = array("q", [offset - offsets[0] for offset in offsets])
+        trailer.append(end - first)
+        return _Rows(b"".join([pickles, trailer]), self._unpickler, self._make_image)
 
     def loader(self, first: int) -> Callable[[], Any]:
-        """Return a function that makes the next row at each call, until one fails."""
+        """Return a function that decodes one row per call, starting at first. It is unusable after an error."""
         return self._reader(first, -1).load
 
 
@@ -189,12 +194,16 @@ class _HeldRows(_Rows):
 
 
 class _StreamRows(_Rows):
-    """The rows of a payload with Streams. Its first bytes say for each row whether a transform has made it."""
+    """The rows of a payload from data that includes Streams.
+
+    The payload starts with one flag byte per row. A nonzero flag marks the output of a transform. One of our own
+    workers pickled such a row, so it may contain arbitrary classes.
+    """
 
     def __getitem__(self, index: int | slice) -> Any:
         if isinstance(index, slice) or not self._payload[self._rows[index]]:
             return super().__getitem__(index)
-        k = self._rows[index]  # one of our own workers has pickled it
+        k = self._rows[index]
         row = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
         row.make_image = self._make_image
         return row.load()
@@ -211,7 +220,7 @@ class _StreamUnpickler(pickle.Unpickler):
 
 
 class _Unpickler(pickle.Unpickler):
-    """Reads plain values, and the objects in _OBJECTS. It refuses all classes, so a row can't make Python import anything."""
+    """Reads plain values and the objects in _OBJECTS. It rejects all classes, so a row cannot trigger an import."""
 
     payload: memoryview
     make_image: lazy_images.MakeImage
@@ -220,6 +229,7 @@ class _Unpickler(pickle.Unpickler):
         raise pickle.UnpicklingError(f"Unpickling {module}.{name} is not allowed in a dataset row.")
 
     def persistent_load(self, pid: Any) -> Any:
+        # For kinds that have an attachment, the first argument is the attachment's byte range in the payload.
         kind, first, *others = pid
         if kind == "photo":
             return self.make_image(self.payload[first[0] : first[1]], *others)
@@ -237,7 +247,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 class _HeldUnpickler(_Unpickler):
-    """Reads the rows of a write."""
+    """Reads rows for shardfeed.write. It also handles "held" images, and records the stored units of times."""
 
     held_image: Callable[..., Any]
 
@@ -251,16 +261,17 @@ class _HeldUnpickler(_Unpickler):
 
 
 class _Skimmer(_Unpickler):
-    """Reads only the images that Go has left undecoded, and None in place of other objects."""
+    """Extracts only "undecoded" and "unchecked" images. All other persistent IDs become None."""
 
     def persistent_load(self, pid: Any) -> Any:
         return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
 
 
 def _error(message: str, lacks_library: bool = False) -> NoReturn:
-    """Raise the error that Go has sent in place of a value. lacks_library says that a missing library caused it, and not the data."""
+    """Raise the error that the reader process sent in place of a value."""
     if lacks_library:
-        raise error_of({"kind": "data", "error": message})  # an error of the reader, which is no bad row
+        # A missing library is not the row's fault. error_of marks the error so that skip_bad does not skip it.
+        raise error_of({"kind": "data", "error": message})
     raise OSError(message)
 
 
@@ -272,7 +283,7 @@ def _tensor(dtype: str, data: bytes, *shape: int) -> Any:
 
 
 def _duration(count: int, nanoseconds: int) -> timedelta:
-    """Return a duration of count units. nanoseconds is the length of one unit, so _duration(5, 10**9) is five seconds."""
+    """Return a duration of count units of `nanoseconds` each. For example, _duration(5, 10**9) is five seconds."""
     if count * nanoseconds % 1000:
         warn(
             "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
@@ -282,7 +293,10 @@ def _duration(count: int, nanoseconds: int) -> timedelta:
 
 
 def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
-    """Return the time count units after the start of 1970. zone is a name, an offset such as "+01:00", or "" for a naive time."""
+    """Return the datetime that is count units after the Unix epoch.
+
+    zone is a time zone name, an offset such as "+01:00", or "" for a naive datetime.
+    """
     moment = _EPOCH + _duration(count, nanoseconds)
     if not zone:
         return moment.replace(tzinfo=None)
@@ -299,19 +313,23 @@ def _struct(*fields: tuple[Any, ...]) -> Any:
     """
     whole = None
     for *path, value in fields:
-        whole = _with(whole, path, value)
+        whole = _insert(whole, path, value)
     return whole
 
 
-def _with(whole: Any, path: list[str], value: Any) -> Any:
-    """Put a value at a path in a nested value, and return the nested value. whole is None at first."""
+def _insert(whole: Any, path: list[str], value: Any) -> Any:
+    """Insert value at path in the nested value whole, and return the result. If whole is None, it is created."""
     if not path:
         return value.item() if isinstance(value, numpy.generic) else value
-    if path[0]:
+    key, rest = path[0], path[1:]
+    if key:
         whole = whole or {}
-        whole[path[0]] = _with(whole.get(path[0]), path[1:], value)
+        whole[key] = _insert(whole.get(key), rest, value)
         return whole
-    return whole if value is None else [_with(old, path[1:], item) for old, item in zip_longest(whole or (), value)]
+    if value is None:
+        return whole
+    # An empty key stands for a list: insert each item of value into the corresponding element.
+    return [_insert(element, rest, item) for element, item in zip_longest(whole or (), value)]
 
 
 def _file(
@@ -325,9 +343,18 @@ def _file(
     shorter: int,
     interpolation: str,
 ) -> object:
-    """Decode an image. Unless size is zero, crop it to box, which is given for an image of the size frame, and resize that.
+    """Decode an image file with Pillow, and then crop, resize and flip it.
 
-    If shorter is set, resize the shorter side to it instead, and take a center crop.
+    Args:
+        data: The bytes of the file.
+        where: A description of the file for error messages.
+        rgb: Whether to convert the image to RGB.
+        flip: Whether to mirror the result horizontally.
+        frame: The image size that box refers to. If the actual size differs, box is scaled to match.
+        box: The region to crop.
+        size: The output size, or (0, 0) to skip cropping and resizing.
+        shorter: If nonzero, ignore box, resize the shorter side to this length, and take a center crop.
+        interpolation: The name of a Pillow filter, or "" for the default.
     """
     pil = lazy_images.pillow()
     image = originals.decoded(data, where, rgb)

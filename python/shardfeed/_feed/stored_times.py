@@ -1,8 +1,9 @@
-"""Remember the unit and exact value of each time in the rows of a write.
+"""Preserve the unit and exact value of timestamps, times and durations that pass through shardfeed.write.
 
-Python's times count microseconds, but a file may count seconds or nanoseconds. If a transform passes a whole column on,
-Go copies it and nothing is lost. If it moves a time into or out of a dict, as in {"meta": {"at": row["at"]}}, Python
-has to encode it. The encoder then looks the object up here by its id, and stores the original count and unit.
+Python's time types have microsecond resolution, but a file may store seconds or nanoseconds. If a transform returns a
+column unchanged, the Go reader process copies it and nothing is lost. If the transform moves a time into or out of a
+dict, as in {"meta": {"at": row["at"]}}, Python has to encode it. The encoder then looks the object up here by id(), and
+stores the original count and unit.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from dataclasses import dataclass, field
 class _Noted:
     # Maps an id to the time, its count and its unit. Holding the time keeps its id from being reused.
     times: dict[int, tuple[object, int, int]] = field(default_factory=dict)
-    finds: int = 0
+    finds: int = 0  # The number of successful calls to find().
 
 
 _noted: ContextVar[_Noted | None] = ContextVar("noted", default=None)
@@ -25,7 +26,7 @@ _noted: ContextVar[_Noted | None] = ContextVar("noted", default=None)
 
 @contextmanager
 def remembering() -> Iterator[None]:
-    """Remember the times that are noted, until the end of a step."""
+    """Enable note() and find() inside a with block, which covers one batch of rows."""
     token = _noted.set(_Noted())
     try:
         yield
@@ -50,9 +51,9 @@ def find(time: object) -> tuple[int, int] | None:
 
 
 def finds() -> int:
-    """Return how often find has found a time in this step.
+    """Return the number of successful calls to find() in the current remembering() block.
 
-    The encoder compares this count before and after it encodes a column, and tells Go if some times have their source's
+    The encoder compares this count before and after encoding a column, to learn whether any value kept its original
     unit.
     """
     noted = _noted.get()

@@ -1,4 +1,8 @@
-"""The Go process that the Datasets of a program share. Each has a table there, which answers calls for rows."""
+"""Share one reader process (the Go child process that reads files) among all Datasets of a program.
+
+Each open Dataset is a numbered "table" in that process. The class Table is the handle through which a Dataset makes
+calls, such as requests for rows.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +18,14 @@ from .._base.forks import after_fork
 from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, kill, launch, program, send, usable_folder
 
-_SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
+_SOCKET, _OPEN, _CLOSE = 3, 5, 6  # The control messages that add a socket, open a table and close a table.
 
 
 class _SharedProcess:
     """A Go process that serves the tables of several Datasets. It is killed when the last table closes."""
 
     def __init__(self, folder: str, setting: tuple[object, ...]) -> None:
-        self._setting = setting
+        self._setting = setting  # This process's key in _shared_processes.
         self.pid = os.getpid()
         self.tables: set[int] = set()
         self.idle: deque[Calls] = deque()  # sockets that no thread uses now
@@ -29,14 +33,14 @@ class _SharedProcess:
 
     def borrow(self) -> Calls:
         """Return an idle socket, or a new one. The caller appends it to idle after its call."""
-        with suppress(IndexError):
+        with suppress(IndexError):  # pop raises this when no idle socket is left.
             while not (calls := self.idle.pop()).usable():
                 calls.socket.close()  # it was interrupted, or belongs to the parent process
             return calls
         return connect(self.socket, set(), _SOCKET)
 
     def retire(self) -> None:
-        """Let later Datasets start another process."""
+        """Stop assigning new Datasets to this process."""
         if _shared_processes.get(self._setting) is self:
             _shared_processes.pop(self._setting, None)
 
@@ -79,7 +83,8 @@ class Table(Caller):
                 self._shared.retire()
                 error = died(self.process, "create a new Dataset")
                 self.close()
-                if is_new:  # an older process may have ended for a reason that has nothing to do with this data
+                # If an existing process died, the cause may be unrelated to this dataset, so retry with a new one.
+                if is_new:
                     raise error from None
             except BaseException:
                 self.close()
@@ -94,20 +99,19 @@ class Table(Caller):
             self._shared.idle.append(calls)
 
     def _timed_out(self, cause: str) -> RuntimeError:
-        cause = cause or awaited(
-            connect(self._shared.socket, self._warned, _SOCKET), self.process.pid, Table=self._number
-        )
+        if not cause:
+            calls = connect(self._shared.socket, self._warned, _SOCKET)
+            cause = awaited(calls, self.process.pid, Table=self._number)
         return timeout_error("Dataset", self._timeout, bool(self.table), cause)
 
     def close(self) -> None:
-        """Close the table, unless this is a fork of the process that has opened it."""
+        """Close the table. In a forked child this does nothing, because the parent owns the table."""
         if self._shared.pid == os.getpid():
             self._shared.remove(self._number)
 
 
-_shared_processes: dict[
-    tuple[object, ...], _SharedProcess
-] = {}  # the ones that this process has started, by their settings
+# The reader processes that this process started, keyed by program, working directory and environment.
+_shared_processes: dict[tuple[object, ...], _SharedProcess] = {}
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 
@@ -119,9 +123,10 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
     are the same.
     """
     directory = None
-    with suppress(OSError):  # then no relative path works there
-        # The inode and the device tell the folder from a deleted one of the same name.
-        directory = os.stat(usable_folder(folder) or ".")[1:3]
+    with suppress(OSError):  # If the directory is inaccessible, relative paths cannot work anyway.
+        # The inode and device distinguish the directory from a deleted one with the same name.
+        status = os.stat(usable_folder(folder) or ".")
+        directory = status.st_ino, status.st_dev
     setting = program(), folder, directory, frozenset(os.environ.items())
     with _joining:
         shared = _shared_processes.get(setting)
@@ -134,7 +139,7 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
 
 @after_fork
 def _after_fork() -> None:
-    """Give a fork processes of its own for the Datasets that it opens. They then end with it."""
+    """Make a forked child start its own reader processes for new Datasets, so that they exit with the child."""
     global _joining
     _joining = threading.RLock()
     _shared_processes.clear()

@@ -1,6 +1,8 @@
 """Restore a column of arrays whose shapes differ between rows.
 
-Go's batches have no column type for those, so Go sends each row as tagged JSON: see _writing/tagged.py.
+Batches from the Go reader process have no column type for such arrays, so each row is sent as tagged JSON, in which
+keys that start with $$ mark special values (see _writing/tagged.py). A row is {"$$arrays": value}, and each array
+inside the value is {"$$tensor": [dtype, {"$$bytes": [base64]}, *shape]}.
 """
 
 from __future__ import annotations
@@ -28,13 +30,12 @@ def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
         if "$$tensor" not in members:
             return members.get("$$arrays", members)
         dtype, data, *shape = members["$$tensor"]
-        arrays.append(numpy.frombuffer(bytearray(b64decode(data["$$bytes"][0])), dtype).reshape(shape))
+        raw = bytearray(b64decode(data["$$bytes"][0]))
+        arrays.append(numpy.frombuffer(raw, dtype).reshape(shape))
         return convert(arrays[-1])
 
     rows = [json.loads(text, object_hook=restore) if text else None for text in texts]
-    if (
-        all(text.startswith(ARRAYS_TAG + b"{") for text in texts)
-        and len({(array.shape, array.dtype) for array in arrays}) == 1
-    ):
+    one_array_per_row = all(text.startswith(ARRAYS_TAG + b"{") for text in texts)
+    if one_array_per_row and len({(array.shape, array.dtype) for array in arrays}) == 1:
         return convert(numpy.stack(arrays))
     return rows

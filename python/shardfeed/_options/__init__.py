@@ -1,7 +1,9 @@
-"""Check the options that users give, and translate them for the Go process.
+"""Validate the user's options, and translate them for the reader process (the Go child process).
 
-reading.py has OPTIONS, the table of the options for reading files, which Dataset, Stream and Loader share. Each entry
-checks a value and returns fields of Go's pipeline.Config: max_length=512 becomes {"MaxLength": 512}. Python checks
-only types and ranges. Go checks how the options fit each other and the data. images.py has the public class Images,
-checks.py the checks of single values, and hints.py the options' types for editors.
+reading.py defines OPTIONS, the table of file reading options that Dataset, Stream and Loader share. Each entry
+validates a value and returns fields of Go's pipeline.Config: max_length=512 becomes {"MaxLength": 512}. Python checks
+only types and ranges. Go checks that the options are compatible with each other and with the data.
+
+images.py defines the public class Images, checks.py validates individual values, and hints.py declares the option types
+for editors.
 """

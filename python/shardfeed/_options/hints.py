@@ -33,7 +33,7 @@ class HuggingFaceDataset(Protocol):
 
 
 class Names(Protocol):
-    """A collection of names. A str is none, since its __contains__ takes only text."""
+    """A collection of column names. A plain str does not match, because its __contains__ accepts only str."""
 
     def __contains__(self, value: object, /) -> bool: ...
     def __iter__(self) -> Iterator[str]: ...
@@ -54,10 +54,11 @@ Selection = Union[Iterable[Union[SupportsIndex, numpy.bool_]], slice, Array]
 Strategy = Literal["best_fit", "concat"]
 
 
-# jedi doesn't know Unpack. It completes the fields of a dataclass if a function passes its **options on to that class.
+# The TypedDicts below are also marked as dataclasses for Jedi, the completion engine. Jedi does not support Unpack, but
+# it does complete a dataclass's fields when a function forwards its **options to that class.
 @dataclass
 class _SharedOptions(TypedDict, total=False):
-    """The options of reading.OPTIONS for which Loader has no parameter."""
+    """The reading options that Loader accepts through **options instead of as named parameters."""
 
     split: str | Sequence[str] | None
     config: str | None
@@ -71,7 +72,7 @@ class _SharedOptions(TypedDict, total=False):
 
 @dataclass
 class LoaderOptions(_SharedOptions, total=False):
-    """The other keywords of Loader. It accepts these of PyTorch's if they ask for nothing."""
+    """Loader's **options. The three below exist for PyTorch compatibility, and only accept values with no effect."""
 
     in_order: bool
     generator: None

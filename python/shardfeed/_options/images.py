@@ -1,4 +1,8 @@
-"""The options for images. Go checks how they fit together: see pipeline.Images."""
+"""The public class Images, and helpers for the image options.
+
+In this module, "fields" means an Images object translated to a dict for Go's pipeline.Images, which validates
+combinations of settings. The "shorthand" options, such as image_size=224, abbreviate images=Images(size=224).
+"""
 
 from __future__ import annotations
 
@@ -41,21 +45,23 @@ class _TorchType(Protocol):
 
 @dataclasses.dataclass(frozen=True)
 class Images:
-    """Says what becomes of image files. Pass it, or a dict of them by column, as Loader(images=...).
+    """Specifies how images are decoded, cropped, resized and normalized.
+
+    Pass it as Loader(images=...), or pass a dict that maps column names to Images objects.
 
     Args:
-        size: The height and width, or one number for both. Without it, images keep their size.
-        crop: The part that is resized: "center", "random" as in RandomResizedCrop, or "whole".
-        flip: Flip half of the images horizontally.
-        resize: Resize the shorter side to this length before the center crop, such as 256.
-        scale, ratio: The limits of a random crop: its share of the area, and width / height.
+        size: The output (height, width), or one number for both. By default, images keep their size.
+        crop: The region to resize: "center", "random" (as in RandomResizedCrop), or "whole".
+        flip: Whether to flip each image horizontally with probability 0.5.
+        resize: The length, such as 256, to which the shorter side is resized before the center crop.
+        scale, ratio: The ranges for a random crop's fraction of the area and its aspect ratio (width / height).
         interpolation: "bilinear" (the default), "bicubic" or "nearest".
-        mode: "rgb", "rgba", "gray", or "labels" for masks, which get the crop and flip of their
-            photo. By default batches have RGB, and a transform gets images in their own mode.
-        layout: "hwc" or "chw".
-        dtype: "uint8" (the default), "uint16", "float32", "float16" or "bfloat16". Floats run from
-            0 to 1. Labels are int64 by default, and arrays keep their type.
-        mean, std: Normalize floats, with a number for each channel or one for all.
+        mode: "rgb", "rgba", "gray", or "labels" for segmentation masks, which get the same crop and flip as their
+            image. By default, batches are RGB, and a transform receives images in their original mode.
+        layout: "hwc" (channels last) or "chw" (channels first).
+        dtype: "uint8" (the default), "uint16", "float32", "float16" or "bfloat16". Floats range from 0 to 1.
+            Labels default to int64, and images that are stored as arrays keep their dtype.
+        mean, std: The values for normalizing floats: one number per channel, or one for all channels.
     """
 
     size: int | Sequence[int] | None = None
@@ -72,16 +78,16 @@ class Images:
     std: float | Sequence[float] | Array | None = None
 
     def __post_init__(self) -> None:
-        _fields(self)
+        _fields(self)  # Validate the settings.
 
 
-# OmegaConf turns each dataclass that Hydra puts into a dict into a config node, and rejects the unions above.
-# Type checkers, the constructor's signature and dataclasses.fields don't use this attribute, so they keep the types.
+# OmegaConf, which Hydra uses, converts dataclasses to config nodes and rejects the union types above. So replace the
+# run-time annotations with Any. Type checkers, the constructor's signature and dataclasses.fields keep the real types.
 Images.__annotations__ = dict.fromkeys(Images.__annotations__, Any)
 
 
 def from_omegaconf(options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the options with Images objects in place of the config nodes that OmegaConf has made of them."""
+    """Return the options with any OmegaConf nodes in the images option converted back to Images objects."""
     omegaconf = sys.modules.get("omegaconf")
     images = options.get("images")
     if omegaconf is None or not isinstance(images, Mapping):
@@ -97,7 +103,7 @@ def from_omegaconf(options: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _fields(images: Images) -> dict[str, Any]:
-    """Return the fields of Go's pipeline.Images."""
+    """Validate an Images object, and return it as fields of Go's pipeline.Images."""
     if images.layout not in _LAYOUTS:
         raise ValueError(f'layout must be "hwc" or "chw", but got {images.layout!r}.')
     if images.flip not in (False, True):
@@ -150,7 +156,7 @@ def config(images: object) -> dict[str, object]:
 
 
 def check_shorthand(options: Mapping[str, object]) -> None:
-    """Refuse two settings for the same columns."""
+    """Raise ValueError if a shorthand option is combined with an Images object that applies to all columns."""
     for name in SHORTHAND:
         if options.get(name) and isinstance(options.get("images"), Images):
             raise ValueError(
@@ -167,32 +173,34 @@ def of(options: Mapping[str, Any], column: str) -> dict[str, Any]:
 
 
 def is_random(options: Mapping[str, Any]) -> bool:
-    """Report whether the pixels depend on the epoch."""
+    """Report whether the options enable random crops or flips."""
     images = options.get("images") or {}
-    each = map(_fields, images.values() if isinstance(images, Mapping) else [images])
-    return (
-        any(f["Flip"] or f.get("Crop") == "random" for f in each)
-        or bool(options.get("image_flip"))
-        or options.get("image_crop") == "random"
-    )
+    for settings in images.values() if isinstance(images, Mapping) else [images]:
+        fields = _fields(settings)
+        if fields["Flip"] or fields.get("Crop") == "random":
+            return True
+    return bool(options.get("image_flip")) or options.get("image_crop") == "random"
 
 
 def check_code(
     options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: object, has_code: bool, tensors: bool
 ) -> None:
-    """Refuse options that don't suit the user's code, or the library of the arrays."""
+    """Reject image options that conflict with the user's transform or with the output type.
+
+    has_code says whether rows pass through Python code. tensors says whether the output is torch instead of NumPy.
+    """
     images = options.get("images")
-    for name in (
-        images
-        if isinstance(images, Mapping)
-        else [column["name"] for column in columns if column["kind"] in ("image", "value")]
-    ):
+    if isinstance(images, Mapping):
+        names = list(images)
+    else:
+        names = [column["name"] for column in columns if column["kind"] in ("image", "value")]
+    for name in names:
         fields = of(options, name)
-        transformed = (
-            not {name, name.split(".")[0]}.isdisjoint(transform)
-            if isinstance(transform, Mapping)
-            else transform is not None
-        )
+        if isinstance(transform, Mapping):
+            top_level_name = name.split(".")[0]
+            transformed = name in transform or top_level_name in transform
+        else:
+            transformed = transform is not None
         if transformed and ("Mean" in fields or "Std" in fields):
             raise ValueError(
                 f"mean and std cannot be combined with a transform on column {name!r}, because normalization would run "
@@ -205,11 +213,11 @@ def check_code(
                     'dtype="bfloat16" requires PyTorch tensors when a transform or collate_rows is used. Pass '
                     'as_="torch", or use a different dtype.'
                 )
-            bfloat16(numpy.zeros(0, "int16"), tensors)
+            bfloat16(numpy.zeros(0, "int16"), tensors)  # Fail early if ml_dtypes is not installed.
 
 
 def allows_rgb_image(fields: Mapping[str, object]) -> bool:
-    """Report whether a row may have a PIL image in the mode RGB, in a column with these fields."""
+    """Report whether a column with these fields can yield RGB Pillow images."""
     return fields.get("Mode", "rgb") == "rgb" and fields.get("Type", "uint8") == "uint8" and not fields.get("Planar")
 
 
@@ -220,7 +228,7 @@ def pixel_shape(fields: Mapping[str, Any], size: Sequence[int]) -> tuple[int, ..
 
 
 def bfloat16(bits: Any, tensors: bool) -> Any:
-    """View an array or a tensor of int16 as bfloat16, or each in a list."""
+    """Reinterpret int16 data as bfloat16. bits is an array, a tensor, or a list of them."""
     if isinstance(bits, list):
         return [bfloat16(each, tensors) for each in bits]
     name = "torch" if tensors else "ml_dtypes"

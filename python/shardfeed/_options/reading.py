@@ -1,4 +1,7 @@
-"""The options that say how to read files. Dataset and Loader take them."""
+"""Validate and merge the file reading options of Dataset, Stream and Loader.
+
+The options are translated to fields of pipeline.Config, the configuration of the Go process that reads the files.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ def _columns(names: Any) -> dict[str, object]:
 
 
 def fill_of(values: object) -> Mapping[str, object]:
-    """Return the option fill by column."""
+    """Normalize the fill option to a dict keyed by column. A scalar gets the key "*", which means all columns."""
     if hasattr(values, "items"):
         return {str(name): value for name, value in values.items()}
     return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
@@ -47,11 +50,13 @@ def _fill(given: object) -> dict[str, object]:
 
 
 def _types(types: Any) -> dict[str, object]:
+    """Split the types option into columns with a type name and columns with a list of categories."""
     plain, categories = {}, {}
-    for column, of in types.items():
-        names = of if is_sequence(of) else getattr(of, "categories", None)  # of pandas
+    for column, declared in types.items():
+        # Categories are given as a list or as a pandas.CategoricalDtype.
+        names = declared if is_sequence(declared) else getattr(declared, "categories", None)
         if names is None:
-            plain[column] = str(of)
+            plain[column] = str(declared)
         else:
             categories[column] = [str(name) for name in names]
     return {"Types": plain, "Categories": categories}
@@ -60,13 +65,13 @@ def _types(types: Any) -> dict[str, object]:
 def _csv(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv must be a dict such as {{'skiprows': 2}}, but got {settings!r}.")
-    given = {name: value for name, value in settings.items() if value is not None or name == "header"}
-    return {
-        "CSV": {
-            name: str(sorted(map(str, value)) if is_sequence(value) or isinstance(value, set) else value)
-            for name, value in given.items()
-        }
-    }
+    encoded = {}
+    for name, value in settings.items():
+        if value is None and name != "header":  # None selects the default, but header=None means no header row.
+            continue
+        is_collection = is_sequence(value) or isinstance(value, set)
+        encoded[name] = str(sorted(map(str, value)) if is_collection else value)
+    return {"CSV": encoded}
 
 
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
@@ -100,10 +105,13 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
 
 
 def check_names(options: Iterable[str], parameters: Iterable[str] = ("path", "timeout")) -> None:
-    """Refuse an unknown option, and name the nearest option or parameter of the caller. The default parameters are Dataset's."""
+    """Raise TypeError for an unknown option, and suggest the closest valid name.
+
+    parameters lists the caller's other arguments, which can also be suggested. The default is for Dataset.
+    """
     for name in options:
         if name not in OPTIONS:
-            import difflib  # only a mistake needs it
+            import difflib  # Imported lazily, because it is only needed for this error.
 
             known = sorted({*OPTIONS, *parameters})
             nearest = difflib.get_close_matches(name.lower(), known, 1, 0.65)
@@ -120,6 +128,7 @@ def config_of(options: Mapping[str, object]) -> dict[str, Any]:
     for name, value in options.items():
         if value is not None:
             for field, setting in OPTIONS[name](value).items():
+                # Several options contribute to the field Images, so merge repeated fields.
                 config[field] = {**config[field], **setting} if field in config else setting
     return config
 
@@ -138,15 +147,22 @@ def without_defaults(options: Mapping[str, object]) -> dict[str, Any]:
 
 
 def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return options with those that were given later. The option images and its shorthand also override each other."""
+    """Return options with the overrides in given applied.
+
+    images=Images(...) and the shorthand options, such as image_size, control the same settings, so either form
+    overrides the other.
+    """
     given = image_options.from_omegaconf(given)
     replaced = set(given)
     if isinstance(given.get("images"), Images):
         replaced.update(image_options.SHORTHAND)
+    # end_of_text and marker only apply with documents=True.
     if not given.get("documents", True):
         replaced.update(["end_of_text", "marker"])
     merged = {name: value for name, value in options.items() if name not in replaced}
     merged.update(without_defaults(given))
+
+    # Apply any new shorthand options to the inherited images option.
     images = merged.get("images")
     fields = {
         name.removeprefix("image_"): given[name] for name in image_options.SHORTHAND if given.get(name) is not None
@@ -156,14 +172,18 @@ def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str
     if isinstance(images, Images):
         merged = {name: value for name, value in merged.items() if name not in image_options.SHORTHAND}
         merged["images"] = _replaced(images, fields)
-    elif images is not None:  # the shorthand is for the other columns, but it ends the augmentation of all
-        off = {name: value for name, value in fields.items() if name != "size" and value == _DEFAULTS["image_" + name]}
-        merged["images"] = {column: _replaced(each, off) for column, each in images.items()}
+    elif images is not None:
+        # images is a dict by column. Shorthand options normally affect only the columns that it does not list, but
+        # image_flip=False and image_crop="center" turn augmentation off for every column.
+        resets = {
+            name: value for name, value in fields.items() if name != "size" and value == _DEFAULTS["image_" + name]
+        }
+        merged["images"] = {column: _replaced(each, resets) for column, each in images.items()}
     return merged
 
 
 def _replaced(images: Images, fields: Mapping[str, Any]) -> Images:
-    """Return Images with other fields, and without those that only served the old crop."""
+    """Return a copy of images with fields replaced. Changing the crop also clears scale, ratio and resize."""
     if fields.get("crop", images.crop) != images.crop:
         fields = {**fields, "scale": None, "ratio": None, "resize": None}
     return dataclasses.replace(images, **fields)

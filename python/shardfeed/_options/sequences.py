@@ -10,5 +10,5 @@ if TYPE_CHECKING:
 
 
 def is_sequence(value: object) -> TypeGuard[Sequence[Any]]:
-    """Report whether a value serves as a list. Text and bytes don't."""
+    """Report whether a value is a sequence other than a string or bytes."""
     return isinstance(value, Sequence) and not isinstance(value, (str, bytes, bytearray))
