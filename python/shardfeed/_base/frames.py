@@ -117,7 +117,9 @@ class Receiver:
             self.descriptors.extend(array.array("i", numbers))
         if result & _LOST_CONTROL:  # later descriptors would be taken for the lost one
             raise OSError(
-                errno.EMFILE, "Too many open files to map more shared memory: raise ulimit -n, or keep fewer batches"
+                errno.EMFILE,
+                "Too many open files to map more shared memory. Increase the limit with `ulimit -n`, or keep fewer "
+                "batches in memory.",
             )
         if self._begun:
             self._begun += data

@@ -54,7 +54,7 @@ def _core_name() -> str:
 def unknown_version() -> str:
     """Say why no image may be lazy with the Pillow that is imported, or return ""."""
     if is_before("PIL", OLDEST["PIL"]) or not is_before("PIL", (_NEWEST_PILLOW + 1,)):
-        return f"shardfeed doesn't know version {getattr(sys.modules['PIL'], '__version__', '?')} of Pillow"
+        return f"Pillow version {getattr(sys.modules['PIL'], '__version__', '?')} is not supported by shardfeed"
     return ""
 
 

@@ -33,7 +33,10 @@ def reserve(descriptor: int, start: int, end: int) -> None:
         while start < end:
             start += os.pwrite(descriptor, bytes(min(end - start, _ZEROS)), start)
     except OSError as error:
-        advice = f"{error.strerror} for the batches in {tempfile.gettempdir()}: free some space, or set TMPDIR to another folder"
+        advice = (
+            f"Failed to reserve disk space for batches in {tempfile.gettempdir()}: {error.strerror}. "
+            "Free up some space, or set TMPDIR to a different directory."
+        )
         raise OSError(error.errno, advice) from None
 
 

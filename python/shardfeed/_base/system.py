@@ -32,7 +32,8 @@ def require_unix() -> None:
     """Raise NotImplementedError on Windows."""
     if not is_unix():
         raise NotImplementedError(
-            f"Loader, Dataset, Stream, and write with files or a transform need Linux or macOS: {USE_WSL}, or use DataLoader"
+            "Loader, Dataset and Stream require Linux or macOS, as does write() with source files or a transform. "
+            f"Use DataLoader instead or, {USE_WSL}."
         )
 
 

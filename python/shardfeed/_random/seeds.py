@@ -16,13 +16,15 @@ from .states import get_states, keep_states, seed_torch
 from .threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
-    "a thread other than the main one reads this loader, which has no workers. Seeding there would undo the random numbers of "
-    "other threads, so your Dataset and transforms draw from the program's generators, as in PyTorch. If they draw, their "
-    "augmentation won't repeat after a restart, and a Stream can't resume. To keep both, set num_workers to 1 or more"
+    "This loader has no workers and is being iterated outside the main thread, where shardfeed cannot seed the global "
+    "random number generators without affecting other threads. Your Dataset and transforms run unseeded, as in "
+    "PyTorch. If they use random numbers, the augmentation is not reproducible after a restart, and a Stream cannot "
+    "resume. Set num_workers to 1 or more to avoid this."
 )
 _BORROWED = (
-    "to resume the %s, a thread other than the main one had to set the global random generators back for a moment. "
-    "If another thread drew from them meanwhile, it will get those numbers again. Give the %s a generator of its own"
+    "To resume the %s, shardfeed had to temporarily rewind the global random number generators from a background "
+    "thread. Any other thread that used them during that time will get the same random numbers again. To avoid this, "
+    "give the %s its own generator."
 )
 
 _split = struct.Struct("<QQII").unpack
@@ -43,7 +45,8 @@ def sample_seed() -> int:
     seed = _current.get()
     if seed is None:
         raise RuntimeError(
-            "no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs"
+            "sample_seed() was called while no sample was being loaded. Call it from a Dataset, transform or collate "
+            "function that is run by a shardfeed Loader or DataLoader."
         )
     return seed
 

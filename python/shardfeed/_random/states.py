@@ -235,7 +235,7 @@ def _take_left_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
 
 def _check(data: bytes, index: bytes) -> None:
     if len(data) != _WORDS_AND_INDEX.size or int.from_bytes(index, "little") > _WORDS:
-        raise ValueError("the saved state of a random generator is damaged")
+        raise ValueError("The saved state of a random number generator is corrupt.")
 
 
 def _random_as_bytes() -> bytes:

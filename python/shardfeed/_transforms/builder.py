@@ -332,7 +332,7 @@ class BatchBuilder:
                 samples.append(None)
                 continue
             if is_lost and spec.drop_bad:
-                self._dropped[k] = "The row's shard is missing or damaged."
+                self._dropped[k] = "The shard that contains this row is missing or corrupt."
             if k in self._dropped:
                 continue
             status[CURRENT_ROW] = row_in_status(row)
@@ -448,7 +448,7 @@ class BatchBuilder:
         read = [row]
         samples = self._read(step, read)
         if read != [row]:
-            raise OSError("its shard was lost while it was read")
+            raise OSError("The shard that contains this row became unavailable while the row was being read.")
         return self._item(samples, 0)
 
     def _read_natively(
@@ -501,7 +501,7 @@ class BatchBuilder:
                 return read[0], None if self._in_batches else samples[0]
             except BaseException as again:
                 bad, failure = other, self._skippable(other, again)
-        raise Failure(first.error, f"row {row}, and no other row can be read either")
+        raise Failure(first.error, f"row {row} (no readable row was found to replace it)")
 
     def _skippable(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
@@ -546,11 +546,12 @@ def _transformed(
             advise_column(error, row)
             raise
         if row is None and not drops:
-            raise TypeError("transform has returned None: return the row")
+            raise TypeError("The transform returned None. It must return the transformed row.")
         return row
     if not isinstance(row, Mapping):
         raise TypeError(
-            f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample"
+            f"A dict of per-column transforms requires samples that are dicts, but got {type(row).__name__}. "
+            "Pass a single function that transforms the whole sample instead."
         )
     return passing.call_by_column(transform, row, known)
 

@@ -11,8 +11,8 @@ from .._data.source import Source
 from .._workers.reach import code_of, reachable
 
 WARNING = (
-    "%s.set_epoch has no effect on the workers, which keep their copy from an earlier loop: "
-    "give the Loader persistent_workers=False, so that each loop starts new ones"
+    "%s.set_epoch() has no effect on persistent workers, because they keep the copy of the object that they started "
+    "with. Pass persistent_workers=False to the Loader to start new workers for each epoch."
 )
 
 

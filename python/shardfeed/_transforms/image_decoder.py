@@ -82,7 +82,7 @@ class ImageDecoder:
         if error := self._try([content for content in contents if content.pixels is None]):
             # skip_bad never covers a ConnectionError.
             raise ConnectionError(
-                f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it"
+                f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to disable this process."
             )
 
     def _try(self, contents: list[Content]) -> str:

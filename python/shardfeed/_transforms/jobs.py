@@ -43,10 +43,14 @@ _ALL_ROWS = -1  # in place of the row that has failed
 _KEPT_FAILURES = 64
 _SEED = seeder("stream")
 _MEMORY_ADVICE = (
-    " Each worker has its own memory, and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, "
-    "or drops all of the second pass: run such a transform once with shardfeed.write(..., num_workers=0), and stream its output"
+    " Each worker has its own copy of this state, which is lost on resume, so the output is not reproducible. For "
+    "example, a deduplication filter misses some duplicates, or drops every row on the second pass over the data. "
+    "Run the transform once with shardfeed.write(..., num_workers=0), and stream the output instead."
 )
-_TRIAL_ADVICE = ". It also gets the first rows twice, since no other process could run it to find its columns"
+_TRIAL_ADVICE = (
+    " The transform is also called twice on the first rows, because its output columns could not be detected in a "
+    "separate process."
+)
 _FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
 # Code with these names may depend on a generator without changing it.
 _READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
@@ -105,7 +109,7 @@ def _serve(calls: Calls, transformer: Transformer) -> bool:
             try:
                 result = transformer.do(job)
             except Exception as error:
-                raise Failure(error, "a worker of a Stream") from None
+                raise Failure(error, "a Stream worker") from None
             flush_output()
     return True
 

@@ -45,16 +45,18 @@ class Kept:
         first_type, first_shape = self._item = self._item or (dtype, array.shape[1:])
         if array.shape[1:] != first_shape and self._name == _POSITIONS:
             raise ValueError(
-                f"column {_POSITIONS!r} has another number of axes than in other documents: give all the same"
+                f"Column {_POSITIONS!r} must have the same number of position axes in every document."
             )
         if array.shape[1:] != first_shape:
             raise ValueError(
-                f"column {self._name!r} has the shape {list(array.shape[1:])} after its first axis, and {list(first_shape)} in other "
-                "documents: only the first axis of a kept column may differ, so resize, pad or flatten the others"
+                f"Column {self._name!r} has trailing dimensions {list(array.shape[1:])} in this document, but "
+                f"{list(first_shape)} in earlier documents. Columns listed in `keep` may differ only in their first "
+                "dimension. Resize, pad or flatten the other dimensions."
             )
         if dtype != first_type:
             raise ValueError(
-                f"column {self._name!r} has the type {dtype}, and {first_type} in other documents: give all the same"
+                f"Column {self._name!r} has dtype {dtype} in this document, but {first_type} in earlier documents. "
+                "Use the same dtype for all documents."
             )
         self._data += numpy.ascontiguousarray(array).reshape(-1).view("uint8").data
         return len(array)
@@ -72,13 +74,15 @@ class Kept:
             array = numpy.atleast_1d(value)
         except (ValueError, RuntimeError) as error:
             raise ValueError(
-                f"column {self._name!r} has parts that differ in shape, and keep needs one array: resize or pad them"
+                f"Cannot convert column {self._name!r} to a single array, because its elements have different shapes. "
+                "Resize or pad them to the same shape."
             ) from error
         if array.dtype.name == "bfloat16":
             return "bfloat16", array.view("int16")
         if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
             raise TypeError(
-                f"column {self._name!r} is {value!r:.60}, and keep takes only numbers and arrays: convert it, or leave it out"
+                f"Columns listed in `keep` must contain numbers or numeric arrays, but column {self._name!r} contains "
+                f"{value!r:.60}. Convert the column, or remove it from `keep`."
             )
         array = array.astype("uint8" if array.dtype == bool else array.dtype.newbyteorder("="), copy=False)
         return array.dtype.name, array
@@ -90,7 +94,8 @@ def _by_token(dtype: str, positions: Array) -> Array:
         positions = positions[:, 0]
     if positions.ndim > 2 or "int" not in dtype:
         raise ValueError(
-            f"column {_POSITIONS!r} has the type {dtype} and the shape {list(positions.shape)}: return integers as [tokens] or [axes, tokens]"
+            f"Expected column {_POSITIONS!r} to contain integers with shape [tokens] or [axes, tokens], but got dtype "
+            f"{dtype} and shape {list(positions.shape)}."
         )
     return (positions[0] if positions.ndim == 2 and len(positions) == 1 else positions.T).astype("int64")
 

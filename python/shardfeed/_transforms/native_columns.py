@@ -49,7 +49,10 @@ class NativeColumns:
             if plan is None:
                 continue
             if plan.is_random and random_column is not None:
-                self._runner.note(f"column {name!r} draws its random numbers after column {random_column!r}")
+                self._runner.note(
+                    f"columns {random_column!r} and {name!r} both have random transforms, and only the first can run "
+                    "natively"
+                )
                 continue
             if plan.is_random:
                 random_column = name
@@ -101,7 +104,7 @@ class NativeColumns:
             return False
         if seeded is not None and native.drawn(k) and seeded != _torch_state():
             self._runner.note(
-                f"a function draws from torch's generator before column {name!r}, which isn't the first in transform"
+                f"the transform of a column before {name!r} uses torch's global random number generator"
             )
             self._discarded += 1
             return False
@@ -139,7 +142,7 @@ class NativeColumns:
         report.samples -= self._discarded
         report.python_samples += self._discarded
         if not self._plans and not report.warning and is_enabled():
-            report.warning = f"native=True has no effect: it can take over none of the transforms ({report.reason})"
+            report.warning = f"native=True has no effect, because no transform can run natively ({report.reason})."
         self._batches = {}
         self._discarded = 0
         return report

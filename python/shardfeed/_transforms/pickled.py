@@ -38,7 +38,8 @@ class PickledRows:
             raise failure.error from None
         except Exception as error:
             raise TypeError(
-                f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays"
+                f"The transform returned a row that cannot be pickled: {error}. "
+                "Return picklable values such as dicts, lists, numbers, strings or arrays."
             ) from error
         self._digests.append(digest(row))
 
@@ -52,7 +53,8 @@ class PickledRows:
         ends = numpy.array([0, *accumulate(map(len, self._pickles))])
         if ends[-1] >= 2**31:
             raise ValueError(
-                f"the transform has made {ends[-1]} bytes of a few rows, and the limit is 2 GiB: return fewer or smaller rows"
+                f"The transform returned {ends[-1]} bytes for one group of input rows, which exceeds the 2 GiB limit. "
+                "Return fewer or smaller rows."
             )
         digests = numpy.array(self._digests, "<u4")
         return [

@@ -71,9 +71,10 @@ class Finding(NamedTuple):
 
     def warning(self, transform: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
+        subject = transform[:1].upper() + transform[1:]
         return (
-            f"{transform} remembers earlier rows: its calls change the variable {self.variable!r}. "
-            "This matters only if its results depend on it, as when it drops duplicates or numbers rows."
+            f"{subject} is stateful: calling it modifies the variable {self.variable!r}. This is only a problem if "
+            "the output depends on that variable, for example when deduplicating or numbering rows."
         )
 
 

@@ -75,8 +75,9 @@ class StreamTrials:
         if not keys or (tried := self._keys.pop(transform, keys)) == keys:
             return None
         return ValueError(
-            f"its rows have the keys {keys}, but had {tried} in the process that has found the columns: let the keys depend only on "
-            "the arguments of the transform and on your own variables, and not on a library's settings or on the process"
+            f"The transform returned rows with keys {keys}, but it returned keys {tried} when it was run in a separate "
+            "process to detect its output columns. Make sure that the keys depend only on the transform's arguments "
+            "and your own variables, not on library settings or the current process."
         )
 
     def end(self) -> None:

@@ -112,14 +112,17 @@ class Tokens:
         """Check the keys of a row. The first row with tokens decides the columns."""
         if not isinstance(row, Mapping):
             raise TypeError(
-                f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}'
+                f"Sequence packing requires rows that are dicts, but the transform returned {type(row).__name__}. "
+                'Return a dict such as {"input_ids": ids}.'
             )
         if not self._keys:
             self._keys.update(row)
         if self._keys.symmetric_difference(row).difference(self._optional):
             raise ValueError(
-                f"one row has the keys {sorted(self._keys, key=str)}, and another {sorted(row, key=str)}: return the same for all, "
-                "or name those that only some have, such as images, in pack's keep, or in the Stream's fill if they have a value for each token"
+                f"The transform returned rows with different keys: {sorted(self._keys, key=str)} and "
+                f"{sorted(row, key=str)}. Return the same keys for every row, or declare the optional ones: "
+                "per-document values such as images in the `keep` option of `pack`, and per-token values in the "
+                "Stream's `fill` option."
             )
         if self._names is not None:
             known = {*self._names, *self._undecided, *self.left_out}
@@ -139,12 +142,13 @@ class Tokens:
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
             raise TypeError(
-                f'pack needs a list of tokens, and the transform has returned a row with {kinds}: return {{"input_ids": ids}}'
+                f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
+                'Return a dict such as {"input_ids": ids}.'
             )
         for name in [*names, *filter(None, [tokens])]:
             if name not in row and name not in self._optional:
                 raise ValueError(
-                    f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}"
+                    f"Sequence packing requires column {name!r}, but the transform returned a row with keys {list(row)}."
                 )
         self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
         if self._names is None and tokens:
@@ -219,21 +223,26 @@ class _Numbers:
         return _INT64, numbers.astype(_INT64).tobytes()
 
     def _refuse(self, value: Sample, numbers: Array | None) -> NoReturn:
-        column = f"column {self.name!r}"
-        if isinstance(value, (str, bytes)) or (numbers is not None and numbers.dtype.kind in "SU"):
-            raise TypeError(f"{column} has text, and pack needs numbers: return the ids of the tokens")
+        """Raise the error that explains why a value can't be packed. numbers is the value as an array, if possible."""
+        name = self.name
+        kind, ndim = (None, None) if numbers is None else (numbers.dtype.kind, numbers.ndim)
+        if isinstance(value, (str, bytes)) or kind in ("S", "U"):
+            raise TypeError(f"Cannot pack column {name!r}, because it contains strings. Return token IDs instead.")
         if numbers is not None and numbers.ndim > 1:
             advice = (
-                ": leave out return_tensors, or take [0] of it"
+                "Omit the tokenizer's return_tensors argument, or remove the batch dimension with [0]."
                 if len(numbers) == 1
-                else ": return a list of rows for several documents"
+                else "To return several documents, return a list of rows."
             )
-            raise ValueError(f"{column} has the shape {list(numbers.shape)}, and pack needs one dimension{advice}")
-        if _has_huge_integer(value) or (numbers is not None and numbers.ndim == 1 and numbers.dtype.kind == "u"):
-            raise ValueError(f"{column} has an integer beyond the range of int64")
-        if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "bf":
-            raise TypeError(f"{column} has the type {numbers.dtype}, and tokens are integers: convert it")
-        raise TypeError(f"{column} is {value!r:.60}, and pack needs a list or an array of numbers")
+            raise ValueError(
+                f"Cannot pack column {name!r}: expected a 1-D array, but got shape {list(numbers.shape)}. {advice}"
+            )
+        vector_kind = kind if ndim == 1 else None
+        if _has_huge_integer(value) or vector_kind == "u":
+            raise ValueError(f"Column {name!r} contains an integer that is out of range for int64.")
+        if numbers is not None and vector_kind in ("b", "f"):
+            raise TypeError(f"Token IDs must be integers, but column {name!r} has dtype {numbers.dtype}.")
+        raise TypeError(f"Cannot pack column {name!r}: expected a list or array of numbers, but got {value!r:.60}.")
 
 
 def _integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | None:

@@ -23,16 +23,17 @@ class Failure(Exception):
         return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)
 
     def note(self) -> str:
-        """Say where it happened. A debugger quits at once in a worker, which has no input."""
-        was_debugger = bool(self.trace) and type(self.error).__name__ == "BdbQuit"
-        return f"It happened in {self.where}." + (
-            " To use a debugger there, set num_workers=0." if was_debugger else ""
-        )
+        """Return a sentence that says where the error occurred."""
+        note = f"The error occurred in {self.where}."
+        # A debugger quits immediately in a worker, because the worker has no standard input.
+        if self.trace and type(self.error).__name__ == "BdbQuit":
+            note += " To use a debugger, set num_workers=0."
+        return note
 
     def explained(self, advice: str = "") -> BaseException:
         """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
         error, args = self.error, self.error.args
-        note = self.note() + advice + (f" The worker's traceback:\n{self.trace}" if self.trace else "")
+        note = self.note() + advice + (f" Worker traceback:\n{self.trace}" if self.trace else "")
         if isinstance(error, OSError) and error.strerror:
             error.strerror += f" (in {self.where})"
         else:

@@ -16,10 +16,10 @@ from .._random.states import States, copies, get_states
 from .reach import reachable
 
 WARNING = (
-    "Your Dataset, transform or collator draws from a random generator of its own (%s), which shardfeed doesn't seed. A resumed "
-    "run will get different random numbers, and if there are several workers, all of them produce the same ones. Seed it for each "
-    "sample from shardfeed.sample_seed(), as in numpy.random.default_rng(sample_seed()). For MONAI, call "
-    "transform.set_random_state(sample_seed()). For albumentations, call "
+    "Your Dataset, transform or collate function uses its own random number generator (%s), which shardfeed does not "
+    "seed. A resumed run will get different random numbers, and multiple workers will all produce the same numbers. "
+    "Seed the generator for each sample with shardfeed.sample_seed(), as in numpy.random.default_rng(sample_seed()). "
+    "For MONAI, call transform.set_random_state(sample_seed()). For albumentations, call "
     "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))."
 )
 _NEAR = (

@@ -25,9 +25,10 @@ from .generators import copy_of, has_advanced, is_own, unchanged
 from .reach import reachable
 
 WARNING = (
-    "The augmentation after this resume differs from an uninterrupted run's, because it uses random generators that "
-    "worker_init_fn seeds, and their states aren't saved. They have new seeds, so they don't repeat earlier numbers. To make "
-    'it reproducible, run with num_workers="auto", or seed those generators for each sample from shardfeed.sample_seed().'
+    "Augmentation after this resume will differ from an uninterrupted run, because it uses random number generators "
+    "that are seeded in worker_init_fn, and their states are not saved. They have been reseeded to avoid repeating "
+    'earlier random numbers. For reproducible results, use num_workers="auto", or seed these generators for each '
+    "sample with shardfeed.sample_seed()."
 )
 _WORDS = 624  # in the state of random.Random. Its position among them follows.
 _MOST_OBJECTS = (

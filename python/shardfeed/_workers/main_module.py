@@ -32,9 +32,9 @@ def obstacle() -> str:
     if file is None:
         return ""
     if os.path.basename(file) == "<stdin>":
-        return "a program in a file, and this one comes from standard input"
+        return "the program to be in a file, but this program was read from standard input"
     if _is_unguarded(file):
-        return f'a loop that starts under if __name__ == "__main__", since each runs {file} again'
+        return f'an `if __name__ == "__main__":` guard around the training loop, because each worker re-imports {file}'
     return ""
 
 
@@ -76,6 +76,6 @@ class _Pickler(ForkingPickler):
     def reducer_override(self, value: object) -> Any:
         if isinstance(value, (type, FunctionType)) and value.__module__ == "__main__":
             raise pickle.PicklingError(
-                f"{value.__qualname__} is defined in __main__, which other processes can't import here"
+                f"{value.__qualname__} is defined in a __main__ module that worker processes cannot import"
             )
         return NotImplemented

@@ -18,13 +18,15 @@ from .copying import copy_row
 
 CALL_ROWS = 64  # that a batched transform of write gets at once
 BOOLEANS_WARNING = (
-    "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
-    'To store the booleans, name their column, as in names=["keep"]'
+    "The transform returned True or False, so write() will store that boolean instead of the row. To filter rows, "
+    "return the row to keep it, or None to drop it. If you do want to store booleans, specify a column name, as in "
+    'names=["keep"].'
 )
 _GETS_ROWS = (
-    'With batched=True, the transform gets a list of rows, and not a dict of columns: use [row["text"] for row in rows]'
+    "With batched=True, the transform receives a list of rows rather than a dict of columns. "
+    'To get a column, use [row["text"] for row in rows].'
 )
-_GETS_ROW = "The transform gets a whole row, which is a dict."
+_GETS_ROW = "The transform receives the whole row as a dict."
 _LIST_AS_DICT = re.compile(
     "list indices must be integers or slices, not str|'list' object has no attribute '(keys|items|values|get)'|mapping, not list"
 )
@@ -56,8 +58,8 @@ def advise_column(error: BaseException, row: Sample) -> None:
     name = next((name for name, value in row.items() if is_image(value)), None)
     if name is not None and _DICT_AS_IMAGE.search(str(error)) and _GETS_ROW not in str(error):
         error.args = (
-            f'{error}. {_GETS_ROW} For a function of an image, write transform={{"{name}": function}}, '
-            f'or in a Stream, transform=lambda row: {{**row, "{name}": function(row["{name}"])}}',
+            f'{error}. {_GETS_ROW} To transform only the image, pass transform={{"{name}": function}}. '
+            f'For a Stream, pass transform=lambda row: {{**row, "{name}": function(row["{name}"])}}.',
         )
 
 
@@ -67,7 +69,8 @@ def rows_of(result: Sample) -> list[Sample]:
         return [] if result is None else [result]
     if any(isinstance(row, (int, numpy.integer)) for row in result):
         raise TypeError(
-            'the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}'
+            "The transform returned a list of integers, but a list is interpreted as multiple rows. "
+            'Return a dict such as {"input_ids": ids} instead.'
         )
     return [row for row in result if row is not None]
 
@@ -76,12 +79,12 @@ def rows_of_batch(result: Sample) -> list[Sample]:
     """Return the rows that a batched transform has made. The result must be drained."""
     if isinstance(result, Mapping):
         raise TypeError(
-            f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__} with the keys {list(result)}: "
-            'return one dict for each row, as in [{"input_ids": ids} for ids in result["input_ids"]]'
+            f"A batched transform must return a list of rows, but got {type(result).__name__} with keys "
+            f'{list(result)}. Return one dict per row, as in [{{"input_ids": ids}} for ids in result["input_ids"]].'
         )
     if not isinstance(result, (list, tuple)):
         raise TypeError(
-            f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}"
+            f"A batched transform must return a list of rows, but got {type(result).__name__}."
         )
     return [row for row in result if row is not None]
 
@@ -129,14 +132,13 @@ def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int
 
 
 def _index(value: Sample, count: int) -> int:
-    advice = (
-        f"give the index of the row that it was made of, from 0 to {count - 1}, in the list that the transform has got"
-    )
+    """Validate the __input__ value of an output row, for a call with count input rows."""
+    advice = f"It must be the index of the source row in the list passed to the transform (0 to {count - 1})."
     if isinstance(value, bool) or not hasattr(value, "__index__"):
-        raise TypeError(f"a row has {value!r:.60} as {_INPUT_KEY!r}: {advice}")
+        raise TypeError(f"Expected {_INPUT_KEY!r} to be an integer, but got {value!r:.60}. {advice}")
     index = operator.index(value)
     if not 0 <= index < count:
-        raise ValueError(f"a row has {index} as {_INPUT_KEY!r}: {advice}")
+        raise ValueError(f"The {_INPUT_KEY!r} value {index} is out of range. {advice}")
     return index
 
 

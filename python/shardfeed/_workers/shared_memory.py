@@ -223,7 +223,10 @@ class Inbox(_Files):
         """Return the value that the worker has packed."""
         buffers: list[Any] = [self.borrow(loan) for loan in loans]
         if self._closed:  # by another thread, which may have freed their pages
-            raise RuntimeError("another loop has ended the workers of this one: start it again")
+            raise RuntimeError(
+                "This iterator's workers were shut down because another iteration over the same loader started. "
+                "Call iter(loader) again."
+            )
         whole = data or buffers.pop()
         if (
             len(buffers) > 1

@@ -21,7 +21,8 @@ def explain_numpy(error: RuntimeError) -> bool:
     if str(error) != "Numpy is not available":
         return False
     error.args = (
-        f"{error}: this torch can't use the numpy that is installed: pip install 'numpy<2', or upgrade torch to 2.3 or later",
+        f"{error}. The installed version of torch is not compatible with the installed version of NumPy. "
+        "Run pip install 'numpy<2', or upgrade torch to 2.3 or later.",
     )
     return True
 
@@ -51,7 +52,7 @@ class _Pickler(pickle.Pickler):
             array, dtype = tensor.view(getattr(torch, f"int{8 * tensor.element_size()}")).numpy(), tensor.dtype
         except RuntimeError as error:
             if explain_numpy(error):  # which is no fault of the value
-                raise Failure(error, "a worker that sends a tensor") from None
+                raise Failure(error, "a worker while it was sending a tensor") from None
             raise
         return _tensor, (array, order, dtype, subclass, vars(value))
 

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 _EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed its socket
 
 IMPORTS_AGAIN = (
-    "see its output above. A worker that starts by %s imports the program again: define your classes and functions "
-    'at the top level of a file, and start the loop under if __name__ == "__main__". Or use the start method fork, or num_workers=0'
+    "See the worker's output above. With the %s start method, each worker re-imports the main module. Define your "
+    "classes and functions at the top level of a file, and guard the training loop with "
+    '`if __name__ == "__main__":`. Alternatively, use the fork start method or set num_workers=0.'
 )
 
 
@@ -44,13 +45,13 @@ class Worker:
 
     def doing(self) -> str:
         if self.status is None:
-            return "while it started"
+            return "during startup"
         if self.status[CURRENT_ROW] != NO_ROW:
-            return f"in row {self.status[CURRENT_ROW]}"
+            return f"while loading row {self.status[CURRENT_ROW]}"
         if self.status[CURRENT_TICKET] < 0:
-            return "while it started"
+            return "during startup"
         task = self._tasks.get(self.status[CURRENT_TICKET])
-        return "between rows" if task is None else f"in {task.describe()}"
+        return "between rows" if task is None else f"while processing {task.describe()}"
 
     def has_ended(self) -> bool:
         code = self.process.exitcode
@@ -61,21 +62,32 @@ class Worker:
         return code is not None
 
     def died(self) -> RuntimeError:
+        """Return the error to raise when this worker has exited unexpectedly."""
         self.process.join(_EXIT_SECONDS)
-        exit_status = self.process.exitcode  # None if it is still exiting
-        code = exit_status or 0
-        how, advice = f"ended with status {code}", "see its output above, or use num_workers=0 to debug it"
-        if exit_status is None:
-            how = "has stopped working"
-        if (code > 0 or exit_status is None) and self.status is None and self.method != "fork":
-            advice = IMPORTS_AGAIN % self.method
-        if code < 0:
-            how = f"was killed by signal {-code}"
-            with suppress(ValueError):
-                how += f" ({signal.Signals(-code).name})"
-        if code == -signal.SIGKILL:
-            advice = "the machine may be out of memory: try a lower num_workers or prefetch_factor"
-        return RuntimeError(f"worker {self.number} (pid {self.process.pid}) {how} {self.doing()}: {advice}")
+        code = self.process.exitcode  # None if the process is still exiting
+        number, pid, activity = self.number, self.process.pid, self.doing()
+        if code is None:
+            problem = f"Worker {number} (pid {pid}) stopped responding {activity}."
+        elif code < 0:
+            problem = f"Worker {number} (pid {pid}) was killed by signal {_describe_signal(-code)} {activity}."
+        else:
+            problem = f"Worker {number} (pid {pid}) exited unexpectedly with exit code {code} {activity}."
+        return RuntimeError(f"{problem} {self._advice(code)}")
+
+    def _advice(self, exit_code: int | None) -> str:
+        if exit_code == -signal.SIGKILL:
+            return "The machine may be out of memory. Try reducing num_workers or prefetch_factor."
+        may_have_raised = exit_code is None or exit_code > 0
+        was_importing = self.status is None and self.method != "fork"
+        if may_have_raised and was_importing:
+            return IMPORTS_AGAIN % self.method
+        return "See the worker's output above, or set num_workers=0 to debug the problem."
+
+
+def _describe_signal(number: int) -> str:
+    with suppress(ValueError):  # not every signal has a name
+        return f"{number} ({signal.Signals(number).name})"
+    return str(number)
 
 
 def stop(workers: list[Worker], patience: float) -> None:

@@ -108,8 +108,8 @@ def _new_mark(method: object, threads: int) -> Mark:
         signature.bind("self", "index")
     except TypeError:
         raise TypeError(
-            f"read_ahead calls a method with only an index, as in def read(self, index), but {name} has the "
-            f"parameters {signature}. Compute any other argument from the index, inside the method."
+            f"read_ahead requires a method that can be called with only an index, such as read(self, index), but "
+            f"{name} has the signature {signature}. Compute the other arguments from the index inside the method."
         ) from None
     index_name = "".join(list(signature.parameters)[1:2])  # "" for a function that takes only *args
     return Mark(method, name, index_name, threads)

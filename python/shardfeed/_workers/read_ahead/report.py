@@ -9,20 +9,20 @@ from typing import Any
 from ..._base.warning import warn
 
 HIDDEN = (
-    "{name} is marked with read_ahead, but it can't be read ahead, because the loader doesn't know which index it "
-    "will be called with. The loader finds marked methods only on its own map-style Dataset, also through Subset and "
-    "ConcatDataset. If another class wraps the Dataset or overrides {name}, move the read into a method of that "
-    "class, and mark that method."
+    "@read_ahead has no effect on {name}, because the loader cannot predict which indices it will be called with. "
+    "Only methods of the loader's map-style Dataset are read ahead, including Datasets inside a Subset or "
+    "ConcatDataset. If a different class wraps the Dataset or overrides {name}, move the read into a method of that "
+    "class, and decorate that method instead."
 )
 USES_RANDOM = (
-    "{name} is marked with read_ahead, but a call of it used {source}. A marked method must depend only on its "
-    "index: it runs in threads, in no fixed order, so its random numbers would make the batches nondeterministic. "
-    "Move the random choices into __getitem__. The method is not read ahead as long as every call uses random numbers."
+    "{name} is decorated with @read_ahead, but it uses {source}. Decorated methods run in background threads in no "
+    "fixed order, so random numbers would make the batches nondeterministic. Move the random operations into "
+    "__getitem__. The method will not be read ahead as long as every call uses random numbers."
 )
 _UNUSED = (
-    "{name} is marked with read_ahead, but reading ahead doesn't help, because for most rows __getitem__ doesn't call "
-    "it with only the index that __getitem__ received. Pass that index unchanged, without other arguments, and look "
-    "up the file or key inside {name}. If the method is rarely needed, remove the decorator."
+    "Most results that @read_ahead prefetched for {name} were not used, because __getitem__ did not call the method "
+    "with the index that it received. Pass that index unchanged as the only argument, and look up the file or key "
+    "inside {name}. If the method is rarely needed, remove the decorator."
 )
 
 # The warning about unused results comes when they outnumber the used ones by this many, which chance rarely explains.

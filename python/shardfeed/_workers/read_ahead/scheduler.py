@@ -220,7 +220,7 @@ def _random_source_used_since(states: States, uses: int) -> str:
         return ""
     for name, before, after in zip(States._fields, states, get_states()):
         if before is not None and before != after:  # torch's state is None until it is imported
-            return f"the global random generator of {name}" if name != "random" else "Python's random module"
+            return f"{name}'s global random number generator" if name != "random" else "Python's random module"
     return "shardfeed.sample_seed()" if seed_uses() != uses else ""
 
 
