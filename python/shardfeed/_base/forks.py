@@ -1,7 +1,7 @@
-"""Keep a fork from inheriting what another thread is in the middle of.
+"""Protect forked children from locks and file descriptors that other threads were using during the fork.
 
-A worker is forked with one thread. A lock that another thread held at that moment stays locked in the worker
-forever, and a descriptor that this thread was about to close stays open there.
+Only the forking thread exists in the child. A lock that a different thread held at that moment stays locked in the
+child forever, and a descriptor that such a thread was about to close stays open there.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from typing import Any, Generic, TypeVar
 
 _T = TypeVar("_T")
 
-# Hold this from the creation of a child's pipes and sockets until this process has closed the child's ends. Forks wait for it.
-# Otherwise subprocess.Popen would wait until the fork has ended, since it reads one of those pipes to its end.
+# Hold this lock from creating a subprocess's pipes and sockets until our copies of its ends are closed. Forks wait for
+# the lock. Otherwise a fork could inherit a pipe that subprocess.Popen reads until EOF, and Popen would hang.
 starting_child = threading.RLock()
 
 
 def after_fork(function: Callable[[], None]) -> Callable[[], None]:
-    """Have each child of a fork call a function."""
-    if hasattr(os, "register_at_fork"):  # Windows has none
+    """Register a function to be called in the child after every fork. Use it as a decorator."""
+    if hasattr(os, "register_at_fork"):  # not available on Windows
         os.register_at_fork(after_in_child=function)
     return function
 
 
 class cached_property(Generic[_T]):
-    """Like functools.cached_property, which before Python 3.12 has one lock for all objects of a class."""
+    """Like functools.cached_property, but without the class-wide lock that it has before Python 3.12."""
 
     def __init__(self, function: Callable[[Any], _T]) -> None:
         self._function = function
@@ -39,7 +39,7 @@ class cached_property(Generic[_T]):
         return value
 
 
-if hasattr(os, "register_at_fork"):  # Windows has none
+if hasattr(os, "register_at_fork"):  # not available on Windows
     os.register_at_fork(
         before=starting_child.acquire, after_in_parent=starting_child.release, after_in_child=starting_child.release
     )

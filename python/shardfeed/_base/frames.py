@@ -1,4 +1,7 @@
-"""Send messages and descriptors over a Unix stream socket. A message travels in a frame, which begins with its length in bytes."""
+"""Send messages and file descriptors over a Unix stream socket.
+
+Each message is sent as a frame: an 8-byte header with the message's length, followed by the message.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +14,17 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 
-# Not all systems have these, and the package must import on all.
-DONT_WAIT, NO_SIGNAL, _CLOSE_ON_EXEC, _LOST_CONTROL = (
-    int(getattr(socket, "MSG_" + name, 0)) for name in ("DONTWAIT", "NOSIGNAL", "CMSG_CLOEXEC", "CTRUNC")
-)
+# These flags default to 0, so that the package can be imported on systems that don't have them.
+DONT_WAIT = int(getattr(socket, "MSG_DONTWAIT", 0))
+NO_SIGNAL = int(getattr(socket, "MSG_NOSIGNAL", 0))
+_CLOSE_ON_EXEC = int(getattr(socket, "MSG_CMSG_CLOEXEC", 0))
+_CONTROL_TRUNCATED = int(getattr(socket, "MSG_CTRUNC", 0))
 
-MOST_BYTES = 1 << 30  # of one system call. macOS refuses 2 GiB.
+MOST_BYTES = 1 << 30  # the maximum transfer per system call; macOS rejects 2 GiB
 _LENGTH = struct.Struct("=q")
-_CONTROL_SIZE = 256  # bytes, for about 60 descriptors
-_LINUX_BUFFER = 200 << 10  # about its default size for the buffer of a socket. That of macOS is 8 KiB.
+_HEADER_SIZE = _LENGTH.size
+_CONTROL_SIZE = 256  # enough bytes of ancillary data for about 60 descriptors
+_LINUX_BUFFER = 200 << 10  # roughly Linux's default socket buffer size; macOS defaults to only 8 KiB
 _HUNG_UP = (errno.ENOTCONN, errno.EPROTOTYPE)  # what macOS may report while the other end closes
 
 
@@ -33,7 +38,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 def widen(end: socket.socket, size: int) -> None:
-    """Ask for buffers of at least this size. Smaller ones only make the processes take turns more often."""
+    """Try to enlarge a socket's buffers to at least this size. A failure only affects performance."""
     for option in socket.SO_SNDBUF, socket.SO_RCVBUF:
         with suppress(OSError):
             if end.getsockopt(socket.SOL_SOCKET, option) < size:
@@ -41,7 +46,7 @@ def widen(end: socket.socket, size: int) -> None:
 
 
 def has_hung_up(error: BaseException) -> bool:
-    """Report whether an error of a socket says that its other end is closed."""
+    """Report whether a socket error means that the other end is closed."""
     return isinstance(error, ConnectionError) or (isinstance(error, OSError) and error.errno in _HUNG_UP)
 
 
@@ -70,7 +75,7 @@ def _send_with(to: socket.socket, frame: bytes, descriptors: Sequence[int]) -> i
         try:
             return to.sendmsg([frame], control, NO_SIGNAL)
         except OSError as error:
-            if error.errno != errno.EMSGSIZE:  # macOS doesn't wait until a full socket has room for descriptors
+            if error.errno != errno.EMSGSIZE:  # macOS reports this instead of blocking when the socket is full
                 raise
         time.sleep(0.001)
 
@@ -96,14 +101,17 @@ def receive_exactly(end: socket.socket, size: int) -> bytearray:
 
 
 class Receiver:
-    """Collects the messages and descriptors that arrive on a socket, in their order. A descriptor is never later than its message."""
+    """Collects the messages and file descriptors that arrive on a socket, in order.
+
+    A descriptor always arrives no later than the message that it was sent with.
+    """
 
     def __init__(self, end: socket.socket, read_size: int) -> None:
         self.messages: deque[bytes] = deque()
         self.descriptors: deque[int] = deque()
         self._socket = end
         self._read_size = read_size
-        self._begun = bytearray()  # the start of a frame
+        self._partial = bytearray()  # the bytes received so far of an incomplete frame
 
     def read(self, flags: int = 0) -> None:
         """Read once, which may complete any number of messages. Raise EOFError if the other end is closed."""
@@ -115,27 +123,37 @@ class Receiver:
             raise EOFError
         for _, _, numbers in control:
             self.descriptors.extend(array.array("i", numbers))
-        if result & _LOST_CONTROL:  # later descriptors would be taken for the lost one
+        if result & _CONTROL_TRUNCATED:  # a descriptor was dropped, so later ones would no longer match their messages
             raise OSError(
                 errno.EMFILE,
                 "Too many open files to map more shared memory. Increase the limit with `ulimit -n`, or keep fewer "
                 "batches in memory.",
             )
-        if self._begun:
-            self._begun += data
-            if len(self._begun) < 8 or len(self._begun) < 8 + _LENGTH.unpack_from(self._begun)[0]:
+
+        # If an earlier read ended in the middle of a frame, wait until that frame is complete.
+        if self._partial:
+            self._partial += data
+            received = len(self._partial)
+            if received < _HEADER_SIZE or received < _HEADER_SIZE + _LENGTH.unpack_from(self._partial)[0]:
                 return
-            data = bytes(self._begun)
-            self._begun.clear()
+            data = bytes(self._partial)
+            self._partial.clear()
+
+        # Split off the complete frames, and keep the remainder for the next read.
         start = 0
-        while start + 8 <= len(data) and (end := start + 8 + _LENGTH.unpack_from(data, start)[0]) <= len(data):
-            self.messages.append(data[start + 8 : end])
+        while (body := start + _HEADER_SIZE) <= len(data):
+            end = body + _LENGTH.unpack_from(data, start)[0]
+            if end > len(data):
+                break
+            self.messages.append(data[body:end])
             start = end
         if start < len(data):
-            self._begun += data[start:]
+            self._partial += data[start:]
 
     def peek(self, size: int) -> bytes:
-        """Return at most so many bytes of the next message, if it has begun to arrive. It reads nothing, and the socket must be readable."""
+        """Return up to size bytes of the next message without consuming them. The socket must be readable."""
         if self.messages:
             return self.messages[0][:size]
-        return (bytes(self._begun[: 8 + size]) + self._socket.recv(8 + size, socket.MSG_PEEK))[8 : 8 + size]
+        end = _HEADER_SIZE + size
+        frame = bytes(self._partial[:end]) + self._socket.recv(end, socket.MSG_PEEK)
+        return frame[_HEADER_SIZE:end]

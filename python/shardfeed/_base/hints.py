@@ -1,7 +1,7 @@
-"""Names for the types that this package's parts pass around.
+"""Type aliases that are shared across the package.
 
-Most are the user's own values, of which nothing is known. They are Any and not object, since the code looks at their types
-at run time in ways that a type checker can't follow.
+Most describe the user's values, which can be of any type. They are Any rather than object, because the code inspects
+them at run time in ways that a type checker can't follow.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ else:
     Array = numpy.ndarray  # old versions of numpy have no type arguments
 
 UserDataset = Any  # a Dataset or an IterableDataset, or any object that works as one
-Index = Any  # what a sampler yields for one row or one batch. A row's needn't be a number.
-Sample = Any  # what a Dataset or a transform returns for one row, or one value in that
-Collated = Any  # what a collator returns: the batch that the loop gets
-Transform = Any  # a callable, whose attributes may be read as those of the torchvision transform that it is
-RandomGenerator = Any  # of random, numpy or torch
+Index = Any  # what a sampler yields for one row or one batch; not necessarily an integer
+Sample = Any  # what a Dataset or a transform returns for one row, or one field of it
+Collated = Any  # what a collator returns: the batch that the training loop receives
+Transform = Any  # a callable; if it is a torchvision transform, its attributes may be read too
+RandomGenerator = Any  # a random number generator from random, numpy or torch
 Json = dict[str, Any]  # a message to or from Go
 
 Collator = Callable[[Any], Collated]

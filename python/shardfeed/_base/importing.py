@@ -24,7 +24,7 @@ FRAMEWORKS = ACCELERATE, *LIGHTNING, TRAINER
 def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:
     """Call callback(module) now if the module is imported, or else right after its import.
 
-    For a module whose import has begun and not ended, nothing is called: ask again later.
+    If the module is in the middle of being imported, the callback is not called, and the caller must retry later.
     """
     if sys.modules.get(name) is None:
         sys.meta_path.insert(0, _Finder(name, callback))
@@ -33,13 +33,13 @@ def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:
 
 
 def is_imported(name: str) -> bool:
-    """Report whether the import of a module has ended."""
+    """Report whether a module has been completely imported."""
     module = sys.modules.get(name)
     return module is not None and not getattr(getattr(module, "__spec__", None), "_initializing", False)
 
 
 class _Finder:
-    """Finds a module as the finders after it do, and gives it a _Loader."""
+    """An import hook that lets the remaining finders locate one module, and wraps its loader in a _Loader."""
 
     def __init__(self, name: str, callback: Callable[[ModuleType], object]) -> None:
         self._name = name
@@ -61,7 +61,7 @@ class _Finder:
 
 
 class _Loader:
-    """Runs a module with its own loader, and then calls a function."""
+    """Executes a module with its original loader, and then calls the callback."""
 
     def __init__(self, loader: Any, callback: Callable[[ModuleType], object]) -> None:
         self._loader = loader
@@ -73,5 +73,5 @@ class _Loader:
     def exec_module(self, module: Any) -> None:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
-        module.__spec__._initializing = False  # for a callback that calls after_import
+        module.__spec__._initializing = False  # makes is_imported true within the callback
         self._callback(module)

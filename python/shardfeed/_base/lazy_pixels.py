@@ -1,8 +1,10 @@
 """Let a Pillow image get its pixels when they are first needed.
 
-Pillow keeps the pixels in a C object, the core, which is an attribute of the image. A lazy image lacks that attribute, and has
-a promise in its place: an object whose method get returns the core. So Python asks the class for the attribute, where
-_MissingCore calls get. All code that needs pixels goes this way, and the image has its ordinary class all the time.
+Pillow stores an image's pixels in a C object, the "core", which is an attribute of the image. A lazy image doesn't have
+that attribute. It has a "promise" instead: an object whose get method returns the core.
+
+When code accesses the missing attribute, Python falls back to the class, where we have installed the descriptor
+_MissingCore to call the promise. This covers every use of the pixels, and the image keeps its ordinary class.
 """
 
 from __future__ import annotations
@@ -16,8 +18,8 @@ from .oldest import OLDEST, is_before
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_NEWEST_PILLOW = 13  # that the tests have run with
-_PROMISE = "_shardfeed_pixels"  # the attribute of a lazy image
+_NEWEST_PILLOW = 13  # the newest major version that has been tested
+_PROMISE = "_shardfeed_pixels"  # the name of the attribute in which a lazy image stores its promise
 
 
 class Promise(Protocol):
@@ -28,7 +30,7 @@ class Promise(Protocol):
 
 
 class _MissingCore:
-    """The core of images that have none of their own."""
+    """A descriptor that computes a lazy image's core on first access."""
 
     def __get__(self, image: Image | None, cls: type | None = None) -> object:
         if image is None:
@@ -44,7 +46,7 @@ class _MissingCore:
 
 @functools.cache
 def _core_name() -> str:
-    """Add _MissingCore to Pillow's class, and return its name there. Since Pillow 11, im is a property."""
+    """Install _MissingCore in Pillow's Image class, and return the core's attribute name ("_im" since Pillow 11)."""
     cls = sys.modules["PIL.Image"].Image
     name = "_im" if "im" in vars(cls) else "im"
     setattr(cls, name, _MissingCore())
@@ -52,7 +54,7 @@ def _core_name() -> str:
 
 
 def unknown_version() -> str:
-    """Say why no image may be lazy with the Pillow that is imported, or return ""."""
+    """Return the reason why lazy images don't support the imported Pillow version, or "" if they do."""
     if is_before("PIL", OLDEST["PIL"]) or not is_before("PIL", (_NEWEST_PILLOW + 1,)):
         return f"Pillow version {getattr(sys.modules['PIL'], '__version__', '?')} is not supported by shardfeed"
     return ""
@@ -65,14 +67,14 @@ def knows_version() -> bool:
 
 
 def make_lazy(image: Image, promise: Promise) -> None:
-    """Replace the core of an image, or its promise, by a promise."""
+    """Make an image lazy, discarding its core or its previous promise."""
     members = vars(image)
     members.pop(_core_name(), None)
     members[_PROMISE] = promise
 
 
 def make_ordinary(image: object) -> None:
-    """Give an image its core, if it is lazy."""
+    """Compute the core of a lazy image now, and remove its promise."""
     getattr(image, _core_name())
     vars(image).pop(_PROMISE, None)
 
@@ -85,5 +87,5 @@ def promise_of(image: object) -> Any:
 
 
 def has_core(image: Image) -> bool:
-    """Report whether an image has been loaded, or closed."""
+    """Report whether an image has a core or a promise, unlike one that was opened but never loaded or closed."""
     return _PROMISE in vars(image) or vars(image).get(_core_name()) is not None

@@ -1,4 +1,7 @@
-"""Make files that live in memory, and that the kernel frees with their last user. On the portable path, they are temporary files."""
+"""Create anonymous files for shared memory, which the kernel frees when the last process closes them.
+
+On Linux they are in memory. On other systems they are unlinked temporary files on disk.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,9 @@ _ZEROS = 1 << 20  # bytes that reserve writes at once
 
 
 def memory_file(label: str) -> int:
-    """Return the descriptor of a file without a name. Conda's Python has no os.memfd_create."""
-    create = getattr(ctypes.CDLL(None), "memfd_create", None) if is_linux() else None  # since glibc 2.27
+    """Create an anonymous file, and return its descriptor."""
+    # Conda's Python has no os.memfd_create, so call the C library, which has had it since glibc 2.27.
+    create = getattr(ctypes.CDLL(None), "memfd_create", None) if is_linux() else None
     if create is not None and (descriptor := int(create(label.encode(), 1))) >= 0:  # MFD_CLOEXEC
         return descriptor
     with tempfile.TemporaryFile() as file:
@@ -23,12 +27,15 @@ def memory_file(label: str) -> int:
 
 
 def name_for_go() -> str:
-    """Return a new path for the temporary files of a Go process, or "" on Linux. Go removes each at once, but may be killed before."""
+    """Return a unique path for a Go child process's temporary files, or "" on Linux.
+
+    Go unlinks each file immediately. Python chooses the path so that it can clean up if Go is killed before that.
+    """
     return "" if is_linux() else os.path.join(tempfile.gettempdir(), f"shardfeed-{os.urandom(12).hex()}")
 
 
 def reserve(descriptor: int, start: int, end: int) -> None:
-    """Write zeros to a part of a temporary file that is about to be used. If the disk were full later, that use would crash the process."""
+    """Allocate disk space for a range of a file. Otherwise a full disk would crash a later write to its mapping."""
     try:
         while start < end:
             start += os.pwrite(descriptor, bytes(min(end - start, _ZEROS)), start)
@@ -41,7 +48,7 @@ def reserve(descriptor: int, start: int, end: int) -> None:
 
 
 def discard(memory: mmap.mmap, start: int, size: int) -> None:
-    """Give some pages of a mapped memory file back to the system, if it can take them."""
+    """Release the pages in a range of a mapped file, if the system supports that."""
     if is_linux():
         with suppress(OSError):  # gVisor doesn't implement it
             memory.madvise(mmap.MADV_REMOVE, start, size)

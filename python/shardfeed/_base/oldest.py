@@ -1,11 +1,11 @@
-"""Name the oldest versions of other libraries that shardfeed supports. pyproject.toml has that of Python."""
+"""The oldest supported versions of other libraries. The oldest Python version is in pyproject.toml."""
 
 from __future__ import annotations
 
 import re
 import sys
 
-# By the name that a program imports. docs/start/install.md shows these, and .ci/stack tests them.
+# Keyed by import name. docs/start/install.md lists these versions, and .ci/stack tests them.
 OLDEST: dict[str, tuple[int, int]] = {
     "numpy": (1, 26),
     "torch": (2, 1),
@@ -19,13 +19,13 @@ _OTHER_NAMES = {"pytorch_lightning": "lightning", "lightning_fabric": "lightning
 
 
 def is_before(library: str, version: tuple[int, ...]) -> bool:
-    """Report whether an imported library is older than a version. One that doesn't tell its version is not."""
+    """Report whether an imported library is older than a version. Return False if its version is unknown."""
     numbers = re.findall(r"\d+", str(getattr(sys.modules.get(library), "__version__", "")))
     return bool(numbers) and tuple(map(int, numbers)) < version
 
 
 def upgrade_advice(library: str) -> str:
-    """Tell the user to upgrade an imported library if it is older than we support, or return ""."""
+    """Return advice to upgrade an imported library if it is older than we support, or else ""."""
     oldest = OLDEST.get(_OTHER_NAMES.get(library, library))
     if oldest is None or not is_before(library, oldest):
         return ""

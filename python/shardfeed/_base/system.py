@@ -1,9 +1,11 @@
-"""Say which system this is, and what the package may use on it.
+"""Detect the operating system, and decide which of its features to use.
 
-All of the package runs on any Unix system, with calls that macOS has too. That is the portable path. Linux has faster or surer
-calls for a few things, and code that uses one asks is_linux first. With SHARDFEED_PORTABLE=1 the answer is no, so that Linux
-can test the portable path. Go's twin is internal/platform/portable. Windows can't pass sockets and memory in these ways, so only
-DataLoader runs there, on PyTorch's workers.
+The whole package runs on any Unix system, including macOS. The code that does so is called the portable path. Linux has
+faster or more reliable system calls for a few things, and code that uses them checks is_linux first. Setting
+SHARDFEED_PORTABLE=1 makes is_linux return False, so that the portable path can be tested on Linux. The equivalent Go
+package is internal/platform/portable.
+
+Windows can't share sockets and memory in the same way. It only supports DataLoader, which uses PyTorch's workers there.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import os
 import sys
 from contextlib import suppress
 
-USE_WSL = "on Windows, install shardfeed in WSL, the Windows Subsystem for Linux (wsl --install)"
+USE_WSL = "On Windows, install shardfeed in WSL, the Windows Subsystem for Linux (wsl --install)"
 
 _ENOUGH_FILES = 4096
 
@@ -33,26 +35,26 @@ def require_unix() -> None:
     if not is_unix():
         raise NotImplementedError(
             "Loader, Dataset and Stream require Linux or macOS, as does write() with source files or a transform. "
-            f"Use DataLoader instead or, {USE_WSL}."
+            f"{USE_WSL}, or use DataLoader instead."
         )
 
 
 def default_start_method() -> str:
-    """Return how workers start if the program doesn't choose."""
+    """Return the multiprocessing start method to use if the program hasn't chosen one."""
     return multiprocessing.get_all_start_methods()[0] if is_linux() else "spawn"
 
 
 def spawn_by_default() -> None:
-    """Give multiprocessing the default of macOS, on the portable path. The program can still choose another start method.
+    """Make spawn the default start method on the portable path, as on macOS. The program can still override it.
 
-    Otherwise, the first lock that a library makes would settle the method as Linux's default.
+    Otherwise, when the portable path runs on Linux, creating any multiprocessing lock would select Linux's default.
     """
     if not is_linux():
         multiprocessing.context._default_context._default_context = multiprocessing.get_context("spawn")  # type: ignore[attr-defined]
 
 
 def allow_more_files() -> None:
-    """Raise the soft limit of open files on the portable path. macOS begins with 256, and each worker takes about 8."""
+    """Raise the soft limit on open files on the portable path. macOS allows 256, and each worker uses about 8."""
     if is_linux():
         return
     import resource

@@ -1,4 +1,4 @@
-"""Give warnings that point at the user's line."""
+"""Issue warnings that point at the user's line of code."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ import sys
 import warnings
 from types import FrameType
 
+_WRAPPER_MODULES = ("functools", "contextlib", "torch.utils.data.dataloader")
 _PACKAGE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 
 def warn(message: str) -> None:
-    """Give a UserWarning for the nearest caller outside this package."""
+    """Issue a UserWarning that is attributed to the nearest caller outside this package."""
     frame = sys._getframe()
     level = 1
     while frame.f_back is not None and _is_ours(frame):
@@ -21,9 +22,5 @@ def warn(message: str) -> None:
 
 
 def _is_ours(frame: FrameType) -> bool:
-    """Report whether a frame is of this package, or of a decorator or base class that it uses."""
-    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in (
-        "functools",
-        "contextlib",
-        "torch.utils.data.dataloader",
-    )
+    """Report whether a frame belongs to this package, or to a decorator or base class that it uses."""
+    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in _WRAPPER_MODULES

@@ -1,4 +1,10 @@
-"""Seed the global random number generators for the user's code."""
+"""Seed the global random number generators before the user's code runs.
+
+A key that describes the position in the run, such as b"sample 42 0 all 17", is hashed into four seeds: one each for
+random, torch and numpy, and one that the user's code can get from sample_seed().
+
+Only the thread that owns the global generators may seed them. That is normally the main thread (threads.py).
+"""
 
 from __future__ import annotations
 
@@ -28,17 +34,24 @@ _BORROWED = (
 )
 
 _split = struct.Struct("<QQII").unpack
-_generator = vars(random)["_inst"]
-_seed_random = super(random.Random, _generator).seed  # random.seed, without its checks of the type
-_current: BySample[int] = BySample()  # the result of sample_seed
-_uses = 0
+_generator = vars(random)["_inst"]  # the instance behind the random module's functions
+_seed_random = super(random.Random, _generator).seed  # like random.seed, but without its slow type checks
+_current: BySample[int] = BySample()  # the value that sample_seed returns
+_uses = 0  # the number of calls of sample_seed
 
 
 def sample_seed() -> int:
-    """Return a 32-bit seed for the sample that is being read, or the batch that is being collated.
+    """Return a reproducible 32-bit seed for the sample that is being loaded, or the batch that is being collated.
 
-    Use it for a generator that a Dataset or transform owns: numpy.random.default_rng(sample_seed()).
-    A DataLoader usually has one seed for a whole batch, so add the index there: numpy.random.default_rng([sample_seed(), index]).
+    Use it to seed a random number generator that your Dataset or transform creates itself:
+
+        rng = numpy.random.default_rng(shardfeed.sample_seed())
+
+    A DataLoader usually has one seed for a whole batch, so combine it with the sample's index there:
+
+        rng = numpy.random.default_rng([shardfeed.sample_seed(), index])
+
+    Raises RuntimeError if it is called while no sample is being loaded.
     """
     global _uses
     _uses += 1
@@ -63,13 +76,13 @@ def seeder(*key: object) -> Callable[[int], None]:
 
 
 def seed_loader_worker(seed: int, epoch: int, rank: int, worker: int) -> int:
-    """Seed the generators of a Loader's new worker, and return the seed that torch's get_worker_info is to show."""
+    """Seed the generators of a Loader's new worker, and return the value for torch's get_worker_info().seed."""
     seeder("worker", seed, epoch, rank)(worker)
     return sample_seed()
 
 
 def torch_seeder(*key: object) -> Callable[[int], int]:
-    """Return a function that says which seed seeder gives torch, and seeds nothing."""
+    """Like seeder, but the function only returns the seed for torch, without seeding anything."""
     template = _template(key)
     return lambda number: torch_seed(template % number)
 
@@ -92,7 +105,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
 
 
 def set_sample_seed(text: bytes) -> None:
-    """Set sample_seed as seed_from does, and seed nothing."""
+    """Set the value of sample_seed as seed_from does, without seeding the global generators."""
     _current.replace(_derive(text)[3])
 
 
@@ -101,13 +114,13 @@ def _template(key: tuple[object, ...]) -> bytes:
 
 
 def _derive(text: bytes) -> tuple[int, ...]:
-    """Return the seeds of random, torch, numpy and sample_seed. Resumed runs rely on them, so they must not change."""
-    # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
+    """Return the seeds for random, torch, numpy and sample_seed. Resumed runs rely on these exact values."""
+    # Each generator needs a different seed, because numpy and torch produce the same numbers from the same seed.
     return _split(blake2b(text, digest_size=24).digest())
 
 
 class keeping_sample_seed:
-    """A context that undoes set_sample_seed. As a class, it takes less time."""
+    """A context that restores the value of sample_seed on exit. A class is faster than @contextmanager."""
 
     def __enter__(self) -> None:
         self._seed = _current.replace(None)
@@ -117,7 +130,7 @@ class keeping_sample_seed:
 
 
 class keeping_seeds:
-    """A context that undoes what seed_from, and the user's code after it, do. As a class, it takes less time."""
+    """A context that restores sample_seed and the global generators on exit. A class is faster than @contextmanager."""
 
     def __enter__(self) -> None:
         self._restore = keep_states()
@@ -129,13 +142,17 @@ class keeping_seeds:
 
 
 class ThreadWarning:
-    """Warns once if a loader's code runs outside the main thread, where it either goes unseeded or takes the program's generators."""
+    """Warns once if a loader runs user code outside the main thread, where seeding isn't safe.
+
+    Normally that code runs unseeded, which matters only if it uses random numbers. If the thread has claimed the
+    generators instead, the warning that was passed to claiming_generators is issued.
+    """
 
     def __init__(self) -> None:
         self._has_warned = False
 
     def watching(self) -> AbstractContextManager[None]:
-        """Return a context for the user's code. It warns if a generator has moved, though another thread may have drawn."""
+        """Return a context for the user's code, which warns if any thread uses a global generator meanwhile."""
         if not self._has_warned and claim_warning():
             self._has_warned = True
             warn(claim_warning())
@@ -152,7 +169,7 @@ class ThreadWarning:
 
 @contextmanager
 def borrowing_generators(user: str) -> Iterator[None]:
-    """Let a thread other than the main one set the global generators, and warn. user names what can't resume otherwise."""
+    """Let a background thread set the global generators, and warn. user names the object that is being resumed."""
     with claiming_generators():
         yield
     warn(_BORROWED % (user, user))
@@ -160,9 +177,9 @@ def borrowing_generators(user: str) -> Iterator[None]:
 
 @contextmanager
 def like_a_worker() -> Iterator[None]:
-    """Run the user's code as a worker would: with one thread of torch and no autocast, so that sums round alike.
+    """Run the user's code with one torch thread and no autocast, so that results are rounded as in a worker.
 
-    Afterwards, restore those settings and the generators.
+    Afterwards, restore those settings and the global generators.
     """
     torch = sys.modules.get("torch")
     if torch is not None:

@@ -1,9 +1,12 @@
-"""Save and restore the states of the global generators of random, numpy and torch.
+"""Save and restore the states of the global random number generators of random, numpy and torch.
 
-Without workers this happens for each batch. random.getstate and numpy.random.get_state would take as long as
-a small batch, so we copy the memory of their Mersenne Twisters, once we have seen that it holds what they return.
+Without workers, this happens for every batch, and random.getstate and numpy.random.get_state would take as long as
+loading a small batch. So we copy the raw memory of their Mersenne Twisters instead, after verifying its layout once.
 
-A thread that doesn't own the generators only reads them. _threads explains why.
+random and numpy generate normally distributed numbers in pairs, and cache the second one for the next call. This
+"cached normal" is part of the state too, but it is stored outside the memory that we copy.
+
+Only the thread that owns the generators, normally the main thread, may change them. threads.py explains why.
 """
 
 from __future__ import annotations
@@ -27,18 +30,19 @@ if TYPE_CHECKING:
     import numpy
     import torch
 
+# A Mersenne Twister's state is 624 words and an index into them. numpy stores the index last, and random first.
 _WORDS = 624
-_WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the index last, and random first
+_WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")
 _RANDOM = vars(random)["_inst"]
 _NUMPY = numpy.random.mtrand._rand
-_seed_at_import: int | None = None  # for torch, while it isn't imported
+_seed_at_import: int | None = None  # the seed to give torch when it is imported
 
 
 class States(NamedTuple):
-    """The states, as values that can be compared and stored."""
+    """The states of the global generators, as values that can be compared and stored."""
 
-    random: tuple[bytes, float | None]  # the memory, and a normal number that is left of a pair
-    numpy: Any  # the same, or a dict for another bit generator
+    random: tuple[bytes, float | None]  # the raw memory and the cached normal
+    numpy: Any  # the same, or a state dict if the bit generator's memory can't be copied
     torch: bytes | None  # None if torch isn't imported
 
 
@@ -53,10 +57,11 @@ def get_states() -> States:
 
 
 def set_states(states: States) -> None:
-    """Set the states of the global generators, as far as this thread may."""
+    """Set the states of the global generators. A thread that doesn't own them sets only its private torch generator."""
     global _seed_at_import
     generator = private_generator()
-    if states.torch is not None and (generator is not None or owns_generators()):
+    may_set_torch = generator is not None or owns_generators()
+    if states.torch is not None and may_set_torch:
         set_torch_state(generator or sys.modules["torch"].default_generator, states.torch)
     if not owns_generators():
         return
@@ -69,33 +74,31 @@ def set_states(states: States) -> None:
 
 
 def keep_states() -> Callable[[], None]:
-    """Return a function that sets the global generators back to their present states.
+    """Return a function that restores the global generators to their current states.
 
-    It does what get_states and set_states do. In the usual case it takes less time, since it converts and checks nothing.
+    This is equivalent to get_states and set_states, but usually faster, because it skips conversions and validation.
     """
     torch = sys.modules.get("torch")
-    of_random = _memory_of_random()
+    random_memory = _memory_of_random()
     bit_generator = _NUMPY._bit_generator
-    of_numpy = _memory_of_numpy(bit_generator)
-    if (
-        torch is None
-        or of_random is None
-        or of_numpy is None
-        or not owns_generators()
-        or private_generator() is not None
-    ):
+    numpy_memory = _memory_of_numpy(bit_generator)
+    uses_global_generators = owns_generators() and private_generator() is None
+    if torch is None or not uses_global_generators:
         return functools.partial(set_states, get_states())
-    random_data, random_normal = of_random.raw, _RANDOM.gauss_next
+    if random_memory is None or numpy_memory is None:  # the raw memory isn't accessible
+        return functools.partial(set_states, get_states())
+
+    random_data, random_normal = random_memory.raw, _RANDOM.gauss_next
     numpy_data, numpy_normal = _get_numpy()
     torch_data = torch.default_generator.get_state()
 
     def restore() -> None:
         torch.default_generator.set_state(torch_data)
-        of_random.raw = random_data
+        random_memory.raw = random_data
         _RANDOM.gauss_next = random_normal
         if numpy_normal is None and _NUMPY._bit_generator is bit_generator:
-            _take_left_normal(of_numpy)
-            of_numpy.raw = numpy_data
+            _pop_cached_normal(numpy_memory)
+            numpy_memory.raw = numpy_data
         else:
             _set_numpy(numpy_data, numpy_normal)
 
@@ -103,7 +106,7 @@ def keep_states() -> Callable[[], None]:
 
 
 def seed_torch(seed: int) -> None:
-    """Seed torch's global generator. If torch isn't imported, seed it when the user's code imports it, unless set_states comes first."""
+    """Seed torch's global generator. If torch isn't imported yet, seed it on import, unless set_states runs first."""
     global _seed_at_import
     torch = sys.modules.get("torch")
     if torch is not None:
@@ -119,12 +122,12 @@ def _watch_import_of_torch() -> None:
 
 
 def checksums(states: States) -> dict[str, int]:
-    """Return a checksum of each state, by the name of its field. They are stored in the states of DataLoaders."""
+    """Return a checksum of each state, keyed by library name. These are stored in a DataLoader's saved state."""
     return {name: crc32(repr(state).encode()) for name, state in states._asdict().items()}
 
 
 def copies(states: States) -> dict[str, Any]:
-    """Return a new generator in each state, by the name of its field. numpy's is missing if it is no Mersenne Twister."""
+    """Return new generators with the given states, keyed by library name. Omit numpy if its state is a dict."""
     generators: dict[str, Any] = {"random": random.Random(0)}
     index, *words = _WORDS_AND_INDEX.unpack(states.random[0])
     generators["random"].setstate((_RANDOM.VERSION, (*words, index), None))
@@ -145,7 +148,7 @@ def torch_state(generator: torch.Generator) -> bytes:
 
 
 def set_torch_state(generator: torch.Generator, state: bytes) -> None:
-    """Set what torch_state has returned."""
+    """Restore a torch.Generator to a state that torch_state returned."""
     torch = sys.modules["torch"]
     generator.set_state(torch.frombuffer(bytearray(state), dtype=torch.uint8))
 
@@ -174,7 +177,7 @@ def set_generator_state(generator: RandomGenerator, state: Any) -> None:
 
 
 def without_arrays(state: Any) -> Any:
-    """Return the state of a generator of numpy with lists in place of arrays, so that it can be compared."""
+    """Replace the arrays in a numpy generator's state with lists, so that states can be compared with ==."""
     if isinstance(state, dict):
         return {name: without_arrays(value) for name, value in state.items()}
     return state.tolist() if isinstance(state, numpy.ndarray) else state
@@ -182,7 +185,8 @@ def without_arrays(state: Any) -> Any:
 
 def _get_random() -> tuple[bytes, float | None]:
     memory = _memory_of_random()
-    return _random_as_bytes() if memory is None else memory.raw, _RANDOM.gauss_next
+    data = _random_as_bytes() if memory is None else memory.raw
+    return data, _RANDOM.gauss_next
 
 
 def _set_random(data: bytes, normal: float | None) -> None:
@@ -201,10 +205,11 @@ def _get_numpy() -> Any:
     if memory is None:
         return without_arrays(_NUMPY.get_state(legacy=False))
     data = memory.raw
-    if not owns_generators():  # the fast way draws a number, and puts it back
-        *_, has_normal, left = _NUMPY.get_state()
-        return data, left if has_normal else None
-    normal = _take_left_normal(memory)
+    if not owns_generators():  # the fast path below temporarily changes the generator, which this thread must not do
+        *_, has_normal, cached = _NUMPY.get_state()
+        return data, cached if has_normal else None
+    # Reading the cached normal changes the state, so restore the state afterwards.
+    normal = _pop_cached_normal(memory)
     if normal is None:
         memory.raw = data
     else:
@@ -219,17 +224,17 @@ def _set_numpy(data: bytes, normal: float | None) -> None:
         *words, index = _WORDS_AND_INDEX.unpack(data)
         _NUMPY.set_state(("MT19937", words, index, normal is not None, normal or 0.0))  # type: ignore[arg-type]
         return
-    _take_left_normal(memory)
+    _pop_cached_normal(memory)
     memory.raw = data
 
 
-def _take_left_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
-    """Return the second of a pair of normal numbers, if numpy has kept one. Afterwards it has none."""
+def _pop_cached_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
+    """Remove and return numpy's cached normal. If there is none, return None, and leave the generator advanced."""
     before = memory.raw
     normal: float = _NUMPY.standard_normal()
-    if memory.raw == before:
+    if memory.raw == before:  # the generator didn't advance, so the number came from the cache
         return normal
-    _NUMPY.standard_normal()
+    _NUMPY.standard_normal()  # discards the number that the call above has just cached
     return None
 
 
@@ -245,10 +250,10 @@ def _random_as_bytes() -> bytes:
 
 @functools.cache
 def _memory_of_random() -> ctypes.Array[ctypes.c_char] | None:
-    if (
-        sys.implementation.name != "cpython"
-        or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size
-    ):
+    """Return the raw state of the random module's generator, or None if its memory layout is unexpected."""
+    if sys.implementation.name != "cpython":
+        return None
+    if type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size:
         return None
     return _memory_with(_random_as_bytes(), id(_RANDOM) + object.__basicsize__)
 

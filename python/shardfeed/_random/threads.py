@@ -1,13 +1,15 @@
-"""Say which thread may seed and rewind the global random generators.
+"""Decide which thread may seed and restore the global random number generators.
 
-The generators of random, numpy and torch belong to the process. To give the user's code its seeds without workers, a
-loader saves them, seeds them, runs the code, and sets them back. In the main thread, the training loop waits meanwhile.
-But if a prefetch thread did that, it would undo what the loop has drawn, and the loop would get the same dropout masks
-again and again. So only the main thread owns the generators. In other threads, seeding and setting them does nothing,
-and the user's code draws from them as they are, as it does in PyTorch.
+The generators of random, numpy and torch are shared by all threads. A loader without workers saves their states, seeds
+them, runs the user's code, and restores the states. That is safe in the main thread, because the training loop is
+waiting. In a prefetch thread, it would rewind the generators while the training loop uses them, so the model would get
+the same dropout masks over and over.
 
-Our own uses of torch's generator, such as the replay of a sampler, work in any thread: private_torch_generator gives one
-thread a generator of its own. random and numpy offer no such way.
+Therefore only the main thread "owns" the generators. In other threads, seeding and restoring do nothing, and the
+user's code uses the generators in whatever state they are, as it does in PyTorch.
+
+shardfeed's own uses of torch's generator, such as replaying a sampler, work in any thread, because
+private_torch_generator gives a thread a separate generator. random and numpy have no equivalent mechanism.
 """
 
 from __future__ import annotations
@@ -28,15 +30,15 @@ _T = TypeVar("_T")
 
 READ_AHEAD_THREAD = "shardfeed read_ahead"  # the name of the threads that call a method marked with read_ahead
 
-# The functions of torch, and the methods of tensors, that draw and take the argument generator.
-_DRAWING = frozenset(
+# The torch functions and tensor methods that generate random numbers and accept a `generator` argument.
+_RANDOM_FUNCTIONS = frozenset(
     "bernoulli bernoulli_ binomial cauchy_ exponential_ geometric_ log_normal_ multinomial normal normal_ poisson "
     "rand randint randn random_ randperm uniform_ _sample_dirichlet _standard_gamma".split()
 )
 
 
 class _Thread(threading.local):
-    """Python calls __init__ once for each thread."""
+    """Per-thread state. Python calls __init__ once in each thread."""
 
     def __init__(self) -> None:
         self.owns = threading.get_ident() == threading.main_thread().ident
@@ -61,9 +63,9 @@ def owns_generators() -> bool:
 
 @contextmanager
 def claiming_generators(warning: str = "") -> Iterator[None]:
-    """Let this thread seed and set the global generators, because its rows would be wrong otherwise.
+    """Temporarily make this thread an owner of the global generators, for cases where unseeded data would be wrong.
 
-    Unless it owns them anyway, a loader gives the warning when it runs the user's code in this thread.
+    If the thread isn't already an owner, a loader issues the given warning when it runs user code in this thread.
     """
     before = _thread.owns, _thread.claim_warning
     _thread.claim_warning = "" if owns_generators() else warning
@@ -86,27 +88,28 @@ def private_generator() -> torch.Generator | None:
 
 @contextmanager
 def private_torch_generator() -> Iterator[torch.Generator]:
-    """Let this thread draw from a copy of torch's global generator, and yield that. Other threads notice nothing."""
+    """Make this thread use a copy of torch's global generator, and yield that copy. Other threads are unaffected."""
     torch = sys.modules["torch"]
     before = _thread.generator
     generator = torch.Generator()
     generator.set_state((before or torch.default_generator).get_state())
     _thread.generator = generator
     try:
-        with _redirection()():
+        mode_class = _redirection()
+        with mode_class():
             yield generator
     finally:
         _thread.generator = before
 
 
 def settable_torch_generator() -> AbstractContextManager[object]:
-    """Return a context in which this thread may set torch's generator: a private one, unless it owns the global one."""
+    """Return a context in which this thread may set torch's generator. Non-owners get a private generator."""
     return nullcontext() if owns_generators() else private_torch_generator()
 
 
 @functools.cache
 def _redirection() -> Any:
-    """Return the class of a mode of torch, which applies to one thread only."""
+    """Return a TorchFunctionMode subclass that passes the thread's private generator to torch's random functions."""
     from torch.overrides import TorchFunctionMode
 
     class Redirection(TorchFunctionMode):
@@ -118,11 +121,9 @@ def _redirection() -> Any:
             kwargs: dict[str, object] | None = None,
         ) -> object:
             kwargs = kwargs or {}
-            if (
-                getattr(function, "__name__", "") in _DRAWING
-                and kwargs.get("generator") is None
-                and _is_on_cpu(args, kwargs)
-            ):
+            is_random = getattr(function, "__name__", "") in _RANDOM_FUNCTIONS
+            uses_global_generator = is_random and kwargs.get("generator") is None
+            if uses_global_generator and _is_on_cpu(args, kwargs):
                 kwargs = {**kwargs, "generator": _thread.generator}
             return function(*args, **kwargs)
 
@@ -130,7 +131,7 @@ def _redirection() -> Any:
 
 
 def _is_on_cpu(args: Iterable[object], kwargs: dict[str, Any]) -> bool:
-    """Report whether a call of torch draws on the CPU. Other devices have their own generators."""
+    """Report whether a torch call runs on the CPU. Other devices have their own generators."""
     torch = sys.modules["torch"]
     tensors = [value for value in args if isinstance(value, torch.Tensor)]
     device = tensors[0].device if tensors else torch.empty((), device=kwargs.get("device")).device
@@ -142,7 +143,10 @@ class _Value(threading.local):
 
 
 class BySample(Generic[_T]):
-    """A value for the sample that a thread is reading. Threads that read none, such as those that a Dataset starts, get the owner's."""
+    """A thread-local value that belongs to the sample being loaded.
+
+    A thread without a value, such as one that a Dataset has started, sees the value of the generators' owner.
+    """
 
     def __init__(self) -> None:
         self._of_owner: _T | None = None

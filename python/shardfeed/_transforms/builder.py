@@ -1,4 +1,14 @@
-"""Build the batch of one step of a Loader with the user's code: read, seed, transform and collate its samples."""
+"""Build one batch for a Loader: read, seed, transform and collate its samples.
+
+A Step lists the row numbers of one batch. The rows come either from the user's Dataset, or from the reader process,
+which is the Go process that reads files. The reader process sends all rows of a step in one buffer, the "payload".
+
+A row is "bad" if reading or transforming it raises an error. With skip_bad, a different row replaces it, and with
+drop_bad, it is omitted. A row is "lost" if its whole shard is unreadable. The reader process replaces lost rows itself.
+
+write() also uses a Loader to run its transform, with two differences. Bad rows become None instead of being replaced.
+And the reader process may "hold" the source rows, so that it can copy the unchanged values to the output (copies.py).
+"""
 
 from __future__ import annotations
 
@@ -63,15 +73,15 @@ class BatchSpec:
     length: int
     seed: int
     rank: int
-    own_sampler: bool
-    tensors: bool
+    own_sampler: bool  # whether the user has passed a sampler
+    tensors: bool  # whether batches contain torch tensors
     native: Settings
-    drops: bool = False  # for write: the collator gets None for bad rows, and for those that the transform drops
-    drop_bad: bool = False  # the Loader's option: bad rows are left out before the collator gets the samples
+    drops: bool = False  # set by write(): the collator gets None for bad rows and for rows that the transform drops
+    drop_bad: bool = False  # the Loader option that omits bad rows before collating
     notes_draws: bool = False  # whether to set Result.drew
     notes_memory: bool = False  # whether to set Result.finding
     origins: bool = False  # whether to set Result.origins
-    epoch: int = 0  # in which the workers start
+    epoch: int = 0  # the epoch in which the workers start
     init: WorkerInit | None = None  # the worker_init_fn
     reseeding: Reseeding = Reseeding()
 
@@ -92,7 +102,9 @@ class BatchSpec:
     def _build_with_reseeding(self, builder: BatchBuilder, to_reseed: InitGenerators, step: Step) -> Result | None:
         to_reseed.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
         result = builder.build(step)
-        return result._replace(used_new_seeds=True) if result is not None and to_reseed.end_batch() else result
+        if result is not None and to_reseed.end_batch():
+            return result._replace(used_new_seeds=True)
+        return result
 
 
 class Result(NamedTuple):
@@ -103,69 +115,85 @@ class Result(NamedTuple):
     samples: list[Index] | None  # the numbers of the batch's samples, if some were replaced or dropped
     user_seconds: float
     decode_seconds: float
-    unseeded: str  # GeneratorWatch.unseeded
-    drew: bool  # whether the first sample of the epoch has drawn from a global generator
-    warnings_wait: bool  # whether the Go process has warnings for the loop
-    native: Report
-    finding: Finding  # whether the transform remembers rows
+    unseeded: str  # the type of an unseeded random number generator that the user's code has used, or ""
+    drew: bool  # whether the epoch's first sample used a global random number generator
+    warnings_wait: bool  # whether the reader process has warnings for the training process to fetch
+    native: Report  # statistics about the image transforms that ran in Go
+    finding: Finding  # whether the transform is stateful
     origins: Origins | None = None
     read_ahead: ReadAheadReport | None = None
-    used_new_seeds: bool = False  # InitGenerators.end_batch
-    drops: Drops | None = None  # if drop_bad has left out rows
+    used_new_seeds: bool = False  # whether a generator that was reseeded after a resume has been used
+    drops: Drops | None = None  # the rows that drop_bad has omitted, if any
 
 
-class _NeedsAllowed(Exception):
-    """A row has to be replaced, and the step doesn't have the rows that the user's sampler allows."""
+class _AllowedRowsMissing(Exception):
+    """A bad row must be replaced, but the step doesn't include the set of rows that the user's sampler allows."""
 
 
 class BatchBuilder:
-    """Builds batches in this process, as a BatchSpec says.
-
-    Rows of files come from the feed, in one payload for each step. With skip_bad, another row replaces one that fails.
-    With drop_bad, that row is left out instead.
-    """
+    """Builds batches in the current process, which is a worker or the training process."""
 
     def __init__(self, spec: BatchSpec, context: WorkerContext, generators: GeneratorWatch) -> None:
-        self._generators = generators
-        self._spec, self._calls, self._stacker, self._status = spec, context.calls, context.stacker, context.status
+        self._spec = spec
         self._source = spec.source
-        self._in_batches = _reads_batches(self._source.data) and not spec.drops  # write seeds by row
+        self._generators = generators
+        self._reader = context.calls  # the connection to the reader process, or None
+        self._stacker = context.stacker
+        self._status = context.status
+        self._for_write = spec.drops
+
+        # Reading. write() seeds each row separately, so it never uses __getitems__.
+        self._uses_getitems = _reads_batches(self._source.data) and not self._for_write
         self._has_streams = bool(self._source.files and self._source.files.streams())
         self._holdout = Holdout(self._source.data)
         self._read_ahead = Scheduler(self._source.data, context, attrgetter("samples"), self._holdout)
-        self._skipped: dict[int | str, Failure] = {}
-        self._dropped: dict[int, str] = {}  # the errors of the dropped rows, by their place in the step
-        self._lost = False  # whether Go has replaced rows of a lost shard
-        self._allowed: Allowed | None = None  # the last Step.allowed that came with its rows
-        self._warnings: list[str] = []
-        self._waited = self._decoded = 0.0
-        self._drew = False
+        self._allowed: Allowed | None = None  # the most recently received set of rows that the user's sampler allows
+
+        # Decoding and transforming images natively, which means in a Go process that belongs to this builder.
         self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)
-        self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.drops)
+        self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not self._for_write)
         self._native = (
             NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
         )
+
+        # Calling the user's transform. For write(), tracking finds the values that the transform leaves unchanged.
         transform = self._source.transform
+        tracking: Tracking | None = getattr(self._source.collator, "tracking", None) if self._for_write else None
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
-        known = getattr(self._source.collator, "_known", passing.NOTHING) if spec.drops else passing.NOTHING
-        self._call = partial(passing.call_batched, transform, known=known)
-        if not self._is_batched:
-            self._call = partial(_transformed, transform, drops=spec.drops, known=known)
-        tracking: Tracking | None = getattr(self._source.collator, "tracking", None) if spec.drops else None
-        self._holds = tracking is not None and self._calls is not None  # whether Go holds the rows, for write
-        self._files: weakref.ref[HeldFiles] | None = None
-        self._copies_results = tracking is not None and transform is not None and not self._is_batched
-        if tracking is None and self._is_batched:
-            self._call = partial(_copied, self._call)
-        elif tracking is not None and self._is_batched:
-            self._call = partial(tracking.call_batched, transform)
-        elif tracking is not None:
-            self._call = partial(tracking.call, self._call, None if callable(transform) else transform)
-        self._watch = StateWatch(transform if spec.notes_memory else None, in_loop=not context.workers)
+        self._call = self._wrap_transform(transform, tracking)
+        has_row_transform = transform is not None and not self._is_batched
+        self._copies_results = tracking is not None and has_row_transform  # whether self._call returns copies
+        self._reader_holds_rows = tracking is not None and self._reader is not None
+        self._files: weakref.ref[HeldFiles] | None = None  # the image files of the most recent held rows
+        self._state_watch = StateWatch(transform if spec.notes_memory else None, in_loop=not context.workers)
+
+        self._reset_batch_state()
+
+    def _wrap_transform(self, transform: Transform, tracking: Tracking | None) -> Callable[[Sample], Sample]:
+        """Return a function that applies the transform to a row, or to a list of rows if it is batched."""
+        known = getattr(self._source.collator, "_known", passing.NOTHING) if self._for_write else passing.NOTHING
+        if self._is_batched:
+            if tracking is None:
+                return partial(_copied, partial(passing.call_batched, transform, known=known))
+            return partial(tracking.call_batched, transform)
+        call = partial(_transformed, transform, drops=self._for_write, known=known)
+        if tracking is None:
+            return call
+        transformed_columns = None if callable(transform) else transform
+        return partial(tracking.call, call, transformed_columns)
+
+    def _reset_batch_state(self) -> None:
+        self._skipped: dict[int | str, Failure] = {}  # see Result.skipped
+        self._dropped: dict[int, str] = {}  # the errors of the rows that drop_bad omits, by index in the step
+        self._has_lost_rows = False
+        self._warnings: list[str] = []
+        self._wait_seconds = 0.0  # time spent waiting for the reader process
+        self._decode_seconds = 0.0
+        self._used_random = False  # see Result.drew
 
     def close(self) -> None:
-        """End the Go process that decodes and transforms images, and the threads that read ahead."""
+        """Stop the Go process that decodes and transforms images, and the read-ahead threads."""
         self._read_ahead.close()
         self._runner.close()
         self._keep_files()
@@ -173,52 +201,54 @@ class BatchBuilder:
     def build(self, step: Step) -> Result | None:
         """Return the batch of a step, or raise a Failure.
 
-        Return None if a bad row must be replaced, and the step doesn't say which rows the sampler allows. The loop then sends it
-        again with the rows in Step.allowed.
+        Return None if a bad row must be replaced, but the step doesn't say which rows the user's sampler allows.
+        The training process then sends the step again, with those rows in Step.allowed.
         """
-        began, rows = perf_counter(), list(step.samples)
-        self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
-        self._drew = self._lost = False
-        self._warnings, self._dropped = [], {}
+        began = perf_counter()
+        rows = list(step.samples)  # updated in place when rows are replaced or dropped
+        self._reset_batch_state()
         self._generators.begin_batch()
-        self._watch.begin_batch(len(rows))
+        self._state_watch.begin_batch(len(rows))
         self._runner.note_batch(step.epoch, step.number)
         try:
             self._read_ahead.begin_batch(step)
-            with self._recorder.batch(len(rows)), stored_times.remembering() if self._holds else nullcontext():
+            with (
+                self._recorder.batch(len(rows)),
+                stored_times.remembering() if self._reader_holds_rows else nullcontext(),
+            ):
                 batch = self._batch(step, rows)
             origins = self._origins(rows)
-        except _NeedsAllowed:
+        except _AllowedRowsMissing:
             return None
         except Failure:
             raise
         except BaseException as raised:
             error = as_exception(raised)
-            # The numbers of a stream's samples would tell the user nothing.
-            raise Failure(
-                error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()
-            ) from None
+            # A stream's sample numbers would mean nothing to the user.
+            where = f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()
+            raise Failure(error, where) from None
         finally:
             read_ahead = self._read_ahead.end_batch()
             self._status[CURRENT_ROW] = NO_ROW
             self._stacker.partial_stacks.clear()
             self._decoder.finish()
             report = self._recorder.report(None if self._native is None else self._native.finish())
-        self._decoded += report.seconds
+        self._decode_seconds += report.seconds
         self._generators.look()
-        user = perf_counter() - began - self._waited - self._decoded
-        replaced = rows if self._skipped or self._lost else None
+        user_seconds = perf_counter() - began - self._wait_seconds - self._decode_seconds
+        replaced = rows if self._skipped or self._has_lost_rows else None
         warned = bool(self._warnings)
-        unseeded, finding = self._generators.unseeded, self._watch.end_batch()
+        unseeded = self._generators.unseeded
+        finding = self._state_watch.end_batch()
         drops = drops_of(step.samples, step.padded, self._dropped) if self._dropped else None
         return Result(
             batch,
             self._skipped,
             replaced,
-            user,
-            self._decoded,
+            user_seconds,
+            self._decode_seconds,
             unseeded,
-            self._drew,
+            self._used_random,
             warned,
             report,
             finding,
@@ -228,19 +258,23 @@ class BatchBuilder:
         )
 
     def _origins(self, rows: list[Index]) -> Origins | None:
+        """Return where each row came from, if the Loader was asked to track that."""
         if not self._spec.origins:
             return None
-        if self._calls is None or not rows:
+        if self._reader is None or not rows:
             return Origins(None, rows)
         began = perf_counter()
-        encoded = self._calls.origins(rows, self._warnings)
-        self._waited += perf_counter() - began
+        encoded = self._reader.origins(rows, self._warnings)
+        self._wait_seconds += perf_counter() - began
         return Origins(encoded)
 
     def _batch(self, step: Step, rows: list[Index]) -> Collated:
-        """Return the batch. The samples must be freed when this call ends, or their deferred images would be computed a second time."""
+        """Load and collate the samples.
+
+        Nothing may refer to the samples after this returns, or their lazily computed images would be computed again.
+        """
         with self._holdout:
-            samples = self._made_together(step, rows) if self._is_batched else self._samples(step, rows)
+            samples = self._transform_batched(step, rows) if self._is_batched else self._samples(step, rows)
         self._status[CURRENT_ROW] = NO_ROW
         if self._dropped:
             rows[:] = self._kept(rows)
@@ -248,7 +282,7 @@ class BatchBuilder:
                 return Batch()
         seeder("collate", self._spec.seed, step.epoch, self._spec.rank)(step.number)
         self._recorder.begin_collating()
-        return self._join(samples)
+        return self._collate(samples)
 
     def _kept(self, rows: list[Index]) -> list[Index]:
         """Return the rows of the step that weren't dropped."""
@@ -259,15 +293,15 @@ class BatchBuilder:
         failure = self._skipped[int(row)] = self._skippable(row, error)
         self._dropped[k] = f"{type(failure.error).__name__}: {failure.error}"
 
-    def _made_together(self, step: Step, rows: list[Index]) -> list[Sample]:
-        """Return the results of a batched transform of write. A call gets 64 rows, and is seeded by the first."""
+    def _transform_batched(self, step: Step, rows: list[Index]) -> list[Sample]:
+        """Run write()'s batched transform on groups of CALL_ROWS rows. Each call is seeded by its first row."""
         seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Sample]) -> Sample:
             self._status[CURRENT_ROW] = NO_ROW
             seed(step.positions[k])
             made = self._call(samples)
-            self._watch.after_call(len(samples))
+            self._state_watch.after_call(len(samples))
             return made
 
         def skip(k: int, error: BaseException) -> None:
@@ -283,17 +317,17 @@ class BatchBuilder:
             except Failure:
                 raise
             except BaseException as error:
-                own = step._replace(
+                failed_part = step._replace(
                     number=step.number + first // CALL_ROWS, samples=step.samples[part.start : part.stop]
                 )
-                raise Failure(as_exception(error), own.describe()) from None
+                raise Failure(as_exception(error), failed_part.describe()) from None
         return results
 
-    def _join(self, samples: Sample) -> Collated:
-        if self._holds:
-            assert self._calls is not None
+    def _collate(self, samples: Sample) -> Collated:
+        if self._reader_holds_rows:
+            assert self._reader is not None
             encode: Any = self._source.collator
-            return encode(samples, partial(self._calls.put, warnings=self._warnings))
+            return encode(samples, partial(self._reader.put, warnings=self._warnings))
         if self._source.collator is not None:
             return self._source.collator(samples)
         if self._native is not None:
@@ -301,63 +335,94 @@ class BatchBuilder:
         return self._source.join(samples, self._stacker.stack)
 
     def _samples(self, step: Step, rows: list[Index]) -> Any:
-        """Return the transformed samples. A bad row's number in rows is overwritten with that of its replacement."""
-        spec, status, stacker = self._spec, self._status, self._stacker
-        data, transform = self._source.data, None if self._is_batched else self._source.transform
-        key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
-        together: Sequence[Sample] | None
+        """Read and transform the samples. In rows, each bad row's number is overwritten with its replacement's."""
+        spec = self._spec
+        transform = None if self._is_batched else self._source.transform
+        seed_key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
+        preloaded = self._preload(step, rows, seed_key)
+        if transform is None:
+            if self._uses_getitems:
+                return preloaded  # the result of __getitems__ may have a form that only the collator understands
+            are_all_good = type(preloaded) is list and not self._has_lost_rows  # see _source_rows
+            if self._reader_holds_rows and are_all_good:
+                return preloaded
+        return self._load_each(step, rows, preloaded, transform, seeder(*seed_key))
+
+    def _preload(self, step: Step, rows: list[Index], seed_key: tuple[object, ...]) -> Any:
+        """Read all rows of a step at once. Return None if they must be read one by one with __getitem__."""
         if self._native is not None:
-            together = self._read_natively(self._native, step, rows, torch_seeder(*key))
-        elif self._decodes_images():
-            together = self._read_with_images(step, rows)
-        else:
-            together = self._read_together(step, rows) if self._in_batches or data is None or self._holds else None
-        if self._in_batches and transform is None:
-            return together  # the result of __getitems__ may have a form that only the collator understands
-        if (
-            self._holds and transform is None and type(together) is list and not self._lost
-        ):  # nothing is left to do for a row
-            return together
-        seed = seeder(*key)
-        runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
+            return self._read_natively(self._native, step, rows, torch_seeder(*seed_key))
+        if self._decodes_images():
+            return self._read_with_images(step, rows)
+        is_from_reader_process = self._source.data is None or self._reader_holds_rows
+        if self._uses_getitems or is_from_reader_process:
+            return self._read_all(step, rows)
+        return None
+
+    def _can_stack_early(self) -> bool:
+        """Report whether each sample's large arrays can be moved into the batch as soon as the sample is ready."""
+        if self._source.collator is not None:
+            return False
+        if self._spec.drop_bad:  # the size of the batch isn't known in advance
+            return False
+        return self._native is None or not self._native.has_stack()
+
+    def _load_each(
+        self,
+        step: Step,
+        rows: list[Index],
+        preloaded: Sequence[Sample] | None,
+        transform: Transform,
+        seed: Callable[[int], None],
+    ) -> list[Sample]:
+        """Seed, read and transform the samples one by one, and handle bad rows."""
+        spec, status, stacker = self._spec, self._status, self._stacker
+        data = self._source.data
+        has_user_dataset = data is not None and not hasattr(data, "_makes_new_rows")
+        runs_user_code = transform is not None or has_user_dataset
+        needs_seed = runs_user_code or not self._for_write
+        # User code may reuse one dict or array for every row, so write() needs a copy of each result.
+        needs_copy = self._for_write and runs_user_code and not self._copies_results
+        stacks_early = self._can_stack_early()
         samples: list[Sample] = []
-        stacks_early = self._source.collator is None and not (self._native and self._native.has_stack())
-        if spec.drop_bad:  # the size of the batch isn't known yet
-            stacks_early = False
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if status[MUST_EXIT]:
                 raise SystemExit
-            is_lost = self._lost and row != step.samples[k]
-            if is_lost and spec.drops:  # write stores no row twice
+            is_lost = self._has_lost_rows and row != step.samples[k]
+            if is_lost and self._for_write:  # writing the replacement would duplicate a row
                 samples.append(None)
                 continue
             if is_lost and spec.drop_bad:
                 self._dropped[k] = "The shard that contains this row is missing or corrupt."
             if k in self._dropped:
                 continue
+
             status[CURRENT_ROW] = row_in_status(row)
-            if runs_code or not spec.drops:
+            if needs_seed:
                 seed(position)
-            before = get_states() if spec.notes_draws and position == 0 else None
+            random_states = get_states() if spec.notes_draws and position == 0 else None
             try:
-                sample = data[row] if together is None else self._item_or_error(step, row, together, k)
+                sample = data[row] if preloaded is None else self._item_or_error(step, row, preloaded, k)
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
                 elif transform is not None:
                     sample = self._call(sample)
-                if spec.drops and runs_code and not self._copies_results:
+                if needs_copy:
                     sample = copy_row(sample)
             except BaseException as error:
                 if spec.drop_bad:
                     self._drop(k, row, error)
                     continue
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
+
+            # Check for user code that isn't reproducible.
             if spec.notes_memory and transform is not None:
-                self._watch.after_call()
-            if before is not None:
-                self._drew = before != get_states()
-            if k < 2:  # after a whole batch, a generator may be too far on to recognize
+                self._state_watch.after_call()
+            if random_states is not None:
+                self._used_random = random_states != get_states()
+            if k < 2:  # after a whole batch, a generator may have advanced too far to be recognized
                 self._generators.look()
+
             if stacks_early:
                 sample = stacker.stack_early(sample, k, len(rows))
                 stacks_early = bool(stacker.partial_stacks)
@@ -365,23 +430,25 @@ class BatchBuilder:
         return samples
 
     def _decodes_images(self) -> bool:
-        """Report whether this worker's own Go process decodes the images of counted rows. That saves copies of their pixels."""
-        return self._source.has_images and not (self._has_streams or self._spec.drops or self._runner.known_obstacle())
+        """Report whether to decode images in this builder's own Go process, which avoids copying their pixels."""
+        if self._has_streams or self._for_write:
+            return False
+        return self._source.has_images and not self._runner.known_obstacle()
 
     def _read_with_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
         payload = self._payload(step, rows, unchecked=True)
         began = perf_counter()
-        together = self._decoder.counted_rows(payload)
-        self._decoded += perf_counter() - began
-        return together
+        preloaded = self._decoder.counted_rows(payload)
+        self._decode_seconds += perf_counter() - began
+        return preloaded
 
-    def _item_or_error(self, step: Step, row: int, together: Sequence[Sample], k: int) -> Sample:
-        """Return item k. If its image couldn't be decoded, read the row again from the feed, which raises the usual error."""
+    def _item_or_error(self, step: Step, row: int, preloaded: Sequence[Sample], k: int) -> Sample:
+        """Return preloaded row k. If its image couldn't be decoded, read the row again to get the usual error."""
         with suppress(NotDecoded):
-            return self._item(together, k)
+            return self._item(preloaded, k)
         return self._read_one(step, row)
 
-    def _read_together(self, step: Step, rows: list[Index]) -> Any:
+    def _read_all(self, step: Step, rows: list[Index]) -> Any:
         """Read rows with one call. If __getitems__ fails, find the bad rows one by one."""
         spec = self._spec
 
@@ -391,8 +458,8 @@ class BatchBuilder:
         seed()
         try:
             return self._read(step, rows)
-        except BaseException as together:
-            if not self._in_batches or not is_bad_row(together):
+        except BaseException as batch_error:
+            if not self._uses_getitems or not is_bad_row(batch_error):
                 raise
             for k, row in enumerate(rows):
                 try:
@@ -402,13 +469,13 @@ class BatchBuilder:
                         self._drop(k, row, error)
                     else:
                         rows[k], _ = self._replace(step, row, error, seed)
-            if not self._skipped:
+            if not self._skipped:  # no single row is to blame
                 raise
         seed()
         return self._read_kept(step, rows) if self._dropped else self._read(step, rows)
 
     def _read_kept(self, step: Step, rows: list[Index]) -> Any:
-        """Call __getitems__ without the dropped rows. For a transform, the samples keep their places in the step."""
+        """Call __getitems__ without the dropped rows. If there is a transform, key the samples by index in the step."""
         kept = self._kept(rows)
         samples = self._read(step, kept) if kept else []
         if self._source.transform is None:
@@ -417,34 +484,33 @@ class BatchBuilder:
         return {k: samples[i] for i, k in enumerate(places)}
 
     def _read(self, step: Step, rows: list[Index]) -> Any:
-        """Return the samples of some rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
-        if self._calls is None:
+        """Return untransformed samples. In rows, each lost row's number is overwritten with its replacement's."""
+        if self._reader is None:
             data = self._source.data
-            return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
-        if self._holds:
+            return data.__getitems__(list(rows)) if self._uses_getitems else [data[row] for row in rows]
+        if self._reader_holds_rows:
             return self._read_held(step, rows)
         payload = self._payload(step, rows)
         return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
 
     def _read_held(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
-        """Return rows that Go holds for write."""
-        assert self._calls is not None
+        """Return the rows that the reader process holds for write()."""
+        assert self._reader is not None
         self._keep_files()
-        files = HeldFiles(partial(self._calls.exchange, {"HeldFiles": True}))
+        files = HeldFiles(partial(self._reader.exchange, {"HeldFiles": True}))
         self._files = weakref.ref(files)
         if type(step.samples) is HeldRows:
-            return _source_rows(
-                self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names, files
-            )
+            payload = self._reader.exchange({"Held": step.samples.number}, self._warnings.append)
+            return _source_rows(payload, step.samples.names, files)
         return _source_rows(self._payload(step, rows), None, files)
 
     def _keep_files(self) -> None:
-        """Fetch the files of the last held rows, if the program still has one of their images."""
+        """Fetch the previous held rows' image files before they are discarded, if any of the images is still in use."""
         if self._files is not None and (files := self._files()) is not None:
             files.keep()
 
     def _read_one(self, step: Step, row: int) -> Sample:
-        """Read a row again, with decoded images. A replacement is an error here, since the other columns are already the row's own."""
+        """Read one row again, with decoded images. It can't be replaced, since its other columns are already in use."""
         read = [row]
         samples = self._read(step, read)
         if read != [row]:
@@ -454,36 +520,41 @@ class BatchBuilder:
     def _read_natively(
         self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
     ) -> Sequence[Sample]:
-        """Return the rows of files, and let Go transform the images that it can."""
+        """Read rows from the reader process, and start the native transforms of their images."""
         payload = self._payload(step, rows, native.plan())
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
 
     def _payload(self, step: Step, rows: list[Index], files: Sequence[str] = (), unchecked: bool = False) -> bytearray:
-        """Ask the feed for rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
-        assert self._calls is not None
+        """Request rows from the reader process. In rows, each lost row's number is overwritten with its replacement's.
+
+        files and unchecked ask for images to be left undecoded; see Calls.rows.
+        """
+        assert self._reader is not None
         began = perf_counter()
-        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, unchecked=unchecked)
+        payload = self._reader.rows(step.epoch, step.number, rows, self._warnings, files, unchecked=unchecked)
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
+            # Lost rows were replaced. If the user's sampler excludes a replacement, ask again with the allowed set.
             allowed = self._allowed_in(step)
             if not all(allows(allowed, row) for row in read):
-                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed, unchecked)
+                payload = self._reader.rows(step.epoch, step.number, rows, self._warnings, files, allowed, unchecked)
             rows[:] = samples_in(payload)
-            self._lost = True
-        self._waited += perf_counter() - began  # the feed's statistics say what it has waited for
+            self._has_lost_rows = True
+        self._wait_seconds += perf_counter() - began
         return payload
 
     def _item(self, rows: Sequence[Sample], k: int) -> Sample:
+        """Return rows[k], and measure the time, because a payload's rows are decoded on access."""
         began = perf_counter()
         row = rows[k]
-        self._decoded += perf_counter() - began
+        self._decode_seconds += perf_counter() - began
         return row
 
     def _replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
-        """Return the next good row that may replace a bad one, and its sample, as far as skip_bad allows."""
+        """Find a good row to replace a bad one, and return its number and sample. Raise if skip_bad is exceeded."""
         first = failure = self._skippable(row, error)
         bad = int(row)
-        if self._spec.drops:
+        if self._for_write:
             self._skipped[bad] = failure
             return bad, None
         for other in self._replacements(step, bad):
@@ -498,14 +569,14 @@ class BatchBuilder:
                 samples = self._read(step, read)
                 if self._source.transform is not None:
                     return read[0], _transformed(self._source.transform, samples[0])
-                return read[0], None if self._in_batches else samples[0]
+                return read[0], None if self._uses_getitems else samples[0]
             except BaseException as again:
                 bad, failure = other, self._skippable(other, again)
         raise Failure(first.error, f"row {row} (no readable row was found to replace it)")
 
     def _skippable(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
-        if isinstance(raised, (_NeedsAllowed, Failure)):
+        if isinstance(raised, (_AllowedRowsMissing, Failure)):
             raise raised
         error = as_exception(raised)
         failure = Failure(error, self._origin(row) or f"row {row!r}")
@@ -515,9 +586,9 @@ class BatchBuilder:
 
     def _replacements(self, step: Step, row: int) -> Iterator[int]:
         """Return the rows that may replace a bad one, the best first."""
-        if self._calls is None:
+        if self._reader is None:
             return rows_after(row, self._spec.length, self._allowed_in(step))
-        return self._calls.replacements(step.epoch, row, self._allowed_in(step), self._warnings)
+        return self._reader.replacements(step.epoch, row, self._allowed_in(step), self._warnings)
 
     def _allowed_in(self, step: Step) -> bytes:
         """Return the set of rows that the user's sampler allows."""
@@ -526,19 +597,20 @@ class BatchBuilder:
         if step.allowed.rows is not None:
             self._allowed = step.allowed
         if self._allowed is None or self._allowed.key != step.allowed.key:
-            raise _NeedsAllowed
+            raise _AllowedRowsMissing
         return self._allowed.rows or ALL
 
     def _origin(self, row: Index) -> str:
-        """Name the file and the row of a stream's sample, which has another number in each pass. Return "" for other rows."""
-        if self._calls is None or not self._has_streams:
+        """Describe a stream sample by file and row, because its number changes in each pass. Otherwise return ""."""
+        if self._reader is None or not self._has_streams:
             return ""
-        return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
+        return str(json.loads(self._reader.exchange({"Origin": row}, self._warnings.append)))
 
 
 def _transformed(
     transform: Transform, row: Sample, drops: bool = False, known: passing.Known = passing.NOTHING
 ) -> Sample:
+    """Apply a function or a dict of per-column functions to a row. With drops, the function may return None."""
     if callable(transform):
         try:
             row = passing.call(transform, row, known)
@@ -561,7 +633,7 @@ def _copied(function: Transform, rows: list[Sample]) -> Sample:
 
 
 def _source_rows(payload: bytearray, names: list[str] | None, files: HeldFiles) -> Sequence[Sample]:
-    """Return the rows of a payload that Go holds, as a list if all are good. names is the order of their keys, or None."""
+    """Decode a payload of held rows. The result is a list only if no row is bad. names is the key order, or None."""
     rows = held(payload, files.image)
     if type(rows) is not list or names is not None:
         return _SourceRows(rows, names)
@@ -569,7 +641,7 @@ def _source_rows(payload: bytearray, names: list[str] | None, files: HeldFiles) 
 
 
 class _SourceRows(Sequence[Sample]):
-    """Makes each row when it is asked for, so that a bad one raises its error then."""
+    """Decodes each row on access, so that a bad row raises its error at that point."""
 
     def __init__(self, rows: Sequence[dict[str, Sample]], names: list[str] | None) -> None:
         self._rows, self._names = rows, names
@@ -583,7 +655,10 @@ class _SourceRows(Sequence[Sample]):
 
 
 def _reads_batches(data: UserDataset) -> bool:
-    """Report whether to call a Dataset's __getitems__. For the classes in which it is only a loop, each sample is seeded instead."""
+    """Report whether to use a Dataset's __getitems__.
+
+    In a few known classes, that method is just a loop. We bypass it there, so that each sample gets its own seed.
+    """
     method = getattr(type(data), "__getitems__", None)
     for module, name in ("torch.utils.data", "Subset"), ("datasets", "Dataset"), ("shardfeed", "Dataset"):
         if method is getattr(getattr(sys.modules.get(module), name, None), "__getitems__", None):

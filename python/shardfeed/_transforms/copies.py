@@ -1,19 +1,22 @@
-"""Find the values in a transform's result that it has passed on unchanged, so that write can copy them from the source.
+"""Find the values that a transform has left unchanged, so that write() can copy them directly from the source.
 
-A row of files or of Arrow data is a SourceRow, which knows its number. The transform gets a plain dict. In its result,
-each unchanged value is then replaced by a Copy, which names a column and a row. Go takes that value from the source, with
-its type. It never gets Python's version, which may have lost something, such as the nanoseconds of a time.
+Converting a value to Python can lose information, such as its exact type or a timestamp's nanoseconds. So we "mark"
+each row that the transform returns: every unchanged value is replaced by a Copy, which names a source column and row.
+The Go writer then takes the value from the source. Python encodes all other values.
 
-A value that can't change, such as a number or a text, is recognized by its identity, even under another key. But Python shares
-small integers and booleans, so a new one may be taken for the source's. Under its own key, that only keeps the key's type, which
-holds it. Under a new key, it counts only if the same row had it in a key that is gone, and whose type joins with that of any
-Python integer. A mistake would give a column wrong class names, so the number of a class is passed in as a Code, and is no Copy.
+How we recognize an unchanged value depends on its type:
 
-A list, a dict, an array or an image may be changed in place. So its snapshot is taken before the call (snapshots.py), and a
-value of the result is a Copy if it has the same snapshot. Any doubt makes it a new value, which Python encodes.
+  - Immutable values, such as numbers and strings, are recognized by identity, even under a different key.
+  - Mutable values, such as lists, dicts, arrays and images, may be modified in place. We compare snapshots from before
+    and after the call (snapshots.py). If in doubt, we treat the value as new.
+  - Booleans and small integers are interned, so a new value can have the same identity as a source value. Under the
+    original key that is harmless, since the column just keeps its type. Under a new key, we require evidence of a
+    rename: the same row had the value under a key that was removed, and that column's type is compatible with int64.
+  - Class labels are never matched by identity, because a false match would attach the wrong class names. The transform
+    receives each label as a Code, which is an int subclass that remembers its column.
 
-If the rows of a batched call all have the same keys, and so have its results, the same is done by column. That makes no object for
-each unchanged value, and gives MarkedColumns in place of a list of rows.
+Batched transforms have a fast path. If all input rows have the same keys, and so do all output rows, we work column by
+column. The result is then a MarkedColumns, which needs no Copy object for each unchanged value.
 """
 
 from __future__ import annotations
@@ -34,20 +37,19 @@ from .passing import is_integer_scalar
 from .snapshots import Snapshots, can_change
 
 _Row = dict[Any, Sample]
-_Watched = tuple[
-    str, Sequence[int], Sequence[Sample], Sequence[Hashable]
-]  # a key, some rows, their values and the snapshots of these
+# The mutable values of one column: (column name, row numbers, values, snapshots from before the call).
+_Watched = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
-_TIMES = frozenset({datetime, time, timedelta})  # which may lack the nanoseconds of the source
-_SHARED = range(-5, 257)  # the integers of which Python has only one
+_TIMES = frozenset({datetime, time, timedelta})  # these types can't represent the source's nanoseconds
+_INTERNED_INTS = range(-5, 257)  # the integers that CPython interns
 
 
 class SourceRow(dict[Any, Sample]):
-    """A row whose values Go can copy. No code of the user's gets one."""
+    """An input row whose values Go can copy. The user's code only ever sees a plain dict made from it."""
 
     __slots__ = ("number",)
-    number: int  # among the rows that Go holds, or in the Arrow data
+    number: int  # the row's index among the source rows that Go has for this batch, or in the Arrow data
 
 
 def source_row(values: Mapping[Any, Sample], number: int) -> SourceRow:
@@ -57,26 +59,26 @@ def source_row(values: Mapping[Any, Sample], number: int) -> SourceRow:
 
 
 class Copy:
-    """Stands for a value of the source."""
+    """A placeholder for an unchanged value, which refers to its column and row in the source."""
 
     __slots__ = ("column", "row", "value")
 
     def __init__(self, column: str, row: int, value: Sample) -> None:
         self.column = column
         self.row = row
-        self.value = value  # as the transform has got it
+        self.value = value  # the Python value that the transform received
 
 
 class MarkedValues(NamedTuple):
-    """The values of a key in the result of a call."""
+    """One output column of a batched call."""
 
-    rows: list[int | None]  # the row of the source whose value of this key each is, or None
-    values: Sequence[Sample]  # used if the entry in rows is None; in the same form as in a marked row
+    rows: list[int | None]  # for each output row, the source row to copy this column from, or None
+    values: Sequence[Sample]  # the value to use where rows has None; it may be a Copy of a different column
 
 
 @dataclass
 class MarkedColumns:
-    """The rows that a batched call has made, by key. It has at least one."""
+    """The output rows of a batched call, stored by column. There is at least one row."""
 
     columns: dict[Any, MarkedValues]
     count: int
@@ -85,7 +87,7 @@ class MarkedColumns:
         return self.count
 
     def as_rows(self) -> list[Sample]:
-        """Return the same as a list of marked rows."""
+        """Convert the columns to a list of marked rows."""
         marked = [
             [value if row is None else Copy(name, row, value) for row, value in zip(*each)]
             for name, each in self.columns.items()
@@ -94,58 +96,62 @@ class MarkedColumns:
 
 
 def columns_of(rows: Sequence[Any], kind: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
-    """Return the values of each key, or None unless there are several rows of this kind, with the same keys in one order."""
-    if len(rows) < 2 or set(map(type, rows)) != {kind} or len(set(map(tuple, rows))) != 1 or not rows[0]:
+    """Transpose rows into (key, values) pairs. Return None unless there are several uniform rows of the given type."""
+    if len(rows) < 2 or set(map(type, rows)) != {kind}:
+        return None
+    key_orders = set(map(tuple, rows))
+    if len(key_orders) != 1 or not rows[0]:
         return None
     return zip(rows[0], zip(*map(dict.values, rows)))
 
 
 @dataclass
 class Tracking:
-    """What write knows about the rows of its source."""
+    """Calls write()'s transform and marks its results, using what is known about the source's columns."""
 
-    classes: Mapping[str, str] = field(default_factory=dict)  # the types of the columns that have class names
-    small: Collection[str] = ()  # the columns of booleans, and of integers that int64 holds
-    only: Collection[str] | None = None  # the columns that Go has, if it lacks some
-    changes_images: bool = False  # whether rows may have other images than the source stores, or arrays in their place
+    classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
+    small: Collection[str] = ()  # the boolean columns, and the integer columns whose type fits in int64
+    only: Collection[str] | None = None  # the columns that Go can copy, or None for all
+    changes_images: bool = False  # whether reading alters the stored images, or converts them to arrays
 
     def call(self, function: Callable[[Sample], Sample], touched: Collection[str] | None, row: Sample) -> Sample:
-        """Call a transform for a row, and return a copy of its result. touched has the keys that it can change, if it can't all."""
-        given = _Given(self, touched)
+        """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
+        given = _CallInputs(self, touched)
         return given.marked(function(given.add(row)), row)
 
     def call_batched(
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
     ) -> list[Sample] | MarkedColumns:
-        """Call a transform for a list of rows, and return copies of its results."""
-        given = _Given(self, None)
+        """Transform a list of rows, and return the marked results."""
+        given = _CallInputs(self, None)
         results = function(given.add_all(rows))
         return given.marked_by_column(results) or list(map(given.marked, results, given.origins(results)))
 
     def all_copied(self, row: SourceRow) -> _Row:
-        """Return the result of no transform."""
+        """Mark a row for a write() without a transform."""
         if self.only is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
         result: _Row = self.call(dict, (), row)
         return result
 
 
-class _Given:
-    """The values that one call has got. It keeps them alive, so that their ids stay theirs."""
+class _CallInputs:
+    """The input values of one transform call. It keeps them alive, so that their ids aren't reused."""
 
     def __init__(self, tracking: Tracking, touched: Collection[str] | None) -> None:
         self._tracking = tracking
         self._touched = touched
         self._rows: list[SourceRow] = []
-        self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # the rows of values, by key and then by id
+        self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # column name -> value id -> row number
         self._watched: list[_Watched] = []
         self._snapshots: Snapshots | None = None
-        self._is_checked = False  # whether the call is over, and _unchanged has the watched values that are
+        self._is_checked = False  # whether _compare_snapshots has added the unmodified mutable values to _unchanged
+        # Indexes of the mutable values, which _find_equal builds on first use.
         self._sizes: set[tuple[type, int]] | None = None
         self._by_snapshot: dict[Hashable, list[Copy]] | None = None
 
     def add(self, row: Sample) -> Sample:
-        """Note the values of a row, and return the row for the transform."""
+        """Record an input row's values, and return the dict to pass to the transform."""
         if type(row) is not SourceRow:
             originals.prepare(row)
             return row
@@ -153,14 +159,15 @@ class _Given:
         for name, value in row.items():
             if not self._is_tracked(name):
                 continue
-            if type(value) in _SCALARS or not can_change(type(value)) or self._is_safe(name):
+            is_immutable = type(value) in _SCALARS or not can_change(type(value))
+            if is_immutable or self._is_safe(name):
                 self._unchanged[name][id(value)] = row.number
             else:
                 self._watched.append((name, (row.number,), (value,), (self._snapshotter().of(value),)))
         return self._with_codes(dict(row))
 
     def add_all(self, rows: list[Sample]) -> list[Sample]:
-        """Do what add does for each row."""
+        """Like add for each row, but faster, because it works column by column where possible."""
         columns = columns_of(rows, SourceRow)
         if columns is None:
             return list(map(self.add, rows))
@@ -170,13 +177,14 @@ class _Given:
             if not self._is_tracked(name):
                 continue
             by_id: Iterable[tuple[int, int]] = zip(map(id, values), numbers)
-            if changing := set(filter(can_change, set(map(type, values)))):
-                are_watched = list(map(changing.__contains__, map(type, values)))
-                watched = list(compress(values, are_watched))
-                self._watched.append(
-                    (name, list(compress(numbers, are_watched)), watched, self._snapshotter().of_each(watched))
-                )
-                by_id = compress(by_id, map(not_, are_watched))
+            value_types = set(map(type, values))
+            if mutable_types := set(filter(can_change, value_types)):
+                # Take snapshots of the mutable values, and record only the others by identity.
+                is_mutable = list(map(mutable_types.__contains__, map(type, values)))
+                mutable_values = list(compress(values, is_mutable))
+                mutable_rows = list(compress(numbers, is_mutable))
+                self._watched.append((name, mutable_rows, mutable_values, self._snapshotter().of_each(mutable_values)))
+                by_id = compress(by_id, map(not_, is_mutable))
             self._unchanged[name].update(by_id)
         plain = list(map(dict, rows))
         return list(map(self._with_codes, plain)) if self._tracking.classes else plain
@@ -186,6 +194,7 @@ class _Given:
         return (only is None or name in only) and not self._has_codes(name)
 
     def _has_codes(self, name: str) -> bool:
+        """Report whether a column has class labels that the transform may see."""
         return name in self._tracking.classes and (self._touched is None or name in self._touched)
 
     def _with_codes(self, row: _Row) -> _Row:
@@ -195,7 +204,9 @@ class _Given:
         return row
 
     def _is_safe(self, name: str) -> bool:
-        return self._touched is not None and name not in self._touched and not self._tracking.changes_images
+        """Report whether a column is known to stay unchanged, so that it needs no snapshot."""
+        is_untouched = self._touched is not None and name not in self._touched
+        return is_untouched and not self._tracking.changes_images
 
     def _snapshotter(self) -> Snapshots:
         if self._snapshots is None:
@@ -203,47 +214,49 @@ class _Given:
         return self._snapshots
 
     def origins(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
-        """Return for each result of a batched call the row that it may be made of, or None."""
+        """Guess each output row's input row by position. If the number of rows has changed, return None for each."""
         return self._rows if len(self._rows) == len(results) else [None] * len(results)
 
     def marked(self, result: Sample, origin: _Row | None) -> Sample:
         """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
         if not self._rows:
             return copy_row(result)
-        self._check()
+        self._compare_snapshots()
         kind = type(result)
         if kind is dict:
             marked = {}
             for name, value in result.items():
                 row = self._unchanged[name].get(id(value))
-                marked[name] = self._other(name, value, result, origin) if row is None else Copy(name, row, value)
+                marked[name] = (
+                    self._mark_unmatched(name, value, result, origin) if row is None else Copy(name, row, value)
+                )
             return marked
         if kind is list:
             return [self.marked(row, origin) for row in result]
         if kind is tuple:
-            return tuple([self._other(None, value, (), origin) for value in result])
+            return tuple([self._mark_unmatched(None, value, (), origin) for value in result])
         return self.marked(dict(result), origin) if isinstance(result, Mapping) else copy_row(result)
 
     def marked_by_column(self, results: list[Sample]) -> MarkedColumns | None:
-        """Return what marked does for each result, or None if they don't form columns."""
+        """Mark a batched call's results column by column. Return None if the rows aren't uniform."""
         columns = columns_of(results, dict)
-        if columns is None or len(self._rows) < 2:  # call_together joins the results of single rows
+        if columns is None or len(self._rows) < 2:  # call_together needs lists when it retries single rows
             return None
-        self._check()
+        self._compare_snapshots()
         marked = {}
         for name, values in columns:
             rows = list(map(self._unchanged[name].get, map(id, values)))
-            if None in rows and set(map(type, values)) != {str}:
+            if None in rows and set(map(type, values)) != {str}:  # _mark_unmatched would return strings as they are
                 each = zip(rows, values, self.origins(results))
                 values = [
-                    self._other(name, value, results[0], origin) if row is None else value
+                    self._mark_unmatched(name, value, results[0], origin) if row is None else value
                     for row, value, origin in each
                 ]
             marked[name] = MarkedValues(rows, values)
         return MarkedColumns(marked, len(results))
 
-    def _check(self) -> None:
-        """Find the watched values that the call hasn't changed."""
+    def _compare_snapshots(self) -> None:
+        """After the call, add the mutable values whose snapshots still match to _unchanged."""
         if self._is_checked:
             return
         self._is_checked = True
@@ -253,49 +266,61 @@ class _Given:
                 if then is not None and then == now:
                     unchanged[id(value)] = row
 
-    def _other(self, name: object, value: Sample, names: Collection[object], origin: _Row | None) -> Sample:
-        """Return a Copy for a value that has another key or is another object, or else a copy of the value. names has the keys of its row."""
+    def _mark_unmatched(self, name: object, value: Sample, names: Collection[object], origin: _Row | None) -> Sample:
+        """Mark an output value that wasn't found by identity under its own key.
+
+        It may still be a source value that was renamed or duplicated. If it is new, return a private copy of it.
+        names are the keys of the output row, and origin is the corresponding input row, if known.
+        """
         kind = type(value)
         if kind is str or kind is Code or value is None:
             return value
-        if kind is not bool and name in self._tracking.classes and len(self._rows) == 1:
+        has_one_input = len(self._rows) == 1
+        is_label = kind is not bool and name in self._tracking.classes
+        if is_label and has_one_input:
             code = self._as_code(str(name), value)
             if code is not None:
                 return code
-        if (
-            kind in _TIMES
-            and len(self._rows) == 1
-            and self._unchanged.get(name)
-            and repr(value) == repr(self._rows[0][name])
-        ):
-            return Copy(str(name), self._rows[0].number, value)  # as after deepcopy
-        if kind is bool or (kind is int and value in _SHARED):
+        if kind in _TIMES and self._equals_input_time(name, value):
+            return Copy(str(name), self._rows[0].number, value)
+        if kind is bool or (kind is int and value in _INTERNED_INTS):
             return self._renamed(name, value, names, origin) or value
         for column, rows in self._unchanged.items():
-            if id(value) in rows and not (kind in (bytes, tuple) and len(value) < 2):  # Python shares those too
+            if id(value) in rows and not _may_be_interned(value):
                 return Copy(column, rows[id(value)], value)
-        return (self._equal(name, value) if self._watched and can_change(kind) else None) or copy_row(value)
+        if self._watched and can_change(kind):
+            return self._find_equal(name, value) or copy_row(value)
+        return copy_row(value)
+
+    def _equals_input_time(self, name: object, value: Sample) -> bool:
+        """Report whether a time equals the one under the same key of the only input row, as after a deepcopy."""
+        if len(self._rows) != 1 or not self._unchanged.get(name):
+            return False
+        return repr(value) == repr(self._rows[0][name])
 
     def _renamed(self, name: object, value: int, names: Collection[object], origin: Any) -> Copy | None:
-        """Return a Copy for a shared value under a new key, if a key that is gone had it."""
-        if name in self._rows[0] or (origin is None and type(value) is not bool):
+        """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
+        input_keys = self._rows[0]
+        if name in input_keys:
             return None
-        gone = [column for column in self._rows[0] if column in self._tracking.small and column not in names]
-        if len(gone) > 1 and name in names and len(names) == len(self._rows[0]):  # prefer the key in the same place
-            gone.insert(0, list(self._rows[0])[list(names).index(name)])
-        for column in gone:
+        if origin is None and type(value) is not bool:
+            return None
+        removed = [column for column in input_keys if column in self._tracking.small and column not in names]
+        if len(removed) > 1:
+            # Prefer the removed key that was at the same position as the new key.
+            positions_correspond = name in names and len(names) == len(input_keys)
+            if positions_correspond and (previous := list(input_keys)[list(names).index(name)]) in removed:
+                removed.insert(0, previous)
+        for column in removed:
             row = self._unchanged[column].get(id(value))
-            if (
-                row is not None
-                and column in self._tracking.small
-                and column not in names
-                and (origin is None or origin.get(column) is value)
-            ):
+            if row is None:
+                continue
+            if origin is None or origin.get(column) is value:
                 return Copy(column, row, value)
         return None
 
     def _as_code(self, name: str, value: Sample) -> Code | None:
-        """Return a Code if the only row's class is the same, as after int(label) or torch.tensor(label)."""
+        """Return a Code if a value equals the only input row's label, as after int(label) or torch.tensor(label)."""
         before = self._rows[0].get(name)
         if type(value) is int and value == before:
             return Code.of(value, self._tracking.classes[name], name)
@@ -303,8 +328,8 @@ class _Given:
             return ConvertedCode.around(value, name)
         return None
 
-    def _equal(self, name: object, value: Sample) -> Copy | None:
-        """Return a Copy for a value that is equal to one of the source, as it was before the call."""
+    def _find_equal(self, name: object, value: Sample) -> Copy | None:
+        """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
         if self._sizes is None:
             self._sizes = {_size(value) for _, _, values, _ in self._watched for value in values}
         if _size(value) not in self._sizes or (snapshot := self._snapshotter().of(value)) is None:
@@ -315,12 +340,15 @@ class _Given:
                 for row, given, before in zip(rows, values, snapshots):
                     self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
         equal = self._by_snapshot.get(snapshot, ())
-        may_be_renamed = (
-            name not in self._rows[0] and _size(value)[0] is object
-        )  # a new list or dict may be equal by chance
+        # Lists and dicts must keep their key, because they may be equal to a different column by chance.
+        may_be_renamed = name not in self._rows[0] and type(value) not in (list, dict)
         return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
 
 
+def _may_be_interned(value: Sample) -> bool:
+    return type(value) in (bytes, tuple) and len(value) < 2
+
+
 def _size(value: Sample) -> tuple[type, int]:
-    """Return what is quick to compare of two values that may be equal."""
+    """Return a cheap key that equal values share, to avoid taking unnecessary snapshots."""
     return (type(value), len(value)) if type(value) in (list, dict) else (object, 0)

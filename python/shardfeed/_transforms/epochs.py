@@ -1,4 +1,4 @@
-"""Notice if set_epoch has changed the user's Dataset, while persistent workers have an older copy."""
+"""Detect when set_epoch changes the user's Dataset while persistent workers still have an older copy of it."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ WARNING = (
 
 
 class EpochWatch:
-    """Remembers the attributes of the user's objects that have a method set_epoch, as the workers have copied them."""
+    """Records the attributes of every user object that has a set_epoch method, at the time the workers start."""
 
     def __init__(self, source: Source) -> None:
         self._copied = [(each, _attributes(each)) for each in reachable(code_of(source)) if _has_set_epoch(each)]
 
     def changed(self) -> str:
-        """Return the type of an object that has other attributes now, or ""."""
+        """Return the class name of an object whose attributes have changed since then, or ""."""
         for each, before in self._copied:
             for name, value in _attributes(each).items():
-                # An attribute that was None or missing is probably made at its first use, such as an open file.
-                if value != before.get(name) and (before.get(name) is not None or "epoch" in name.lower()):
+                # An attribute that was None or missing has probably just been initialized lazily, like an open file.
+                is_lazy = before.get(name) is None and "epoch" not in str(name).lower()
+                if value != before.get(name) and not is_lazy:
                     return type(each).__name__
         return ""
 
@@ -36,20 +37,21 @@ def _has_set_epoch(value: object) -> bool:
     kind = type(value)
     if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
         return False
-    return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the loop's process
+    return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the training process
 
 
 def _attributes(value: object) -> dict[str, object]:
     """Summarize the attributes of an object, of its class, and of the objects that it holds, such as a transform."""
     attributes = {**vars(type(value)), **getattr(value, "__dict__", {})}
     for name, child in list(attributes.items()):
-        if type(child).__dictoffset__ and not isinstance(child, (type, ModuleType)):
+        has_instance_dict = type(child).__dictoffset__ != 0
+        if has_instance_dict and not isinstance(child, (type, ModuleType)):
             attributes.update({f"{name}.{key}": each for key, each in getattr(child, "__dict__", {}).items()})
     return {name: _summary(each) for name, each in attributes.items()}
 
 
 def _summary(value: object) -> object:
-    """Return something that changes when a value does. Changes in shared memory don't count, since the workers see them."""
+    """Return a cheap fingerprint of a value. It ignores the contents of shared memory, which the workers can see."""
     if value is None:
         return None
     if isinstance(value, (int, float, numpy.number)):

@@ -1,8 +1,12 @@
-"""Decode the images that the feed has left undecoded in rows, as many in one call as possible.
+"""Decode the images in rows that the reader process has sent with their images still encoded.
 
-The reader's own Go process does that, into memory that the loop can read. The images of a Stream are known to be intact, so
-they can wait until its transform or their batch needs them. Those of counted rows are unchecked, so a row may still fail.
-All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never have to call Go.
+The rows arrive in one buffer, the "payload". This process's own Go child decodes their images, as many per call as
+possible, into memory that the training process can read. There are two cases:
+
+  - A Stream's images have already been validated, so they can be decoded lazily, when their pixels are needed.
+  - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
+
+All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never call Go.
 """
 
 from __future__ import annotations
@@ -24,25 +28,28 @@ if TYPE_CHECKING:
 
 
 class NotDecoded(Exception):
-    """An unchecked image of a row couldn't be decoded. Reading the row again in the usual way gives its error."""
+    """An unchecked image couldn't be decoded. Reading the row again from the reader process gives the actual error."""
 
 
 class ImageDecoder:
-    """Makes Pillow images of encoded ones. With stays_lazy, the batch may have lazy images, which suits a worker that pickles it."""
+    """Converts encoded images to Pillow images.
+
+    With stays_lazy, Pillow gets the decoded pixels only on first use, which suits a worker that just pickles the batch.
+    """
 
     def __init__(self, runner: NativeRunner, stays_lazy: bool = False) -> None:
-        self.decoded = 0
+        self.decoded = 0  # the number of images decoded so far
         self._runner = runner
         self._stays_lazy = stays_lazy
         self._lock = threading.Lock()
-        self._images: list[weakref.ref[Image]] = []  # for finish
+        self._images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
 
     def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return an image for a Stream's transform, which is decoded if it is used."""
         return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Return the rows of a payload with streams. Call finish after the batch."""
+        """Return the rows of a Stream's payload. Call finish after the batch."""
         new: list[Content] = []
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
@@ -52,10 +59,10 @@ class ImageDecoder:
                 self._images.append(weakref.ref(made))
             return made
 
-        return _ReadAhead(rows.decode(payload, True, image), new, self._decode)
+        return _BulkDecodedRows(rows.decode(payload, True, image), new, self._decode)
 
     def finish(self) -> None:
-        """Make the decoded images of the batch ordinary, unless they may stay lazy."""
+        """Convert the batch's decoded lazy images to ordinary Pillow images, unless stays_lazy is set."""
         images, self._images = self._images, []
         for reference in images:
             image = reference()
@@ -64,11 +71,11 @@ class ImageDecoder:
                 lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Decode the unchecked images of a payload, and return its rows. A row may raise NotDecoded."""
+        """Decode the unchecked images of a Dataset's payload and return its rows. Indexing may raise NotDecoded."""
         contents = {key: Content(*encoded, self._decode) for key, encoded in rows.unchecked(payload).items()}
-        self._try(list(contents.values()))
+        self._try_decode(list(contents.values()))
         for content in contents.values():
-            content.encoded = None  # or a kept image would keep the payload
+            content.encoded = None  # otherwise each image would keep the whole payload alive
 
         def image(key: tuple[int, int], mode: str, size: tuple[int, int]) -> Sample:
             content = contents[key]
@@ -79,13 +86,13 @@ class ImageDecoder:
         return rows.decode(payload, make_image=image)
 
     def _decode(self, contents: list[Content]) -> None:
-        if error := self._try([content for content in contents if content.pixels is None]):
-            # skip_bad never covers a ConnectionError.
+        if error := self._try_decode([content for content in contents if content.pixels is None]):
+            # This isn't the fault of a row, so use an error type that skip_bad never skips.
             raise ConnectionError(
                 f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to disable this process."
             )
 
-    def _try(self, contents: list[Content]) -> str:
+    def _try_decode(self, contents: list[Content]) -> str:
         """Decode some images. Return the first error, or ""."""
         if not contents:
             return ""
@@ -98,8 +105,12 @@ class ImageDecoder:
         return error
 
 
-class _ReadAhead(Sequence[Sample]):
-    """Rows that are asked for in order. At the first that has an image, all later rows are read too, so that one call decodes all images."""
+class _BulkDecodedRows(Sequence[Sample]):
+    """Wraps rows that are accessed in order, so that all their images are decoded in a single call.
+
+    Accessing one of payload_rows appends its images to the list `new`. The first time that happens, we also access all
+    later rows, and then decode the whole list.
+    """
 
     def __init__(
         self, payload_rows: Sequence[Sample], new: list[Content], decode: Callable[[list[Content]], None]
@@ -118,7 +129,7 @@ class _ReadAhead(Sequence[Sample]):
         row = self._rows[k]
         if self._new:
             for later in range(k + 1, len(self._rows)):
-                with suppress(Exception):  # a bad row raises it again in its turn
+                with suppress(Exception):  # a bad row raises its error again when the caller reaches it
                     self._ahead[later] = self._rows[later]
             self._decode(self._new)
             self._new.clear()

@@ -1,6 +1,11 @@
-"""Do the jobs of Streams: run a transform on some rows from the feed, with their seeds, and send the results back.
+"""Run the transforms of Streams on behalf of the reader process, the Go process that reads the files.
 
-cmd/shardfeed/internal/feed/jobs has the protocol.
+The reader process sends a "job": a group of rows, a seed for each, and the index of the transform to apply. We reply
+with the transformed rows and a JSON description of errors and timing. cmd/shardfeed/internal/feed/jobs defines the
+protocol.
+
+The first jobs are "trials", whose only purpose is to detect the transform's output columns. They normally run in a
+throwaway TrialProcess, so that they don't affect a stateful transform (stream_trials.py).
 """
 
 from __future__ import annotations
@@ -39,10 +44,10 @@ from .stateful import StateWatch
 from .stream_trials import StreamTrials
 from .tokens import Tokens
 
-_ALL_ROWS = -1  # in place of the row that has failed
+_ALL_ROWS = -1  # the row number for an error that no single row has caused
 _KEPT_FAILURES = 64
 _SEED = seeder("stream")
-_MEMORY_ADVICE = (
+_STATEFUL_ADVICE = (
     " Each worker has its own copy of this state, which is lost on resume, so the output is not reproducible. For "
     "example, a deduplication filter misses some duplicates, or drops every row on the second pass over the data. "
     "Run the transform once with shardfeed.write(..., num_workers=0), and stream the output instead."
@@ -51,11 +56,12 @@ _TRIAL_ADVICE = (
     " The transform is also called twice on the first rows, because its output columns could not be detected in a "
     "separate process."
 )
-_FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
-# Code with these names may depend on a generator without changing it.
-_READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
+_FIRST_ROWS = 16  # this many rows are always seeded, to find out whether the transform uses random numbers
+# Code that uses these names may depend on a generator's state without changing it.
+_STATE_ACCESSORS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
 
-Output = Union[Tokens, PickledRows]  # takes what it needs of a row at once, since the transform may reuse it
+# Collects a job's output. Both types copy each row's data immediately, because the transform may reuse the row.
+Output = Union[Tokens, PickledRows]
 
 
 @dataclass
@@ -64,7 +70,7 @@ class TransformSpec:
 
     transforms: Sequence[StreamTransform]
     seed: int
-    epoch: int  # in which the workers start
+    epoch: int  # the epoch in which the workers start
     rank: int
     tensors: bool
     init: WorkerInit | None  # the worker_init_fn
@@ -74,7 +80,7 @@ class TransformSpec:
         """Prepare a worker, and return the function that does its jobs."""
         calls = context.calls
         assert calls is not None
-        # Go learns of this worker's end when the socket closes, so no child may have it.
+        # Go detects this worker's exit by the socket closing, so no child process may inherit the socket.
         calls.socket.set_inheritable(False)
         os.register_at_fork(after_in_child=calls.socket.close)
         try:
@@ -87,9 +93,8 @@ class TransformSpec:
     def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         expect_many_rows()
-        transformer = Transformer(
-            self.transforms, context.status, False, partial(self._prepare_trial, context.number, context.workers)
-        )
+        recreate = partial(self._prepare_trial, context.number, context.workers)
+        transformer = Transformer(self.transforms, context.status, in_loop=False, recreate=recreate)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
@@ -100,7 +105,7 @@ class TransformSpec:
 
 
 def _serve(calls: Calls, transformer: Transformer) -> bool:
-    """Do jobs until Go ends, or dismisses this worker."""
+    """Run jobs until the reader process exits or dismisses this worker."""
     with calls.socket, suppress(Ended):
         result: list[Any] = []
         while True:
@@ -115,22 +120,22 @@ def _serve(calls: Calls, transformer: Transformer) -> bool:
 
 
 class DrawWatch:
-    """Notices if a transform uses the global generators or sample_seed.
+    """Detects whether a transform uses the global random number generators or sample_seed.
 
-    Seeding each row takes longer than a fast tokenizer, so it is left out for a transform that doesn't draw.
+    Seeding a row takes longer than running a fast tokenizer on it, so we skip it for transforms that don't need it.
     """
 
     def __init__(self, function: Transform) -> None:
-        self.seen = not _READERS.isdisjoint(names_in([function]))
-        self._watched = 0
+        self.seen = not _STATE_ACCESSORS.isdisjoint(names_in([function]))  # whether the transform needs seeds
+        self._watched = 0  # the number of calls that have been observed
 
-    def are_ruled_out(self) -> bool:
-        """Report whether the function has run for its first rows, and hasn't drawn."""
+    def can_skip_seeding(self) -> bool:
+        """Report whether the transform has processed its first rows without using random numbers."""
         return not self.seen and self._watched >= _FIRST_ROWS
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Set seen if the code in this context draws."""
+        """Set `seen` if the code in this context uses random numbers."""
         before = None if self.seen else (get_states(), seed_uses())
         try:
             yield
@@ -140,9 +145,10 @@ class DrawWatch:
 
 
 class Transformer:
-    """Runs the transforms of Streams in this process. status is that of a WorkerContext.
+    """Runs the jobs of Streams in the current process. in_loop is true if that is the training process.
 
-    A spawned TrialProcess gets no copy of it, but makes its own. anew does that, if the process needs more than the transforms.
+    A Transformer is pickled when a TrialProcess is spawned. Unpickling calls `recreate` to build a fresh one. By
+    default that uses the same transforms, and does no other setup.
     """
 
     def __init__(
@@ -150,29 +156,34 @@ class Transformer:
         transforms: Sequence[StreamTransform],
         status: Status,
         in_loop: bool,
-        anew: Callable[[], Transformer] | None = None,
+        recreate: Callable[[], Transformer] | None = None,
     ) -> None:
-        self._anew = anew or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
-        self._has_done_trials = False  # itself, in place of a TrialProcess
-        self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
-        self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
-        self._kept = _KEPT_FAILURES if in_loop else 0
-        self._transforms, self._status = transforms, status
-        self._draws = [DrawWatch(transform.function) for transform in transforms]
-        self._keys: list[set[object]] = [set() for _ in transforms]  # of the rows for pack
-        self._failures = 0
+        self._recreate = recreate or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
+        self._transforms = transforms
+        self._status = status
         self._stopwatch = Stopwatch()
-        readers = os.cpu_count() or 1  # so that Go takes only one core: it gets one image at a time
-        self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
-        self._rows = [0] * len(transforms)  # how many each transform has got
         self._trials = StreamTrials(transforms)
+        self._has_done_trials = False  # whether a trial had to run in this process
+        self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
+
+        # In the training process, keep the latest failures by message, so that the original exception can be raised.
+        self.failures: dict[str, Failure] = {}
+        self._max_failures = _KEPT_FAILURES if in_loop else 0
+        self._failure_count = 0
+
+        # The following lists have one entry per transform.
+        self._draws = [DrawWatch(transform.function) for transform in transforms]
+        self._keys: list[set[object]] = [set() for _ in transforms]  # the keys of the output rows, when packing
+        self._rows = [0] * len(transforms)  # the number of input rows so far
+        # NativeRunner divides the cores among the readers. One core is enough, since we decode one image at a time.
+        readers = os.cpu_count() or 1
+        self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
+        # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
         watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
-        self._watches = [
-            watches[id(transform.function)] for transform in transforms
-        ]  # the sources of a mixture often share one
+        self._watches = [watches[id(transform.function)] for transform in transforms]
 
     def __reduce__(self) -> tuple[object, ...]:
-        return self._anew, ()
+        return self._recreate, ()
 
     def do(self, job: jobs.Job) -> list[Any]:
         """Return the result of a job."""
@@ -195,72 +206,71 @@ class Transformer:
             attempt.bad.append((_ALL_ROWS, error, True))
         columns = [] if attempt.has_failed() else attempt.output.columns()
         cost = self._stopwatch.stop()
+
         description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": cost.seconds}
         description["Computing"] = cost.seconds * min(1, cost.computing)
         if job.is_trial:
             description["Keys"] = keys  # for StreamTrials
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.left_out
-        if (
-            not attempt.has_failed() and not job.is_trial
-        ):  # a trial leaves out empty documents before the first with tokens
+        # A trial omits leading empty documents, so its output rows don't line up with attempt.inputs.
+        if not attempt.has_failed() and not job.is_trial:
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
-        description["Defer"] = self._defers(job)
+        description["Defer"] = self._should_defer_decoding(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        if watch.finding.is_certain and not was_certain:
-            advice = _MEMORY_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
+        if watch.finding.is_certain and not was_certain:  # this job has revealed that the transform is stateful
+            advice = _STATEFUL_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
             description["Remembers"] = (
                 watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
             )
         return description, columns
 
-    def _defers(self, job: jobs.Job) -> bool:
-        """Report whether the feed should leave the next images undecoded. That pays only if the transform looks at few of them."""
+    def _should_defer_decoding(self, job: jobs.Job) -> bool:
+        """Report whether Go should leave future images undecoded, which pays off if the transform rarely uses them."""
         self._rows[job.transform] += len(job.seeds)
         return is_enabled() and 16 * self._decoders[job.transform].decoded <= self._rows[job.transform]
 
     def _run(self, job: jobs.Job) -> _TransformAttempt:
-        """Transform the rows of a job, with the result that seeding each call would give.
+        """Transform the rows of a job, with the same result as if every call were seeded.
 
-        If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
-        That happens at most once in a process. A transform that is known to remember rows would lose them, so it is always seeded.
+        If the transform hasn't used random numbers so far, we skip the seeding. If it then uses them after all, we
+        rerun the job with seeds, which happens at most once per process. A rerun would corrupt a stateful transform's
+        output, so a transform that is known to be stateful is always seeded.
         """
-        transform, draws, watch = (
-            self._transforms[job.transform],
-            self._draws[job.transform],
-            self._watches[job.transform],
-        )
+        transform = self._transforms[job.transform]
+        draws = self._draws[job.transform]
+        watch = self._watches[job.transform]
         draws.seen = draws.seen or watch.finding.is_certain
-        is_seeded = transform.batched or not draws.are_ruled_out()
-        output = (
-            Tokens(job.per_token, job.tokens, self._keys[job.transform], job.keep, job.optional, job.is_trial)
-            if job.packed
-            else PickledRows()
-        )
-        if not job.packed:
-            transform = transform._replace(
-                function=partial(passing.call_batched if transform.batched else passing.call, transform.function)
-            )
+        is_seeded = transform.batched or not draws.can_skip_seeding()
+        output: Output
+        if job.packed:
+            output = Tokens(job.per_token, job.tokens, self._keys[job.transform], job.keep, job.optional, job.is_trial)
+        else:
+            output = PickledRows()
+            call_preserving_types = passing.call_batched if transform.batched else passing.call
+            transform = transform._replace(function=partial(call_preserving_types, transform.function))
         attempt = _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], watch)
         watch.begin_batch(len(job.seeds))
         if transform.batched:
-            attempt.together()
+            attempt.run_batched()
         elif is_seeded:
-            attempt.singly(draws)
+            attempt.run_per_row(draws)
         else:
             _SEED(job.seeds[0])
             with draws.watching():
-                attempt.singly(None)
+                attempt.run_per_row(None)
         watch.end_batch()
-        return self._run(job) if draws.seen and not is_seeded else attempt
+        if draws.seen and not is_seeded:
+            return self._run(job)
+        return attempt
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
-        """Return a jobs.Bad for Go, which knows where the row is from."""
-        self._failures += 1
-        failure = Failure(error, f"failure {self._failures}")
+        """Describe a failed row as Go's jobs.Bad. Go adds the file and position that the row came from."""
+        self._failure_count += 1
+        failure = Failure(error, f"failure {self._failure_count}")
         self.failures[str(failure)] = failure
-        if len(self.failures) > self._kept:
+        if len(self.failures) > self._max_failures:
             del self.failures[next(iter(self.failures))]
         why = f"{type(error).__name__}: {error}"[:1000].encode(errors="replace").decode()
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
@@ -279,26 +289,36 @@ class _TransformAttempt:
         watch: StateWatch,
     ) -> None:
         self.output = output
-        self.inputs: list[int] = []  # the row that has made each of the output's
-        self._decoder, self._watch = decoder, watch
-        self.bad: list[
-            tuple[int, Exception, bool]
-        ] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
-        self._transform, self._job, self._status = transform, job, status
+        self.inputs: list[int] = []  # the index of the input row for each output row
+        # (row index, error, is fatal) for each failure. An error is fatal if skip_bad doesn't cover it.
+        self.bad: list[tuple[int, Exception, bool]] = []
+        self._transform = transform
+        self._job = job
+        self._status = status
+        self._decoder = decoder
+        self._watch = watch
 
     def has_failed(self) -> bool:
-        """Report whether the job has failed. Go may still find that too many rows were skipped."""
-        return bool(self.bad) and self.bad[-1][2]
+        """Report whether there was a fatal error. Even without one, Go may find that too many rows were skipped."""
+        if not self.bad:
+            return False
+        _, _, is_fatal = self.bad[-1]
+        return is_fatal
 
-    def singly(self, draws: DrawWatch | None) -> None:
-        """Call the transform for each row. With draws, seed each call."""
-        function, add, status, seeds = self._transform.function, self.output.add, self._status, self._job.seeds
-        inputs, after_call = self.inputs, self._watch.after_call
+    def run_per_row(self, draws: DrawWatch | None) -> None:
+        """Call the transform once per row. If draws is given, seed and observe each call."""
+        # Local variables keep attribute lookups out of this hot loop.
+        function = self._transform.function
+        add = self.output.add
+        status = self._status
+        seeds = self._job.seeds
+        inputs = self.inputs
+        after_call = self._watch.after_call
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
             if status[MUST_EXIT]:
                 raise SystemExit
             try:
-                if type(row) is not dict:
+                if type(row) is not dict:  # rows.each yields an exception for a row that can't be decoded
                     raise row
                 if draws is None:
                     result = function(row)
@@ -327,7 +347,7 @@ class _TransformAttempt:
                 self.bad.append((k, error, True))
                 return
 
-    def together(self) -> None:
+    def run_batched(self) -> None:
         """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
         good = self._readable()
         if not good or self.has_failed():
@@ -358,6 +378,7 @@ class _TransformAttempt:
         return result
 
     def _retry(self, error: Exception) -> None:
+        """Call a batched transform on one row at a time, to find the rows that caused error."""
         if not is_bad_row(error):
             self.bad.append((_ALL_ROWS, error, True))
             return
@@ -369,26 +390,28 @@ class _TransformAttempt:
                 raise SystemExit
             try:
                 result = self._call({k: row})
-            except BaseException as own:
-                self._skip(k, own)
+            except BaseException as row_error:
+                self._skip(k, row_error)
             else:
                 self._add_batch(k, [k], result)
             if self.has_failed():
                 return
-        if len(self.bad) == unreadable:
+        if len(self.bad) == unreadable:  # every row works on its own
             self.bad.append((_ALL_ROWS, error, True))
 
     def _add_batch(self, k: int, given: list[int], result: Sample) -> None:
-        """Add the result of a batched call. given has the numbers of its input rows, and an error is reported for row k."""
+        """Add the result of a batched call on the rows listed in `given`. Report any error as belonging to row k."""
         try:
             made = rows_of_batch(result)
-            self.output.add_all(made if self._job.packed else list(map(without_input, made)))  # pack takes only lists
+            # Packing ignores scalar values, so there is no need to remove the __input__ key for it.
+            self.output.add_all(made if self._job.packed else list(map(without_input, made)))
             self.inputs += inputs_of(made, given, strict=self._job.origins)
         except Exception as error:
             self.bad.append((k, error, True))
 
     def _skip(self, k: int, raised: BaseException) -> bool:
-        """Note that a row has failed, and report whether the job goes on."""
+        """Record that row k has failed, and report whether the job can continue."""
         error = as_exception(raised)
-        self.bad.append((k, error, not (self._transform.skip_bad and is_bad_row(error))))
+        can_skip = self._transform.skip_bad and is_bad_row(error)
+        self.bad.append((k, error, not can_skip))
         return not self.has_failed()

@@ -1,4 +1,8 @@
-"""Collect the columns that pack keeps, from the rows of a Stream's transform. See Go's pipeline/internal/keep."""
+"""Collect the columns that are listed in pack's `keep` option from the output rows of a Stream's transform.
+
+Such a column, for example pixel_values, accompanies a document through sequence packing. Each row's value is an array,
+and its "items" are the entries along the first axis. The Go side is pipeline/internal/keep.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +22,9 @@ class Kept:
     """One kept column. Its rows have any number of items, all of one type and shape."""
 
     def __init__(self, name: str) -> None:
-        self.is_named = False  # whether a row has had the key
+        self.is_named = False  # whether any row has had this key
         self._name = name
-        self._item: tuple[str, tuple[int, ...]] | None = None  # the type and the shape
+        self._item: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
         self._offsets = [0]
         self._data = bytearray()
 
@@ -32,7 +36,7 @@ class Kept:
         self._offsets.append(self._offsets[-1] + items)
 
     def joined(self) -> Column:
-        """Return all rows."""
+        """Return the values of all rows as one column."""
         dtype, shape = self._item or ("uint8", ())
         return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
 
@@ -42,11 +46,11 @@ class Kept:
             return 0
         if self._name == _POSITIONS:
             dtype, array = "int64", _by_token(dtype, array)
-        first_type, first_shape = self._item = self._item or (dtype, array.shape[1:])
+        if self._item is None:
+            self._item = dtype, array.shape[1:]
+        first_type, first_shape = self._item
         if array.shape[1:] != first_shape and self._name == _POSITIONS:
-            raise ValueError(
-                f"Column {_POSITIONS!r} must have the same number of position axes in every document."
-            )
+            raise ValueError(f"Column {_POSITIONS!r} must have the same number of position axes in every document.")
         if array.shape[1:] != first_shape:
             raise ValueError(
                 f"Column {self._name!r} has trailing dimensions {list(array.shape[1:])} in this document, but "
@@ -62,7 +66,7 @@ class Kept:
         return len(array)
 
     def _as_array(self, value: Sample) -> tuple[str, Array]:
-        """Return the name of a value's type, and an array with its bits that has at least one axis."""
+        """Convert a value to an array with at least one axis. Also return its dtype, as bfloat16 is stored as int16."""
         torch = sys.modules.get("torch")
         try:
             if torch is not None and isinstance(value, (list, tuple)) and isinstance(value[0], torch.Tensor):
@@ -89,7 +93,7 @@ class Kept:
 
 
 def _by_token(dtype: str, positions: Array) -> Array:
-    """Return positions with the tokens on the first axis. They have them on the last, and may have a batch of one before it."""
+    """Convert position IDs of shape [tokens], [axes, tokens] or [axes, 1, tokens], so that tokens come first."""
     if positions.ndim == 3 and positions.shape[1] == 1:
         positions = positions[:, 0]
     if positions.ndim > 2 or "int" not in dtype:
@@ -97,12 +101,15 @@ def _by_token(dtype: str, positions: Array) -> Array:
             f"Expected column {_POSITIONS!r} to contain integers with shape [tokens] or [axes, tokens], but got dtype "
             f"{dtype} and shape {list(positions.shape)}."
         )
-    return (positions[0] if positions.ndim == 2 and len(positions) == 1 else positions.T).astype("int64")
+    if positions.ndim == 2 and len(positions) == 1:
+        positions = positions[0]
+    return positions.T.astype("int64")
 
 
 def is_empty(value: Sample) -> bool:
     """Report whether a value is None, or a list or an array without items."""
-    return value is None or (isinstance(value, (list, tuple)) and not value) or 0 in getattr(value, "shape", ())
+    is_empty_list = isinstance(value, (list, tuple)) and not value
+    return value is None or is_empty_list or 0 in getattr(value, "shape", ())
 
 
 def is_array(value: Sample) -> bool:
@@ -110,6 +117,8 @@ def is_array(value: Sample) -> bool:
     is_list = isinstance(value, (list, tuple))
     while isinstance(value, (list, tuple)) and value:
         value = value[0]
-    if isinstance(value, numpy.ndarray) and value.dtype.kind in "OSU":
+    if isinstance(value, numpy.ndarray) and value.dtype.kind in "OSU":  # objects or strings
         return False
-    return bool(getattr(value, "ndim", 0)) or (is_list and (isinstance(value, Number) or hasattr(value, "ndim")))
+    if is_list:
+        return isinstance(value, Number) or hasattr(value, "ndim")
+    return bool(getattr(value, "ndim", 0))

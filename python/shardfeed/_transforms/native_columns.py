@@ -1,4 +1,8 @@
-"""Run the torchvision transforms of a Loader's image columns in Go."""
+"""Run the torchvision transforms of a Loader's image columns natively, which means in a Go process.
+
+A Plan is a column's transform, translated for Go. A payload is the buffer with one batch's rows, whose images are still
+encoded. Any column or image that Go can't handle falls back to the user's transform in Python.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +22,16 @@ from . import passing
 
 Row = Mapping[str, Sample]
 
-_IN_BATCH = object()  # in a row, the value of an image that Go has written into the batch
+_IN_BATCH = object()  # a row's placeholder for an image that Go has written directly into the batch
 
 
 class NativeColumns:
-    """Applies a dict of transforms to rows, with Go making the image columns that it can.
+    """Applies a dict of per-column transforms to rows, using Go for the image columns that it supports.
 
-    For each batch, call plan, start, transformed for each row, join, and finish.
+    For each batch, call plan(), start(), transformed() for each row, join(), and finish().
 
-    Go draws from the start of a sample's seed. So its result is right only if it draws nothing, or if no function of an earlier
-    column has drawn. Otherwise Python makes that image again.
+    Go generates its random numbers as if torch had just been seeded for the sample. If an earlier column's transform
+    has already used torch's generator, a random transform in Go would differ from Python's, so Python redoes the image.
     """
 
     def __init__(self, source: Source, runner: NativeRunner, stacker: Stacker) -> None:
@@ -38,10 +42,10 @@ class NativeColumns:
         self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
         self._batches: dict[str, NativeBatch] = {}  # by column
-        self._discarded = 0  # how many of Go's results Python has made again
+        self._discarded = 0  # how many of Go's results were redone in Python
 
     def plan(self) -> list[str]:
-        """Return the columns that Go should leave undecoded."""
+        """Plan each column's transform. Return the columns that can run natively, which must be read undecoded."""
         self._plans = {}
         random_column = None
         for name in self._columns:
@@ -66,28 +70,33 @@ class NativeColumns:
             self._batches[name] = self._planner.run(jobs)
 
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
+        """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = undecoded(payload, name)
-        own_mode = None
+        unconverted_plan = None  # the plan for images that aren't converted to RGB
         if any(image and not image.rgb for image in images):
-            own_mode = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
+            unconverted_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
-            plan = self._plans[name] if image and image.rgb else own_mode
-            if image is None or plan is None or (image.has_info and not plan.admits(image.file)):
+            plan = self._plans[name] if image and image.rgb else unconverted_plan
+            if image is None or plan is None:
                 jobs.append(None)
-            else:
-                jobs.append(SampleJob(plan, image.file, seed))
+                continue
+            is_supported = not image.has_info or plan.admits(image.file)
+            jobs.append(SampleJob(plan, image.file, seed) if is_supported else None)
         return jobs
 
     def transformed(self, row: Row, k: int, read_again: Callable[[], Row]) -> Row:
-        """Return row k after the transforms. The generators must have its seeds. read_again returns the row with decoded images."""
+        """Return row k after the transforms. The caller must have seeded the global generators for this row.
+
+        read_again returns the row with decoded images, for the fallback to Python.
+        """
         seeded = _torch_state() if self._plans and len(self._transforms) > 1 else None
         result = dict(row)
         decoded = None
         for name, function in self._transforms.items():
             if not isinstance(row[name], Undecoded):
                 result.update(passing.call_by_column({name: function}, {name: row[name]}))
-            elif not self._is_made(name, k, seeded):
+            elif not self._has_native_result(name, k, seeded):
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
             elif self._source.collator is None and self._batches[name].is_stacked:
@@ -97,15 +106,14 @@ class NativeColumns:
                 result[name] = self._batches[name].finish(k)
         return result
 
-    def _is_made(self, name: str, k: int, seeded: bytes | None) -> bool:
-        """Report whether Go has made row k of a column, with the random numbers that Python would draw now."""
+    def _has_native_result(self, name: str, k: int, seeded: bytes | None) -> bool:
+        """Report whether Go's result for row k of a column is usable. seeded is torch's state right after seeding."""
         native = self._batches[name]
         if not native.has(k):
             return False
-        if seeded is not None and native.drawn(k) and seeded != _torch_state():
-            self._runner.note(
-                f"the transform of a column before {name!r} uses torch's global random number generator"
-            )
+        may_conflict = seeded is not None and native.drawn(k)
+        if may_conflict and seeded != _torch_state():
+            self._runner.note(f"the transform of a column before {name!r} uses torch's global random number generator")
             self._discarded += 1
             return False
         return True
@@ -115,11 +123,12 @@ class NativeColumns:
         return any(native.is_stacked for native in self._batches.values())
 
     def join(self, rows: Sequence[dict[str, Sample]]) -> Collated:
-        """Return the batch of the transformed rows, if the user has no collator."""
-        stacks = {}  # by the id of their first row
+        """Collate the transformed rows. This is used only if the user has no collator."""
+        stacks = {}  # the columns that are already stacked, keyed by the id of their first row's image
         for name, native in self._batches.items():
             if not native.is_stacked:
                 continue
+            # Insert the images that Python has transformed into Go's stack. If one doesn't fit, give up on that stack.
             from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
             if all(native.put(k, image) for k, image in from_python.items()):
                 for row, image in zip(rows, native.stacked):
@@ -136,7 +145,7 @@ class NativeColumns:
         return self._source.join(rows, stack)
 
     def finish(self) -> Report:
-        """Let go of the batch, and return what has happened since the last call."""
+        """Release the batch, and return the statistics since the last call."""
         report = self._runner.take_report()
         report.transforms = [type(each).__name__ for plan in self._plans.values() for each in plan.native]
         report.samples -= self._discarded
@@ -149,7 +158,8 @@ class NativeColumns:
 
 
 def _computed(value: Sample) -> Sample:
-    return value.detach() if is_pending(value) else value  # like most calls, detach computes a pending tensor
+    """Force a lazily computed tensor to be computed, which calling detach does."""
+    return value.detach() if is_pending(value) else value
 
 
 def _torch_state() -> bytes:

@@ -1,14 +1,17 @@
-"""Keep the stored types and class names of the values that a transform passes on unchanged.
+"""Preserve the stored types and class names of the values that a transform passes through unchanged.
 
-This is for a Loader's transform, and for unfinished writes of earlier releases. A new write copies such values: see copies.py.
+For example, if a transform renames a column of uint16 tokens, they should still be uint16 afterwards. Python's numbers
+don't record such types, so we track them separately:
 
-Python's numbers don't know the type that they were stored with, or the names of their classes. So a row from Go has
-StoredLists, and write knows the types of single numbers by their columns. A transform gets plain lists instead.
-In its result, each value that it has passed on gets its type again, even under another key. For example, if a transform
-renames a column of uint16 tokens, write still stores them as uint16.
+  - A list arrives as a StoredList, which has the type. The transform receives a plain list. If it returns an equal
+    list, even under a new key, we turn that back into a StoredList.
+  - The type of a scalar comes from Known, and we recognize the scalar by identity. Python interns small integers, so a
+    match may be false, but at worst a number gets a narrower type that can still represent it.
+  - For a class label, a false match would attach the wrong class names. The transform therefore receives the label as
+    a Code, which is an int subclass that remembers its column.
 
-Numbers are recognized by their identity, but Python shares small integers. A mistake there can only give a number a narrower
-type that still holds it. It would give a column wrong class names, though, so a class's number is passed in as a Code.
+This module serves the transforms of Loaders and Streams, and resumed writes that an earlier release started. New writes
+use copies.py instead.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from .._base.hints import Sample, Transform
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .._workers.copying import copy_row
 
-_Row = dict[Any, Sample]  # the keys of a user's row needn't be text
+_Row = dict[Any, Sample]  # the keys of a user's row don't have to be strings
 
 
 @dataclass
@@ -38,20 +41,23 @@ NOTHING = Known()
 
 
 def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
-    """Call a transform that takes a row."""
-    if type(row) is not dict or not (known.types or known.classes or StoredList in map(type, row.values())):
+    """Call a transform on one row, and restore the stored types in its result."""
+    if type(row) is not dict:
         return function(row)
-    given = _Given(known, is_one_row=True)
+    has_stored_types = known.types or known.classes or StoredList in map(type, row.values())
+    if not has_stored_types:
+        return function(row)
+    given = _CallInputs(known, is_one_row=True)
     return given.restored(function(given.plain(row)))
 
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
-    """Call a transform that takes a list of rows."""
-    if not (
-        known.types or known.classes or any(type(row) is dict and StoredList in map(type, row.values()) for row in rows)
-    ):
+    """Call a transform on a list of rows, and restore the stored types in its result."""
+    has_stored_list = (StoredList in map(type, row.values()) for row in rows if type(row) is dict)
+    has_stored_types = known.types or known.classes or any(has_stored_list)
+    if not has_stored_types:
         return function(rows)
-    given = _Given(known, is_one_row=len(rows) == 1)
+    given = _CallInputs(known, is_one_row=len(rows) == 1)
     result = function([given.plain(row) if type(row) is dict else row for row in rows])
     return given.restored(list(result) if type(result) is tuple else result)
 
@@ -59,8 +65,8 @@ def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING
 def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NOTHING) -> _Row:
     """Call a dict of transforms, each for its column of a row.
 
-    An unfinished write stores a hash of its transform. That may include the name of this function, and through its default
-    the names of Known and its fields, so they must not change.
+    An unfinished write stores a hash of its transform. The hash may include this function's name and, through the
+    default argument, the names of Known and its fields. Don't rename any of them.
     """
 
     def transformed(named: _Row) -> _Row:
@@ -69,18 +75,18 @@ def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample]
     return {**row, **call(transformed, {name: row[name] for name in functions}, known)}
 
 
-class _Given:
-    """The values that one call has got. It keeps the numbers alive, so that their ids stay theirs."""
+class _CallInputs:
+    """The input values of one transform call. It keeps the numbers alive, so that their ids aren't reused."""
 
     def __init__(self, known: Known, is_one_row: bool) -> None:
         self._known = known
         self._is_one_row = is_one_row
-        self._last: _Row = {}  # a row, with its StoredLists and Codes
-        self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # by _key, with their columns
-        self._numbers: dict[int, dict[str, object]] = {}  # by id and column
+        self._last: _Row = {}  # the most recent input row, with its StoredLists and Codes
+        self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # _key(list) -> [(column name, list)]
+        self._numbers: dict[int, dict[str, object]] = {}  # id(number) -> {column name: number}
 
     def plain(self, row: _Row) -> _Row:
-        """Return the row for the transform."""
+        """Record an input row's typed values, and return the row to pass to the transform."""
         row = row.copy()
         for name in self._known.classes:
             if type(row.get(name)) is int:
@@ -98,7 +104,7 @@ class _Given:
         return row
 
     def restored(self, result: Sample) -> Sample:
-        """Return the result of the transform with the types. It doesn't change the result, which the transform may have kept."""
+        """Return a copy of the transform's result with the types restored. The transform may still use the original."""
         if type(result) is dict:
             return {name: self._restored_value(name, value, result) for name, value in result.items()}
         if type(result) is tuple:
@@ -110,16 +116,19 @@ class _Given:
         return result
 
     def _restored_value(self, name: Any, value: Sample, names: Collection[object]) -> Sample:
+        """Restore the type of the value under the key `name`. names are all keys of the output row."""
         kind = type(value)
         before = self._last.get(name) if self._is_one_row else None
-        if kind is list:
-            for column, stored in self._lists.get(_key(value), ()) if self._lists else ():
-                if (column == name or name not in self._last) and _are_equal(value, stored):
+        if kind is list and self._lists:
+            for column, stored in self._lists.get(_key(value), ()):
+                is_same_or_new_key = column == name or name not in self._last
+                if is_same_or_new_key and _are_equal(value, stored):
                     return StoredList(value, stored.stored, stored.column)
-        if kind is int and type(before) is Code and value == before:  # as after int(label)
-            return before
-        if type(before) is Code and is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
-            return ConvertedCode.around(value, before.column)
+        if type(before) is Code:
+            if kind is int and value == before:  # as after int(label)
+                return before
+            if is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
+                return ConvertedCode.around(value, before.column)
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
                 is_renamed = name not in self._last and column not in names
@@ -129,13 +138,11 @@ class _Given:
 
 
 def is_integer_scalar(value: Sample) -> bool:
-    """Report whether a value is a single integer of numpy or torch."""
+    """Report whether a value is a NumPy or torch integer with no dimensions."""
     is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
-    return (
-        is_known
-        and getattr(value, "ndim", None) == 0
-        and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
-    )
+    if not is_known or getattr(value, "ndim", None) != 0:
+        return False
+    return str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
 
 
 def _key(values: list[Sample]) -> object:
@@ -149,5 +156,5 @@ def _key(values: list[Sample]) -> object:
 def _are_equal(value: list[Sample], stored: StoredList) -> bool:
     try:
         return value == stored
-    except (ValueError, RuntimeError):  # it has got an array or a tensor
+    except (ValueError, RuntimeError):  # the transform has put an array or a tensor into the list
         return False

@@ -1,6 +1,7 @@
-"""Pickle the rows of a Stream's transform, which Go keeps until a batch needs them.
+"""Pickle the output rows of a Stream's transform, so that the Go reader process can buffer and shuffle them.
 
-States store the results of digest, so they must not change. _writing/fingerprint.py lists the package's other hashers.
+Each row also gets a checksum, its digest, with which a resumed run verifies that the transform gives the same rows.
+Saved states contain digests, so the algorithm must not change. _writing/fingerprint.py lists the other such hashes.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from .._feed.jobs import Column
 from .._workers.errors import Failure
 from .._workers.tensor_pickling import dumps
 
-_MOST_DEPTH = 16  # of containers within containers
+_MAX_DEPTH = 16  # the maximum nesting of containers that a digest covers
 _INTEGERS = (int, numpy.integer, numpy.bool_)
 
 
@@ -63,11 +64,11 @@ class PickledRows:
         ]
 
 
-def digest(value: Sample, depth: int = _MOST_DEPTH) -> int:
-    """Return a checksum that is the same in each process and on each machine. Bookmarks depend on it, so it must not change.
+def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
+    """Return a checksum of a value that is the same in every process and on every machine.
 
-    Text, bytes and integers count by value. Floats and images may round differently elsewhere, so only their shape counts.
-    Of other objects, only the type does.
+    Strings, bytes and integers are hashed by value. Floats and images may be rounded differently on other machines, so
+    only their shape is hashed. For other objects, only the type is hashed. The constants 1 to 6 distinguish the types.
     """
     if isinstance(value, str):
         return crc32(value.encode(errors="surrogatepass"), 1)
@@ -81,15 +82,15 @@ def digest(value: Sample, depth: int = _MOST_DEPTH) -> int:
         return _of_list(value, depth)
     if isinstance(value, numpy.ndarray):
         return _of_array(value)
-    if isinstance(value, Mapping):  # in any order
-        items = value.items() if depth else ()
-        return (
-            sum(crc32(digest(item, depth - 1).to_bytes(4, "little"), digest(key, depth - 1)) for key, item in items)
-            & 0xFFFFFFFF
-        )
-    if is_dense(value):
-        is_whole = not (value.is_floating_point() or value.is_complex())
-        return _of_array(value.numpy(force=True)) if is_whole else _of_shape(value.shape)
+    if isinstance(value, Mapping):
+        total = 0  # a sum doesn't depend on the order of the keys
+        for key, item in value.items() if depth else ():
+            item_digest = digest(item, depth - 1).to_bytes(4, "little")
+            total += crc32(item_digest, digest(key, depth - 1))
+        return total & 0xFFFFFFFF
+    if is_dense(value):  # a torch tensor
+        is_integer = not (value.is_floating_point() or value.is_complex())
+        return _of_array(value.numpy(force=True)) if is_integer else _of_shape(value.shape)
     pillow = sys.modules.get("PIL.Image")
     if pillow is not None and isinstance(value, pillow.Image):
         return _of_shape(value.size)

@@ -1,6 +1,7 @@
-"""Take snapshots of the values of a source's rows, to see whether a transform changes them in place.
+"""Take snapshots of a row's values, so that write() can tell whether a transform has modified them in place.
 
-A snapshot is a pickle, which tells 1 from 1.0 and True. That of an image says which file it is, unless the image has changed.
+A snapshot is normally the value's pickle, because pickles distinguish 1, 1.0 and True, while == doesn't. The snapshot
+of an unmodified image is its "original", the object that represents its source file. A modified image has no snapshot.
 """
 
 from __future__ import annotations
@@ -17,15 +18,15 @@ import numpy
 from .._base.hints import Sample
 from .._feed import originals
 
-# The modules whose objects a source's rows can have, and whose pickles are quick and complete.
+# The modules whose types can occur in source rows, and can be pickled quickly and completely.
 _KNOWN = frozenset(
     {"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"}
 )
-_SMALL = 4096  # bytes of a pickle
+_SMALL = 4096  # pickles below this many bytes use the fast path in of_each
 
 
 def can_change(kind: type) -> bool:
-    """Report whether a source's values of this type need a snapshot."""
+    """Report whether values of this type can be modified in place, and therefore need a snapshot."""
     return issubclass(kind, (dict, list, tuple, numpy.ndarray)) or originals.is_image_type(kind)
 
 
@@ -34,14 +35,14 @@ class _Unknown(Exception):
 
 
 class Snapshots(pickle.Pickler):
-    """Takes snapshots, which may be compared for as long as it lives."""
+    """Takes snapshots, which are comparable only while this object is alive. Arrays get one only with takes_arrays."""
 
     def __init__(self, takes_arrays: bool) -> None:
         self._parts: list[bytes] = []
         super().__init__(SimpleNamespace(write=self._parts.append), 4)  # protocol 5 wouldn't copy the memory of arrays
-        self.fast = True  # so that it doesn't matter which values are the same object
+        self.fast = True  # disables the memo, so that object identity doesn't affect the pickle
         self._takes_arrays = takes_arrays
-        self._originals: list[object] = []  # keeps their ids theirs
+        self._originals: list[object] = []  # keeps the originals alive, so that their ids aren't reused
 
     def of(self, value: Sample) -> Hashable:
         """Return the snapshot of a value, or None if it has none."""
@@ -50,24 +51,26 @@ class Snapshots(pickle.Pickler):
         self._parts.clear()
         try:
             self.dump(value)
-        except Exception:  # also if it contains itself
+        except Exception:  # includes values that contain themselves
             return None
         return b"".join(self._parts)
 
     def of_each(self, values: Sequence[Sample]) -> Sequence[Hashable]:
-        """Return the snapshot of each value. Small dicts and lists need no call in Python."""
+        """Return the snapshot of each value. Small dicts and lists are pickled in a loop that runs entirely in C."""
         first = self.of(values[0])
         if len(values) == 1:
             return (first,)
-        if type(first) is bytes and len(first) < _SMALL and {dict, list}.issuperset(map(type, values)):
+        is_small = type(first) is bytes and len(first) < _SMALL
+        if is_small and {dict, list}.issuperset(map(type, values)):
             self._parts.clear()
             with suppress(Exception):
                 list(map(self.dump, values))
-                if len(self._parts) == len(values):  # each has written one part
+                if len(self._parts) == len(values):  # each dump wrote exactly once, so the parts are the pickles
                     return list(self._parts)
         return [first, *map(self.of, values[1:])]
 
     def reducer_override(self, value: Any) -> Any:
+        """Pickle known types as usual, replace unmodified images by the id of their original, and reject the rest."""
         kind = type(value)
         if not originals.is_image_type(kind):
             is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
@@ -77,4 +80,4 @@ class Snapshots(pickle.Pickler):
         if original is None:
             raise _Unknown
         self._originals.append(original)
-        return complex, (id(original),)  # no row of a source has a complex number
+        return complex, (id(original),)  # unambiguous, because source rows never contain complex numbers

@@ -1,11 +1,13 @@
-"""Start a new interpreter that gets the user's code, for a TrialProcess where forks aren't safe.
+"""Start a new Python interpreter and send it the user's code. trial.py uses this on systems where fork isn't safe.
 
-The code must see there what it sees here, or the TrialProcess would find other columns. A spawned worker has got its code by importing
-the main module and unpickling names, so its TrialProcess does the same. In any other process, the program may have changed its variables
-since, and doesn't expect its main module to run twice. There, cloudpickle sends the user's functions themselves, with the
-variables that they use. Only libraries are imported.
+The code must behave there as it does here, because it is run to detect a transform's output columns. How we send it
+depends on the current process:
 
-multiprocessing can't start this process. It always imports the main module, and a worker may have no children there.
+  - A spawned worker got the code by importing the main module and unpickling. The new process does the same.
+  - In any other process, the program may have changed its variables, and doesn't expect its main module to run twice.
+    So cloudpickle sends the user's functions by value, with the variables that they use. Only libraries are imported.
+
+We can't use multiprocessing, because it always imports the main module, and doesn't let daemon workers have children.
 """
 
 from __future__ import annotations
@@ -25,13 +27,20 @@ from .._base.memory_files import memory_file
 from .._workers import signals
 from .._workers.reach import is_users
 
-# The interpreter reads three pickles from its standard input. It can import this package once it has the first, sys.path.
-_PROGRAM = "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); importlib.import_module({!r}).{}(*{!r})"
+# The new interpreter reads three pickles from standard input: sys.path, multiprocessing's settings, and the code.
+# It needs the first one to import this package, and receive reads the other two.
+_PROGRAM = (
+    "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
+    "importlib.import_module({!r}).{}(*{!r})"
+)
 
 
 def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object) -> subprocess.Popen[bytes] | None:
-    """Call a function of this package in a silent process, with some descriptors. It gets code from receive. Return None if it can't."""
-    if sys.modules["__main__"].__name__ == "__mp_main__":  # as multiprocessing names it in a worker
+    """Run main(*descriptors) in a new process whose output is discarded. There, receive() returns `code`.
+
+    Return None if the code can't be pickled.
+    """
+    if sys.modules["__main__"].__name__ == "__mp_main__":  # this process is a spawned worker
         settings = multiprocessing.spawn.get_preparation_data("shardfeed-trial")
         del settings["authkey"]  # only multiprocessing may pickle it
         pickled = _attempt(pickle.dumps, code)
@@ -68,13 +77,13 @@ def receive() -> Any:
 
 
 def _attempt(dumps: Callable[[object], bytes], code: object) -> bytes | None:
-    with suppress(Exception):  # cloudpickle may be missing, and the user's objects may refuse with any error
+    with suppress(Exception):  # cloudpickle may be missing, and pickling user objects can raise any error
         return dumps(code)
     return None
 
 
 def _by_value(code: object) -> bytes:
-    """Return a pickle that needs none of the user's modules. By itself, cloudpickle does that only for the main module."""
+    """Pickle all user modules' code by value. By default, cloudpickle does that only for the main module."""
     cloudpickle = importlib.import_module("cloudpickle")
     registered = cloudpickle.list_registry_pickle_by_value()
     modules = [
@@ -90,9 +99,6 @@ def _by_value(code: object) -> bytes:
 
 
 def _is_users_file(name: str, module: object) -> bool:
-    return (
-        type(module) is ModuleType
-        and module.__name__ == name
-        and bool(vars(module).get("__file__"))
-        and is_users(module)
-    )
+    if type(module) is not ModuleType or module.__name__ != name:
+        return False
+    return bool(vars(module).get("__file__")) and is_users(module)

@@ -1,16 +1,16 @@
-"""Notice a transform that remembers rows, as one does to drop duplicates, to number rows, or to carry tokens to its next call.
+"""Detect a stateful transform, such as one that drops duplicates, numbers rows, or carries tokens to its next call.
 
-A StateWatch never calls the transform. It looks at the transform's own variables before and after the real calls, and
-reports one that has changed twice. A variable that changes once is set-up, such as a tokenizer that the first call loads.
-If a container gains an item for several of the rows between two looks, as in a batched call, that counts as twice.
+StateWatch never calls the transform. It scans the transform's variables before and after the real calls, and reports a
+variable that has changed twice. A single change is treated as initialization, such as loading a tokenizer on the first
+call. A container that gains several items between two scans, but at most one per row, counts as having changed twice.
 
-The transform's own variables are the globals, outer variables, defaults and attributes of the user's functions, the
-arguments of their partials, and the attributes of the user's classes, objects and modules. A container that one of them
-holds counts as part of it. What an object of a library holds doesn't count, so a tokenizer may fill its cache.
+The scanned variables are the globals, closure variables, defaults and attributes of the user's functions, the arguments
+of their partials, and the attributes of the user's classes, objects and modules. The contents of containers are
+included. The internals of library objects are not, so a tokenizer is free to fill its cache.
 
-A look takes some microseconds for each variable, and reads only the start of a container. The first looks come after
-each call. Later ones come after a batch, and so rarely that they cost under a microsecond for each row. Batches 1, 2, 4,
-8 and so on get a deep look, which reads more of large containers.
+A scan computes a cheap fingerprint of each variable, and reads only the first items of each container. It takes a few
+microseconds per variable. At first we scan after every call. Later we scan only after some batches, so that the cost
+stays below a microsecond per row. Batches 1, 2, 4, 8 and so on get a "deep" scan, which reads more of large containers.
 """
 
 from __future__ import annotations
@@ -41,33 +41,33 @@ import numpy
 from .._workers.generators import is_own
 from .._workers.reach import is_users, names_in, names_of, reachable
 
-_MOST_VALUES = 400  # that one look visits
-_CLOSE_MARKS = 3000  # that the looks after single calls take in all
-_ROWS_PER_MARK = 32  # later, a look that takes n marks comes after 32 n rows
-_FEW_ITEMS = 32  # of each container, in an ordinary look
-_SAMPLED_ITEMS = 2  # of a longer container, whose variables and items are read too
-_DEEP_ITEMS = 1 << 15  # of all containers, in a deep look
-_MOST_GAIN = 256  # items between two looks. A container that gains more may have been loaded.
-_ITEM_BYTES = 64  # of an array, which cost as much as an item
+_MAX_VALUES = 400  # the maximum number of objects that one scan visits
+_PER_CALL_BUDGET = 3000  # scanning after every call stops once this many fingerprints have been computed
+_ROWS_PER_FINGERPRINT = 32  # after that, a scan that computes n fingerprints runs once per 32 * n rows
+_FEW_ITEMS = 32  # the number of items per container that an ordinary scan reads
+_SAMPLED_ITEMS = 2  # in a longer container, only this many items are scanned recursively
+_DEEP_ITEMS = 1 << 15  # the total number of items that a deep scan reads
+_MAX_GROWTH = 256  # a container that gains more items than this between scans may just have been initialized
+_ITEM_BYTES = 64  # reading this many bytes of an array costs as much as reading one item
 
 _PLAIN = frozenset({int, float, complex, str, bytes, bool, type(None)})
 _CONTAINERS = (dict, list, set, deque, tuple)
-_RECORDS = (SimpleNamespace, Namespace, UserDict, UserList)  # they hold only what the user has put there
+_RECORDS = (SimpleNamespace, Namespace, UserDict, UserList)  # library classes that contain only the user's data
 
 _Variables = Iterable[tuple[str, Any]]  # names and values
-_Marks = dict[
-    tuple[str, int, str], Any
-]  # by the name of a variable, the id of its owner or container, and what was read
+# A fingerprint's key is (variable name, id of the owner or container, aspect). The aspect is "value" for the variable
+# itself. For a container's contents it is "start" or "deep", and the fingerprint is (length, checksum).
+_Key = tuple[str, int, str]
+_Fingerprints = dict[_Key, Any]
 
 
 class Finding(NamedTuple):
-    """Whether a transform remembers rows. max joins the findings of several workers, so an earlier field overrules a later one."""
+    """Whether a transform is stateful. Findings from several workers are combined with max, so field order matters."""
 
     is_certain: bool = False  # a variable has changed twice
-    is_cleared: bool = False  # the calls have shown nothing but set-up
-    variable: str = (
-        ""  # that has changed twice, or else a container or number that the only call has changed, which may be set-up
-    )
+    is_cleared: bool = False  # the calls have shown nothing but initialization
+    # The variable that has changed twice. If there has been only one call, this is a suspect that the call changed.
+    variable: str = ""
 
     def warning(self, transform: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
@@ -79,26 +79,32 @@ class Finding(NamedTuple):
 
 
 class StateWatch:
-    """Watches the variables of a transform. in_loop says that it runs in the program's process, which may change them between batches."""
+    """Watches the variables of a transform.
+
+    in_loop is true in the training process, where other code may change the same variables between batches.
+    """
 
     def __init__(self, transform: object, in_loop: bool) -> None:
         self.finding = Finding()
         self._transform, self._in_loop = transform, in_loop
         self._variables = _OwnVariables(None)
-        self._marks: _Marks = {}
-        self._changed: set[object] = set()  # the keys of the marks that have changed once
+        self._fingerprints: _Fingerprints = {}
+        self._changed: set[object] = set()  # the keys of the fingerprints that have changed once
         self._batches = self._calls = 0
-        self._rows = 0  # since the last batch that was watched
-        self._unseen = 0  # rows that the calls have got since the last look
-        self._marks_left = _CLOSE_MARKS
-        self._is_watching = self._is_deep = False  # in this batch
+        self._rows = 0  # rows since the last batch that was scanned
+        self._unseen = 0  # rows transformed since the last scan
+        self._per_call_budget = _PER_CALL_BUDGET
+        self._is_watching = False  # whether the current batch is scanned
+        self._is_deep = False  # whether the current batch gets a deep scan
 
     def begin_batch(self, rows: int) -> None:
-        """Decide whether to watch a batch, and look at the variables before it."""
+        """Decide whether to scan a batch with this many rows, and take the baseline scan if one is needed."""
         self._batches += 1
         self._rows += rows
-        self._is_deep = self._batches & (self._batches - 1) == 0
-        is_due = self._is_deep or self._marks_left > 0 or self._rows >= _ROWS_PER_MARK * len(self._marks)
+        self._is_deep = self._batches & (self._batches - 1) == 0  # a power of two
+        is_due = (
+            self._is_deep or self._per_call_budget > 0 or self._rows >= _ROWS_PER_FINGERPRINT * len(self._fingerprints)
+        )
         self._is_watching = is_due and not self.finding.is_certain
         if not self._is_watching:
             return
@@ -106,41 +112,52 @@ class StateWatch:
         if self._batches == 1:
             self._variables = _OwnVariables(self._transform)
         if self._in_loop or self._batches == 1:
-            self._marks, self._unseen = self._variables.marks(self._is_deep), 0
+            self._fingerprints = self._variables.fingerprints(self._is_deep)
+            self._unseen = 0
 
     def after_call(self, rows: int = 1) -> None:
-        """Count a call of the transform that got so many rows, and look at the variables if that is due."""
+        """Record a call of the transform on this many rows. The earliest calls are each followed by a scan."""
         self._calls += 1
         self._unseen += rows
-        if self._is_watching and self._marks_left > 0:
-            self._look(self._calls == 1)
+        if self._is_watching and self._per_call_budget > 0:
+            self._scan(is_deep=self._calls == 1)
 
     def end_batch(self) -> Finding:
-        """Look at the variables after a batch, and return what all calls have shown."""
+        """Scan the variables if this batch is being watched, and return the finding for all calls so far."""
         if self._is_watching and self._calls:
-            self._look(self._is_deep)
+            self._scan(self._is_deep)
         return self.finding
 
-    def _look(self, is_deep: bool) -> None:
-        before, now = self._marks, self._variables.marks(is_deep)
-        most_gain, self._unseen = min(self._unseen, _MOST_GAIN), 0
-        self._marks_left -= len(now) + 4  # a look takes time even if there are no variables
-        changed = [key for key, mark in now.items() if before.get(key, mark) != mark]
-        again = [
-            key
-            for key in changed
-            if key in self._changed or (key[2] == "start" and 1 < now[key][0] - before[key][0] <= most_gain)
-        ]
-        suspects = [key for key in changed if not isinstance(before[key], (bool, type(None)))]
-        if again:
-            self.finding = Finding(is_certain=True, variable=again[0][0])
+    def _scan(self, is_deep: bool) -> None:
+        """Compare the variables with the previous scan, and update the finding."""
+        before = self._fingerprints
+        now = self._variables.fingerprints(is_deep)
+        max_growth = min(self._unseen, _MAX_GROWTH)
+        self._unseen = 0
+        self._per_call_budget -= len(now) + 4  # a scan has a fixed cost, even if there are no variables
+
+        changed = [key for key, fingerprint in now.items() if before.get(key, fingerprint) != fingerprint]
+        changed_twice = []
+        suspects = []
+        for key in changed:
+            name, _, aspect = key
+            growth = now[key][0] - before[key][0] if aspect == "start" else 0
+            if key in self._changed or 1 < growth <= max_growth:
+                changed_twice.append(name)
+            if not isinstance(before[key], (bool, type(None))):  # a change of a flag or of None suggests initialization
+                suspects.append(name)
+
+        if changed_twice:
+            self.finding = Finding(is_certain=True, variable=changed_twice[0])
             self._is_watching = False
         elif self._calls == 1 and suspects:
-            self.finding = Finding(variable=suspects[0][0])
+            self.finding = Finding(variable=suspects[0])
         elif self._calls > 1 or not self.finding.variable:
             self.finding = Finding(is_cleared=True)
         self._changed.update(changed)
-        self._marks = now if is_deep else {**{key: mark for key, mark in before.items() if key[2] == "deep"}, **now}
+        if not is_deep:  # keep the results of the last deep scan for the next one
+            now.update({key: fingerprint for key, fingerprint in before.items() if key[2] == "deep"})
+        self._fingerprints = now
 
 
 class _OwnVariables:
@@ -148,42 +165,40 @@ class _OwnVariables:
 
     def __init__(self, transform: object) -> None:
         self._names = set(names_in([transform]))
-        # A library's object may hold the user's, as a Compose does.
+        # A library object such as Compose may contain user objects, so search through everything that is reachable.
         owners = [value for value in reachable([transform]) if type(value) is partial or is_users(value)]
-        self._owners = sorted(owners, key=lambda owner: not callable(owner))[
-            : _MOST_VALUES // 4
-        ]  # code comes before data
+        owners.sort(key=lambda owner: not callable(owner))  # if there are too many, prefer code to data
+        self._owners = owners[: _MAX_VALUES // 4]
 
-    def marks(self, is_deep: bool) -> _Marks:
-        """Return values that change when the variables do."""
-        marks: _Marks = {}
+    def fingerprints(self, is_deep: bool) -> _Fingerprints:
+        """Scan the variables breadth first, and return their fingerprints."""
+        fingerprints: _Fingerprints = {}
         waiting = deque(("", owner) for owner in self._owners)
-        seen: dict[int, object] = {}  # it keeps the values, so that their ids stay theirs
+        seen: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
         items_left = _DEEP_ITEMS if is_deep else 0
-        while waiting and len(seen) < _MOST_VALUES:
+        while waiting and len(seen) < _MAX_VALUES:
             name, value = waiting.popleft()
-            with suppress(Exception):  # no object is so unusual that the run should fail
+            with suppress(Exception):  # an unusual object must never make training fail
                 if type(value) in _PLAIN or id(value) in seen:
                     continue
                 seen[id(value)] = value
                 for variable, held in self._variables_of(value, name):
-                    marks[variable, id(value), "value"] = _mark(held)
+                    fingerprints[variable, id(value), "value"] = _fingerprint(held)
                     waiting.append((variable, held))
                 if (contents := _contents(value, _FEW_ITEMS)) is None:
                     continue
                 name = name or type(value).__name__
-                marks[name, id(value), "start"] = contents[:2]
-                waiting.extend(
-                    (name, item) for item in contents.objects[-_SAMPLED_ITEMS if contents.length > _FEW_ITEMS else 0 :]
-                )
-                most = min(contents.length, items_left // 2)
-                if most > _FEW_ITEMS and (deep := _contents(value, most)):
-                    marks[name, id(value), "deep"] = deep[:2]
-                    items_left -= most
-        return marks
+                fingerprints[name, id(value), "start"] = contents.length, contents.checksum
+                children = contents.objects[-_SAMPLED_ITEMS:] if contents.length > _FEW_ITEMS else contents.objects
+                waiting.extend((name, item) for item in children)
+                deep_items = min(contents.length, items_left // 2)
+                if deep_items > _FEW_ITEMS and (deep := _contents(value, deep_items)):
+                    fingerprints[name, id(value), "deep"] = deep.length, deep.checksum
+                    items_left -= deep_items
+        return fingerprints
 
     def _variables_of(self, value: Any, name: str) -> _Variables:
-        """Return the variables that a value owns. name is that of the variable that holds it."""
+        """Return the variables inside a value. name is the variable through which the value was reached."""
         kind = type(value)
         if kind is partial:
             return _arguments_of(value) if is_users(value.func) else ()
@@ -230,6 +245,7 @@ def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
             yield name, function.__globals__[name]
         elif name in sys.modules and is_users(sys.modules[name]):  # the function imports it
             yield name, sys.modules[name]
+    # Default values belong to the last parameters, so pair them up from the end.
     yield from zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()))
     yield from (function.__kwdefaults__ or {}).items()
     yield from _prefixed(function.__name__, vars(function))
@@ -254,7 +270,7 @@ def _attributes_of(value: object) -> dict[str, Any]:
 
 
 def _extends_library(kind: type) -> bool:
-    """Report whether a library's base class, such as that of a tokenizer, gives the objects of a class attributes of its own."""
+    """Report whether a class inherits from a library class, such as a tokenizer, that may set its own attributes."""
     return any(
         type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS
         for base in kind.__mro__
@@ -270,18 +286,17 @@ class _Contents(NamedTuple):
 
 
 def _contents(value: Any, most: int) -> _Contents | None:
-    """Read at most so many items of a container, an array or a counter. Return None for any other value."""
+    """Read up to `most` items of a container, an array or a counter. Return None for any other value."""
     kind = type(value)
     if issubclass(kind, _CONTAINERS):
-        base: Any = next(
-            base for base in _CONTAINERS if issubclass(kind, base)
-        )  # a subclass may have methods of the user's
+        # Use the built-in type's methods, because a subclass may override them with user code.
+        base: Any = next(base for base in _CONTAINERS if issubclass(kind, base))
         items = list(itertools.islice(base.__iter__(value), most))
         if base is dict:
             items += itertools.islice(dict.values(value), most)
         if _PLAIN.issuperset(map(type, items)):
             return _Contents(base.__len__(value), hash(tuple(items)))
-        return _Contents(base.__len__(value), hash(tuple(map(_mark, items))), items)
+        return _Contents(base.__len__(value), hash(tuple(map(_fingerprint, items))), items)
     if kind in (bytearray, array):
         return _Contents(len(value), crc32(value[: most * _ITEM_BYTES]))
     if kind is numpy.ndarray and _is_private(value):
@@ -294,15 +309,17 @@ def _contents(value: Any, most: int) -> _Contents | None:
 
 
 def _is_private(values: numpy.ndarray[Any, Any]) -> bool:
-    """Report whether an array has values that only this process can change, unlike one in shared memory or in a file."""
+    """Report whether an array is writable by this process alone, unlike one in shared memory or a mapped file."""
     owner = values if values.base is None else values.base
-    return type(owner) is numpy.ndarray and owner.base is None and values.flags.writeable and values.itemsize > 0
+    owns_memory = type(owner) is numpy.ndarray and owner.base is None
+    return owns_memory and values.flags.writeable and values.itemsize > 0
 
 
-def _mark(value: Any) -> object:
-    """Return something that changes if a variable gets another value. Random generators have a warning of their own."""
+def _fingerprint(value: Any) -> object:
+    """Return a fingerprint that changes when a variable is assigned a different value."""
     if value is None or type(value) is bool:
         return value
     if type(value) in _PLAIN or issubclass(type(value), numpy.number):
         return hash(value)
-    return id(value) if type(value) in _CONTAINERS or not is_own(value) else None
+    is_random_generator = type(value) not in _CONTAINERS and is_own(value)
+    return None if is_random_generator else id(value)  # generators have their own warning

@@ -1,10 +1,13 @@
-"""Do the trial jobs of Streams in another process, so that finding the columns costs no row.
+"""Detect a Stream transform's output columns in a separate process, so that the detection has no side effects.
 
-The feed learns a packed Stream's columns from trial jobs, which transform some rows that come again later. A transform that
-remembers rows, such as a filter for duplicates, would then drop them. So a TrialProcess does those jobs, and is thrown away.
+To learn the columns for sequence packing, the Go reader process sends "trial jobs", which transform some rows that
+will be transformed again later. A stateful transform, such as a deduplication filter, would drop those rows the second
+time. So trial jobs run in a TrialProcess, which is then discarded.
 
-Some code fails there, as on a GPU, or can't get there. This process then does the job, which also gives the user the transform's
-own error. A Stream that isn't packed has pickled rows, whose columns are always the same, so it needs no call.
+Some code can't be sent to that process, or fails there, for example because it uses a GPU. The job then runs in this
+process, which also shows the user any real error in the transform.
+
+Without packing, rows are pickled into a fixed set of columns, so a trial job doesn't call the transform at all.
 """
 
 from __future__ import annotations
@@ -21,45 +24,44 @@ from .._workers.reach import has_shared_queue
 from .pickled import PickledRows
 from .trial import TrialProcess
 
-_MOST_EMPTY_JOBS = 8  # about 1,000 rows
+_MAX_EMPTY_JOBS = 8  # about 1,000 rows
 
-Do = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # returns the arguments of jobs.encode
+RunJob = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # runs a job, and returns its description and columns
 
 
 class _Answer(NamedTuple):
-    """What the TrialProcess has made of a job."""
+    """The outcome of a job in the TrialProcess."""
 
     result: bytes
     has_rows: bool
     has_bad_rows: bool
-    keys: list[str]  # of the rows
+    keys: list[str]  # the keys of the output rows
 
 
 class StreamTrials:
-    """Has one TrialProcess do the trial jobs, which come before the others."""
+    """Runs all trial jobs in one TrialProcess. Trial jobs arrive before any regular job."""
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
         self._transforms = transforms
-        self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the TrialProcess
-        self._empty_jobs = 0  # jobs in a row that have given no rows
+        self._unknown = set(range(len(transforms)))  # the transforms whose columns are still unknown
+        self._empty_jobs = 0  # the number of consecutive jobs without output rows
         self._trial: TrialProcess | None = None
-        self._keys: dict[int, list[str]] = {}  # of each transform's rows in the TrialProcess, until they are compared
+        self._keys: dict[int, list[str]] = {}  # each transform's output keys in the trial, until they are verified
 
-    def do(self, job: jobs.Job, do: Do) -> list[Any]:
+    def do(self, job: jobs.Job, do: RunJob) -> list[Any]:
         """Return the result of a trial job."""
         if not job.packed:
             self._unknown.discard(job.transform)
             return _result_without_call()
         answer: _Answer | None = None
-        if not has_shared_queue(
-            [self._transforms[job.transform].function]
-        ):  # what a TrialProcess puts there would fill it, and never arrive
+        # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
+        if not has_shared_queue([self._transforms[job.transform].function]):
             self._trial = self._trial or TrialProcess(partial(_in_trial, do))
             answer = self._trial.call(job._replace(payload=bytearray(job.payload)))
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
-            return jobs.encode(*do(job))
+            return jobs.encode(*do(job))  # the trial failed, so run the job in this process
         if answer.has_rows:
-            if not is_linux():  # a fork has all that this process has
+            if not is_linux():  # a spawned process may behave differently from this one, unlike a fork
                 self._keys[job.transform] = answer.keys
             self._empty_jobs = 0
             self._unknown.discard(job.transform)
@@ -67,12 +69,18 @@ class StreamTrials:
                 self.end()
             return [answer.result]
         self._empty_jobs += 1
-        # The transform may catch the errors that it has only in a TrialProcess, and drop those rows.
-        return jobs.encode(*do(job)) if self._empty_jobs > _MOST_EMPTY_JOBS else [answer.result]
+        # The transform may be catching errors that occur only in the TrialProcess, so eventually try it here.
+        return jobs.encode(*do(job)) if self._empty_jobs > _MAX_EMPTY_JOBS else [answer.result]
 
     def difference(self, transform: int, keys: list[str]) -> ValueError | None:
-        """Return an error if the first real rows of a transform have other keys than in the TrialProcess. Go would leave those out."""
-        if not keys or (tried := self._keys.pop(transform, keys)) == keys:
+        """Return an error if a transform's first real rows have different keys than in the trial.
+
+        Without this check, Go would silently omit the columns that the trial didn't show.
+        """
+        if not keys:
+            return None
+        tried = self._keys.pop(transform, keys)
+        if tried == keys:
             return None
         return ValueError(
             f"The transform returned rows with keys {keys}, but it returned keys {tried} when it was run in a separate "
@@ -87,8 +95,8 @@ class StreamTrials:
             self._trial = None
 
 
-def _in_trial(do: Do, job: jobs.Job) -> _Answer:
-    """Do a job. Its bad rows and warnings may be the fault of the TrialProcess, so they are left to the real calls."""
+def _in_trial(do: RunJob, job: jobs.Job) -> _Answer:
+    """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
     description, columns = do(job)
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]), description["Keys"])

@@ -1,4 +1,8 @@
-"""Turn the rows of a Stream's transform into the columns that Go packs."""
+"""Convert the output rows of a Stream's transform into columns for sequence packing, which is done in Go.
+
+Each row is one document. It has a list of token IDs, and possibly other per-token lists such as labels. Each of these
+keys becomes a Column, with the concatenated values of all rows and the offset of each row.
+"""
 
 from __future__ import annotations
 
@@ -17,18 +21,22 @@ from .._base.hints import Array, Sample
 from .._feed.jobs import Column
 from .kept import Kept, is_array, is_empty
 
-_TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
+_TOKEN_NAMES = ("input_ids", "tokens")  # the default names of the token ID column
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
 _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
 
 
 class Tokens:
-    """Collects the lists of numbers in some rows.
+    """Collects the per-token columns from a group of rows.
 
-    names has the columns, or is None for all such lists. tokens is the column that pack was given, or "", and keep is
-    its option. keys are those of the transform's earlier rows, without the kept ones. If the set is empty, the first row fills it.
-    A row may lack the columns in optional, and then gets an empty list, which Go fills. A trial also collects those that
-    aren't in names, so that Go learns of them.
+    Args:
+        names: The per-token columns, or None to use every list of numbers in the first row that has tokens.
+        tokens: The name of the token ID column, or "" for the default.
+        keys: The keys that every row must have, not counting `keep`. If the set is empty, the first row fills it.
+        keep: The per-document columns, such as images (kept.py).
+        optional: Per-token columns that a row may omit. It then gets an empty list, which Go fills with a default.
+        is_trial: Whether the rows are only used to detect the columns. If so, all optional columns are collected,
+            even those that aren't in `names`.
     """
 
     def __init__(
@@ -40,26 +48,28 @@ class Tokens:
         optional: Sequence[str] = (),
         is_trial: bool = False,
     ) -> None:
-        self.left_out: list[str] = []  # the keys with arrays that pack doesn't take, if names is known
+        self.left_out: list[str] = []  # keys that contain arrays, but are in neither names nor keep
         self._names, self._tokens, self._keys = names, tokens, keys
         self._optional = optional
         self._is_trial = is_trial
-        self._columns: list[_Numbers] = []
+        self._columns: list[_TokenColumn] = []
         self._kept = {name: Kept(name) for name in keep}
-        self._undecided: list[str] = []  # the other keys, as long as they have had only empty values
+        self._undecided: list[str] = []  # candidates for left_out that have had only empty values so far
 
     def add(self, row: Sample) -> None:
         """Copy the numbers of a row."""
         whole = row
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
-        if not self._columns or type(row) is not dict or row.keys() != self._keys:
+        matches_earlier_rows = self._columns and type(row) is dict and row.keys() == self._keys
+        if not matches_earlier_rows:
             self._check(row)
         if self._undecided:
             self._find_arrays(row)
         for column in self._columns:
             value = row.get(column.name)
-            if type(value) is ndarray and value.dtype is column.dtype and value.ndim == 1:  # as in the row before
+            # Fast path for a 1-D array with the same dtype as in the previous row.
+            if type(value) is ndarray and value.dtype is column.dtype and value.ndim == 1:
                 column.parts.append(value.tobytes())
             else:
                 column.add([] if value is None and column.name in self._optional else value)
@@ -68,18 +78,19 @@ class Tokens:
                 kept.add(whole)
 
     def add_all(self, rows: list[Sample]) -> None:
-        """Copy the numbers of several rows. If these are alike, as they usually are, that needs no call for each."""
+        """Add several rows. Once the columns are known, uniform rows take a faster path."""
         done = 0
         while done < len(rows) and not self._columns:
             self.add(rows[done])
             done += 1
         rest = rows[done:]
-        if self._kept or self._undecided or not self._add_arrays(rest):
+        needs_per_row_work = self._kept or self._undecided
+        if needs_per_row_work or not self._add_arrays(rest):
             for row in rest:
                 self.add(row)
 
     def _add_arrays(self, rows: list[Sample]) -> bool:
-        """Add dicts whose columns have arrays like those of the row before. For other rows, add none and return False."""
+        """Add rows in bulk if their keys and array dtypes match the previous row. If not, just return False."""
         if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._keys)}:
             return False
         try:
@@ -102,7 +113,7 @@ class Tokens:
         return columns + [kept.joined() for kept in self._kept.values() if kept.is_named]
 
     def _find_arrays(self, row: Sample) -> None:
-        """Add the keys with arrays to left_out. The first value of a key that isn't empty decides."""
+        """Move undecided keys to left_out if their first non-empty value is an array."""
         for name in [name for name in self._undecided if not is_empty(row.get(name))]:
             self._undecided.remove(name)
             if is_array(row[name]):
@@ -129,57 +140,63 @@ class Tokens:
             self._undecided += [
                 name for name in dict.fromkeys([*row, *self._keys]) if isinstance(name, str) and name not in known
             ]
-        if self._columns:
-            return
+        if not self._columns:
+            self._choose_columns(row)
+
+    def _choose_columns(self, row: Mapping[Any, Sample]) -> None:
+        """Create the per-token columns based on a row, unless it is an empty document that doesn't reveal them."""
         tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
         names = self._names or [
             name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))
         ]
         if self._names is None and _length(row.get(tokens)) == 0:
-            return  # an empty document doesn't tell which columns have a number for each token
+            return  # the token column is empty
         if not names and any(_length(value) == 0 for value in row.values()):
-            return
+            return  # the token column is unknown, and all lists are empty
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
             raise TypeError(
                 f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
                 'Return a dict such as {"input_ids": ids}.'
             )
-        for name in [*names, *filter(None, [tokens])]:
+        required = [*names, tokens] if tokens else names
+        for name in required:
             if name not in row and name not in self._optional:
                 raise ValueError(
-                    f"Sequence packing requires column {name!r}, but the transform returned a row with keys {list(row)}."
+                    f"Sequence packing requires column {name!r}, but the transform returned only the keys {list(row)}."
                 )
-        self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
-        if self._names is None and tokens:
+        is_only_candidate = not tokens and len(names) == 1
+        self._columns = [_TokenColumn(name, is_tokens=name == tokens or is_only_candidate) for name in names]
+        if self._names is None and tokens:  # a detected list is per-token only if it is as long as the tokens
             for column in self._columns:
                 column.is_needed = _length(row[column.name]) == _length(row[tokens])
         if self._is_trial:
             self._columns += [
-                _Numbers(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names
+                _TokenColumn(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names
             ]
 
 
-class _Numbers:
-    """One column. Its rows are kept as bytes, in runs of one type."""
+class _TokenColumn:
+    """One per-token column. Each row is stored as bytes, and consecutive rows of the same dtype form a "run"."""
 
     def __init__(self, name: str, is_tokens: bool, is_needed: bool = True) -> None:
         self.name = name
-        self.is_needed = is_needed  # whether pack may take it. If not, rows without numbers count as empty.
-        self.dtype: numpy.dtype[Any] | None = None  # of the last run
-        self.parts: list[bytes] = []  # its rows
+        self.is_needed = is_needed  # if False, a value that isn't a list of numbers is treated as empty
+        self.dtype: numpy.dtype[Any] | None = None  # the dtype of the current run
+        self.parts: list[bytes] = []  # the rows of the current run
         self._runs: list[tuple[numpy.dtype[Any], list[bytes]]] = []
         self._is_tokens = is_tokens
 
     def add(self, value: Sample) -> None:
-        dtype, data = (type(value) is list and _integers(value)) or self._of_other(value)
+        encoded = _integers(value) if type(value) is list else None
+        dtype, data = encoded or self._encode_other(value)
         if dtype is not self.dtype:
             self.dtype, self.parts = dtype, []
             self._runs.append((dtype, self.parts))
         self.parts.append(data)
 
     def continues_with(self, values: list[Sample]) -> bool:
-        """Report whether all values are arrays of one dimension, with the type of the last run."""
+        """Report whether all values are 1-D arrays with the dtype of the current run."""
         return (
             set(map(type, values)) == {ndarray}
             and set(map(_DTYPE, values)) == {self.dtype}
@@ -187,8 +204,9 @@ class _Numbers:
         )
 
     def joined(self) -> Column:
-        """Return all rows with one type: int32 if they are integers that fit."""
-        lengths, runs = [numpy.zeros(1, "int64")], []
+        """Concatenate all rows with a common dtype, which is int32 if they are integers that fit."""
+        lengths = [numpy.zeros(1, "int64")]  # the leading zero makes the cumulative sum a list of offsets
+        runs = []
         for dtype, parts in self._runs:
             lengths.append(numpy.fromiter(map(len, parts), "int64", len(parts)) // dtype.itemsize)
             runs.append(numpy.frombuffer(b"".join(parts), dtype))
@@ -201,28 +219,27 @@ class _Numbers:
         )
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
-    def _of_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
-        """Return the type and the bytes of an array, a tensor or a list of other numbers than int64."""
+    def _encode_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
+        """Return the dtype and bytes of an array, a tensor, or a list that _integers can't encode."""
         if not self.is_needed and not _length(value):
             return _INT32, b""
         numbers = _array(value)
-        if (
-            numbers is None
-            or numbers.ndim != 1
-            or (numbers.size and numbers.dtype.kind not in ("iu" if self._is_tokens else "biuf"))
-        ):
-            self._refuse(value, numbers)
+        if numbers is None or numbers.ndim != 1:
+            self._raise_invalid(value, numbers)
         if not numbers.size:
             return _INT32, b""
-        if numbers.dtype.kind != "u" or numbers.dtype.itemsize < 8:
-            if numbers.dtype.kind == "f" and _has_huge_integer(value):
-                self._refuse(value, numbers)
-            return numbers.dtype, numbers.tobytes()
-        if numbers.max() >= 2**63:
-            self._refuse(value, numbers)
-        return _INT64, numbers.astype(_INT64).tobytes()
+        kind = numbers.dtype.kind
+        if kind not in ("iu" if self._is_tokens else "biuf"):
+            self._raise_invalid(value, numbers)
+        if kind == "f" and _has_huge_integer(value):  # NumPy has silently converted the integers to floats
+            self._raise_invalid(value, numbers)
+        if kind == "u" and numbers.dtype.itemsize >= 8:
+            if numbers.max() >= 2**63:
+                self._raise_invalid(value, numbers)
+            return _INT64, numbers.astype(_INT64).tobytes()
+        return numbers.dtype, numbers.tobytes()
 
-    def _refuse(self, value: Sample, numbers: Array | None) -> NoReturn:
+    def _raise_invalid(self, value: Sample, numbers: Array | None) -> NoReturn:
         """Raise the error that explains why a value can't be packed. numbers is the value as an array, if possible."""
         name = self.name
         kind, ndim = (None, None) if numbers is None else (numbers.dtype.kind, numbers.ndim)
@@ -246,7 +263,7 @@ class _Numbers:
 
 
 def _integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | None:
-    """Return the type and the bytes of a list of integers, or None. Both ways take less than half of numpy's time."""
+    """Return the dtype and bytes of a list of integers, or None. array and struct are over twice as fast as NumPy."""
     try:
         return _UINT32, array("I", values).tobytes()
     except (OverflowError, TypeError):
@@ -284,9 +301,12 @@ def _common_type(runs: Sequence[Array]) -> str:
     floats = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
     if floats:
         return "float32" if max(floats) <= 4 and len(floats) == len(runs) else "float64"
-    wide = [run for run in runs if not numpy.can_cast(run.dtype, _INT32)]
-    return (
-        "int32"
-        if all(run.max() < 2**31 and (run.dtype.kind == "u" or run.min() >= -(2**31)) for run in wide)
-        else "int64"
-    )
+    return "int32" if all(map(_fits_int32, runs)) else "int64"
+
+
+def _fits_int32(values: Array) -> bool:
+    if numpy.can_cast(values.dtype, _INT32):
+        return True
+    if values.max() >= 2**31:
+        return False
+    return values.dtype.kind == "u" or bool(values.min() >= -(2**31))

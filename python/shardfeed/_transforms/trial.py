@@ -1,13 +1,14 @@
-"""Call the user's code in a process that is thrown away, so that it forgets the calls.
+"""Call the user's code in a throwaway process, so that the calls don't change its state in this process.
 
-The process is no sandbox: what the code writes to a file that it opens, or to shared memory, stays. But it has none of
-this process's connections and output files, and never runs its exit handlers. Like a worker, it ends with its parent.
+The process is not a sandbox: writes to shared memory, or to files that the code opens, persist. However, it has none of
+this process's connections and output files, and never runs exit handlers. Like a worker, it is killed when its parent
+exits, by means of a pipe called the lifeline.
 
-On Linux it is a fork. A fork has none of the other threads, and a lock that was held when it began stays held. So the code
-may wait forever there, and the parent gives up on a fork that is blocked or too slow.
+On Linux, the process is forked. A fork inherits locks but not the threads that hold them, so the code may deadlock.
+The parent therefore gives up on a fork that is blocked or too slow.
 
-The libraries of macOS aren't safe in a fork, so the portable path starts a new interpreter (spawning.py). If the code
-can't get there, there is no process.
+macOS's libraries aren't fork-safe, so other systems start a new interpreter instead (spawning.py). If the code can't be
+sent there, no process is started, and every call reports a failure.
 """
 
 from __future__ import annotations
@@ -37,16 +38,16 @@ from .._workers import signals
 from .._workers.lifeline import end_with
 from . import spawning
 
-_START = 120  # seconds for the imports of a spawned process
-_PATIENCE = 20  # seconds for a call
-_BLOCKED = 2  # seconds in which no thread of the fork has run
-_GRACE = 1  # seconds for an interrupted call to release its locks
+_START_SECONDS = 120  # the time limit for a spawned process's imports
+_CALL_SECONDS = 20  # the time limit for one call
+_BLOCKED_SECONDS = 2  # a fork counts as deadlocked if none of its threads runs for this long
+_GRACE_SECONDS = 1  # how long an interrupted call gets to release its locks
 
 Function = Callable[[Any], object]
 
 
 class TrialProcess:
-    """A copy of this process that calls a function. It ends with this object."""
+    """A copy of this process that calls a function on request. It is killed on close() or garbage collection."""
 
     def __init__(self, function: Function) -> None:
         self._pipe, theirs = map(_connection, socket.socketpair())
@@ -81,34 +82,38 @@ class TrialProcess:
     def _has_started(self) -> bool:
         """Wait for the empty message that a spawned process sends after its imports."""
         with suppress(EOFError, OSError):
-            return self._pipe.poll(_START) and self._pipe.recv_bytes() == b""
+            return self._pipe.poll(_START_SECONDS) and self._pipe.recv_bytes() == b""
         return False
 
     def _wait(self) -> Any:
         """Return the answer, or None if the process is blocked or too slow."""
         began = last_ran = time.monotonic()
         switches = None
-        while not self._pipe.poll(_BLOCKED / 10):
-            now, earlier, switches = time.monotonic(), switches, _switches(self._pid) if self._is_fork else None
+        while not self._pipe.poll(_BLOCKED_SECONDS / 10):
+            now = time.monotonic()
+            earlier = switches
+            switches = _switches(self._pid) if self._is_fork else None
             if switches is None or switches != earlier:
                 last_ran = now
-            if now - last_ran > _BLOCKED or now - began > _PATIENCE:
+            if now - last_ran > _BLOCKED_SECONDS or now - began > _CALL_SECONDS:
                 return None
         return self._pipe.recv()
 
     def _interrupt(self) -> None:
-        """Let a running call unwind. It may hold a lock of multiprocessing, which this process needs next."""
-        if self._pid is not None and not self._pipe.closed and not self._pipe.poll():
+        """Interrupt a running call, so that it releases any multiprocessing lock that this process may need."""
+        if self._pid is None or self._pipe.closed:
+            return
+        if not self._pipe.poll():
             with suppress(OSError):
                 os.kill(self._pid, signal.SIGINT)
-            self._pipe.poll(_GRACE)
+            self._pipe.poll(_GRACE_SECONDS)
 
 
 def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | None:
-    """Serve in a fork, and return its id, or None if there is none."""
+    """Fork a process that serves calls of function. Return its pid, or None if the fork fails."""
     pid = None
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
-        warnings.simplefilter("ignore")  # of deadlocks, which _wait ends
+        warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but _wait handles that
         pid = os.fork()
     if pid == 0:
         _serve(partial(_leave_parent, function, pipe, lifeline), pipe, lifeline)
@@ -116,14 +121,14 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
 
 
 def _connection(end: socket.socket) -> Connection:
-    """Return a connection that doesn't wait forever to send: a fork may be blocked before it reads."""
+    """Return a connection with a send timeout, because a fork may deadlock before it reads anything."""
     end.setblocking(True)
-    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _PATIENCE, 0))
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _CALL_SECONDS, 0))
     return Connection(end.detach())
 
 
 def _switches(pid: int | None) -> list[bytes] | None:
-    """Return how often each thread of a process has fallen asleep, or None if one is awake."""
+    """Return the context switch counts of a process's threads, or None if any thread isn't sleeping."""
     switches = []
     for path in glob.glob(f"/proc/{pid}/task/*/status"):
         with suppress(OSError), open(path, "rb") as status:  # the thread may have ended
@@ -135,6 +140,7 @@ def _switches(pid: int | None) -> list[bytes] | None:
 
 
 def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection) -> None:
+    """Kill the trial process and its children. In a fork of the parent, only close the pipes."""
     if pid is not None and os.getpid() == parent:
         with suppress(OSError):  # it may have no group yet
             os.killpg(pid, signal.SIGKILL)
@@ -149,13 +155,13 @@ def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Conne
 
 
 def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connection) -> NoReturn:
-    """Be the process of a TrialProcess. prepare returns its function."""
+    """Run the trial process's main loop. prepare returns the function to call for each request."""
     try:
-        gc.freeze()  # the parent's garbage has finalizers
+        gc.freeze()  # keeps the finalizers of the parent's garbage from running here
         end_with(lifeline)
         signals.leave_to_loop()
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        os.environ["TOKENIZERS_PARALLELISM"] = "false"  # a fork lacks its threads
+        os.environ["TOKENIZERS_PARALLELISM"] = "false"  # a fork doesn't have the tokenizer's thread pool
         function = prepare()
         while True:
             pipe.send_bytes(pickle.dumps(function(pipe.recv())))
@@ -165,7 +171,7 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
 
 def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
     pipe = Connection(pipe_descriptor)
-    os.set_inheritable(pipe_descriptor, False)  # the parent learns of this process's end when it closes
+    os.set_inheritable(pipe_descriptor, False)  # the parent detects this process's exit by the pipe closing
 
     def prepare() -> Function:
         function: Function = spawning.receive()
@@ -182,9 +188,9 @@ def _leave_parent(function: Function, pipe: Connection, lifeline: Connection) ->
 
 
 def _replace_descriptors(kept: set[int]) -> None:
-    """Give the files that are open for reading an offset of their own, and put /dev/null in place of all other descriptors.
+    """Reopen readable files with independent offsets, and redirect outputs, pipes and sockets to /dev/null.
 
-    Otherwise the code would move the parent's place in a file, write the parent's buffers a second time, or talk on its connections.
+    Otherwise the code could move the parent's file offsets, flush its buffers a second time, or use its connections.
     """
     import fcntl
 
@@ -203,5 +209,5 @@ def _replace_descriptors(kept: set[int]) -> None:
             os.lseek(own, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
             os.dup2(own, descriptor)
             os.close(own)
-    sys.stdin = open(null, closefd=False)  # a notebook's streams are no descriptors
+    sys.stdin = open(null, closefd=False)  # in a notebook, these streams don't use descriptors 0 to 2
     sys.stdout = sys.stderr = open(null, "w", closefd=False)

@@ -1,4 +1,4 @@
-"""Send pickled messages and descriptors over a stream socket."""
+"""Send pickled messages and file descriptors over a stream socket."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from .._base import frames
 
 
 class Channel:
-    """One end of the socket between the loop and a worker. The worker's end blocks. The loop's never does, so it uses post."""
+    """One end of the socket between the training process and a worker.
+
+    The worker uses send, which may block. The training process must never block, so it uses post and flush.
+    """
 
     def __init__(self, end: socket.socket, blocks: bool) -> None:
         end.setblocking(blocks)  # macOS ignores MSG_DONTWAIT when it sends
         self.socket = end
         self.unsent = bytearray()
         self._receiver = frames.Receiver(end, 1 << 16)
-        self.descriptors = self._receiver.descriptors  # that were received
+        self.descriptors = self._receiver.descriptors  # the file descriptors received so far
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
         """Send a message, and wait if the socket is full."""
@@ -30,18 +33,19 @@ class Channel:
         self.flush()
 
     def flush(self) -> None:
-        """Send as much as the socket takes."""
+        """Send as much of the unsent data as possible without blocking."""
         try:
-            del self.unsent[: self.socket.send(self.unsent, frames.NO_SIGNAL)]
+            sent = self.socket.send(self.unsent, frames.NO_SIGNAL)
+            del self.unsent[:sent]
         except BlockingIOError:
             pass
         except OSError as error:
             if not frames.has_hung_up(error):
                 raise
-            self.unsent.clear()  # receive reports the end
+            self.unsent.clear()  # the next call of receive will raise EOFError
 
     def receive(self) -> list[Any]:
-        """Read once without waiting, and return the messages that are complete. Raise EOFError at the end."""
+        """Return the complete messages after one non-blocking read. Raise EOFError if the other end is closed."""
         try:
             self._receiver.read(frames.DONT_WAIT)
         except BlockingIOError:

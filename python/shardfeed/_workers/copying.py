@@ -1,4 +1,4 @@
-"""Copy a row, since the code that made it may fill the same dict or array for the next one."""
+"""Copy a row, because the code that produced it may reuse the same dict or array for the next row."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredIn
 
 
 def copy_row(value: Sample) -> Sample:
-    """Return a copy of containers, arrays, tensors and images. Other objects stay the same."""
+    """Recursively copy containers, arrays, tensors and images. Other objects are returned as they are."""
     kind = type(value)
     if kind in _IMMUTABLE:
         return value
@@ -35,13 +35,14 @@ def copy_row(value: Sample) -> Sample:
         return value.copy() if _IMMUTABLE.issuperset(map(type, value)) else [copy_row(item) for item in value]
     if kind is tuple:
         return value if _IMMUTABLE.issuperset(map(type, value)) else tuple([copy_row(item) for item in value])
-    return _of_other(value)
+    return _copy_other(value)
 
 
-def _of_other(value: Sample) -> Sample:
+def _copy_other(value: Sample) -> Sample:
+    """Copy a value whose type has no fast path in copy_row."""
     if isinstance(value, int):
         return value
-    if (original := originals.unopened(value)) is not None:
+    if (original := originals.unopened(value)) is not None:  # an image whose encoded bytes haven't been read yet
         return original.image()
     if type(value) is StoredList:
         return StoredList(copy_row(list(value)), value.stored, value.column)
@@ -50,47 +51,60 @@ def _of_other(value: Sample) -> Sample:
     if _is_instance(value, "torch", "Tensor"):
         return value.detach().clone()
     if _is_instance(value, "PIL.Image", "Image"):
-        return _of_image(value)
+        return _copy_image(value)
     if isinstance(value, tuple) and hasattr(value, "_make"):
         return value._make([copy_row(item) for item in value])
     if isinstance(value, memoryview):
         return bytes(value)
     if isinstance(value, (list, bytearray)) or type(value).__module__ == "array":
         return copy.deepcopy(value)
-    if isinstance(value, dict) or (
-        isinstance(value, MutableMapping) and isinstance(getattr(value, "data", None), dict)
-    ):  # such as a UserDict
+    if _is_dict_like(value):
         other = copy.copy(value)
         for name, item in value.items():
             other[name] = copy_row(item)
         return other
-    if (
-        (is_dataclass(value) or isinstance(value, SimpleNamespace))
-        and hasattr(value, "__dict__")
-        and not isinstance(value, type)
-    ):
+    if _is_record(value):
         record = copy.copy(value)
         vars(record).update(copy_row(vars(value)))
         return record
     return value
 
 
+def _is_dict_like(value: Sample) -> bool:
+    """Report whether a value is a dict, or a wrapper around one such as a UserDict."""
+    if isinstance(value, dict):
+        return True
+    return isinstance(value, MutableMapping) and isinstance(getattr(value, "data", None), dict)
+
+
+def _is_record(value: Sample) -> bool:
+    """Report whether a value is a dataclass instance or a SimpleNamespace, with its fields in __dict__."""
+    if not (is_dataclass(value) or isinstance(value, SimpleNamespace)):
+        return False
+    return hasattr(value, "__dict__") and not isinstance(value, type)
+
+
 def _is_instance(value: Sample, module: str, name: str) -> bool:
+    """Like isinstance(value, module.name), but without importing the module."""
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
-def _of_image(image: Any) -> Any:
+def _copy_image(image: Any) -> Any:
+    """Copy a Pillow image, if possible without decoding it.
+
+    The copy remembers the file that the image came from, so that write() can store that file instead of re-encoding.
+    """
     original = originals.untouched(image)
     if original is not None:
-        return original.image()
+        return original.image()  # a new image from the same encoded bytes
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
-        return image  # its pixels are still in its file
+        return image  # Pillow hasn't loaded any pixels yet
     content = lazy_images.content_of(image)
-    memory = originals.memory_of(image)  # before the copy loads it, and closes its file
+    memory = originals.memory_of(image)  # must come first, because image.copy() closes the image's in-memory file
     other = image.copy() if content is None else lazy_images.lazy(content)
     originals.with_memory(other, *memory)
-    other.copy_of = getattr(image, "copy_of", type(image))  # the plan of a write has this type
-    if not getattr(image, "is_animated", False):  # write stores its file, if that has the same pixels
+    other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the original class, which copy() loses
+    if not getattr(image, "is_animated", False):
         other.format = image.format
         other.filename = getattr(image, "filename", "")
     return other

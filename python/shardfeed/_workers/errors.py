@@ -1,4 +1,4 @@
-"""Carry an exception of the user's code to the loop, with its type, traceback and row."""
+"""Send an exception from the user's code to the training process, with its type, traceback and row."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from contextlib import suppress
 
 
 class Failure(Exception):
-    """An exception of the user's code, and where it happened. It can always be pickled."""
+    """Wraps an exception from the user's code. A Failure can be pickled even if the exception can't.
+
+    where is a phrase such as "row 7". trace is the formatted traceback if the exception came from another process.
+    """
 
     def __init__(self, error: BaseException, where: str, trace: str = "") -> None:
         super().__init__(f"{where}: {type(error).__name__}: {error}")
@@ -41,14 +44,16 @@ class Failure(Exception):
         with suppress(Exception):
             if note in str(error):
                 return error
-        error.args = args  # its message doesn't come from them
+        # The exception's message isn't built from args, so attach the note as its cause instead.
+        error.args = args
         cause = RuntimeError(note)
-        cause.__cause__, error.__cause__ = error.__cause__, cause
+        cause.__cause__ = error.__cause__
+        error.__cause__ = cause
         return error
 
 
 def _trace(error: BaseException) -> str:
-    """Return the traceback of an exception, or "" if it reports bad input and has passed only through this package."""
+    """Format an exception's traceback. Return "" for shardfeed's own errors about bad input, which need none."""
     modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
     ours = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
     if ours and isinstance(error, (OSError, TypeError, ValueError)):
@@ -66,7 +71,11 @@ class _Text(str):
 def _rebuild(
     whole: bytes, types: list[tuple[str, int]], text: str, attributes: dict[str, bytes], where: str, trace: str
 ) -> Failure:
-    """Unpickle a Failure. If the exception doesn't survive pickling, make one of its class, or of the nearest base that is known here."""
+    """Unpickle a Failure.
+
+    whole is the pickled exception. If it can't be restored faithfully, build a substitute from its text and attributes.
+    types lists the name and id of its class and of each base class, and the first that exists here is used.
+    """
     with suppress(Exception):
         error = pickle.loads(whole)
         if str(error) == text:
@@ -74,7 +83,10 @@ def _rebuild(
     # Pickle fails for local classes, and for most constructors with arguments of their own.
     known = list(_subclasses(BaseException))
     for name, address in types:
-        for kind in sorted((k for k in known if _name(k) == name), key=lambda k: id(k) != address):  # noqa: B023
+        candidates = [kind for kind in known if _name(kind) == name]
+        # Several classes may have this name. After a fork, the right one also has the same id, so try it first.
+        candidates.sort(key=lambda kind: id(kind) != address)  # noqa: B023
+        for kind in candidates:
             with suppress(Exception):
                 error = kind.__new__(kind)
                 error.args = (_Text(text),)

@@ -1,4 +1,9 @@
-"""Notice if the user's code draws from a random generator of its own, which we don't seed."""
+"""Detect user code that uses its own random number generator without seeding it for each sample.
+
+shardfeed seeds only the global generators, so such code isn't reproducible. To detect it, we compare each generator
+with an earlier copy. If it has advanced along the same sequence of numbers, it is unseeded. If it has jumped to a
+different sequence, the user's code has seeded it, which is fine.
+"""
 
 from __future__ import annotations
 
@@ -22,26 +27,22 @@ WARNING = (
     "For MONAI, call transform.set_random_state(sample_seed()). For albumentations, call "
     "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))."
 )
-_NEAR = (
-    1 << 22
-)  # bytes. A generator whose next output lies within so many of its earlier state has advanced, and wasn't seeded.
+# How many bytes of an earlier copy's output has_advanced searches for a generator's next output.
+_SEARCH_BYTES = 1 << 22
 
 
 class GeneratorWatch:
-    """Watches the generators that the user's code can reach. It looks during the batches 1, 2, 4, 8 and so on.
+    """Watches the generators that are reachable from the objects in `code`, during batches 1, 2, 4, 8 and so on.
 
-    A generator whose state has advanced is unseeded. One whose state has jumped was seeded by the code, which is what we ask for.
-    in_loop says that the code runs in the loop's process, which may use the same generators between batches.
+    in_loop is true if the code runs in the training process, which may use the same generators between batches.
     """
 
     def __init__(self, code: list[object], in_loop: bool) -> None:
-        self.unseeded = ""  # the type of a generator that has advanced from its earlier state, or ""
+        self.unseeded = ""  # the type name of an unseeded generator, once one is found
         self._code, self._in_loop = code, in_loop
-        self._watched: list[
-            tuple[RandomGenerator, RandomGenerator]
-        ] = []  # generators, each with a copy of its earlier state
-        self._known: dict[int, RandomGenerator] = {}  # all that were found, by their ids
-        self._suspects: set[int] = set()
+        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []  # (generator, earlier copy) pairs
+        self._known: dict[int, RandomGenerator] = {}  # every generator found so far, by id
+        self._suspects: set[int] = set()  # the ids of generators that seem to have advanced once
         self._batches = 0
         self._looking = False
 
@@ -55,9 +56,10 @@ class GeneratorWatch:
         self._watched = unchanged(before)
 
     def begin_batch(self) -> None:
-        """Count a batch, and find the generators that are new."""
+        """Count a batch. If it is one of those that are checked, search for new generators."""
         self._batches += 1
-        self._looking = self._batches & (self._batches - 1) == 0 and not self.unseeded
+        is_power_of_two = self._batches & (self._batches - 1) == 0
+        self._looking = is_power_of_two and not self.unseeded
         if not self._looking:
             return
         if self._in_loop:
@@ -65,16 +67,18 @@ class GeneratorWatch:
         self._find()
 
     def look(self) -> None:
-        """Compare the generators with their earlier states."""
+        """Compare the generators with their earlier copies, and set `unseeded` if one has advanced."""
         if not self._looking:
             return
         watched = unchanged(self._watched)
         for each, before in self._watched:
             if _output(each, 16) == _output(before, 16) or not has_advanced(each, before):
                 continue
-            if hasattr(each, "bit_generator") or id(each) in self._suspects:
-                self.unseeded = f"{type(each).__module__.split('._')[0]}.{type(each).__name__}"
-            else:  # the code may have given it the seed that it had, so look once more
+            is_numpy_generator = hasattr(each, "bit_generator")  # this class has no seed method
+            if is_numpy_generator or id(each) in self._suspects:
+                public_module = type(each).__module__.split("._")[0]
+                self.unseeded = f"{public_module}.{type(each).__name__}"
+            else:  # reseeding with the previous seed looks like advancing, so wait for a second occurrence
                 self._suspects.add(id(each))
                 watched.append((each, copy_of(each)))
         self._watched = watched
@@ -86,7 +90,7 @@ class GeneratorWatch:
 
 
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
-    """Name the global generators that have advanced from these states, and weren't seeded. Those in but aren't checked."""
+    """Return the names of the global generators that have advanced since `before`, except those listed in `but`."""
     now = get_states()
     moved = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
     if not moved:
@@ -107,37 +111,38 @@ def is_own(value: Any) -> bool:
         return value is not torch.default_generator and value.device.type == "cpu"
     if kind is numpy.random.Generator:
         return value.bit_generator is not numpy.random.mtrand._rand._bit_generator
-    return (
-        kind in (random.Random, numpy.random.RandomState)
-        and value is not vars(random)["_inst"]
-        and value is not numpy.random.mtrand._rand
-    )
+    if kind not in (random.Random, numpy.random.RandomState):
+        return False
+    return value is not vars(random)["_inst"] and value is not numpy.random.mtrand._rand
+
+
+def _is_torch(generator: RandomGenerator) -> bool:
+    return hasattr(generator, "initial_seed")
 
 
 def copy_of(generator: RandomGenerator) -> RandomGenerator:
     """Return a new generator with the same state."""
-    if hasattr(generator, "initial_seed"):
+    if _is_torch(generator):
         return type(generator)().set_state(generator.get_state())
     return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)
 
 
 def _output(generator: RandomGenerator, size: int) -> bytes:
-    """Return bytes that tell a generator's state: the next that it would give, or torch's state."""
-    if hasattr(generator, "initial_seed"):
+    """Return a generator's next `size` bytes without advancing it. For a torch generator, return its state instead."""
+    if _is_torch(generator):
         return bytes(generator.get_state().numpy())
     other = copy_of(generator)
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))
 
 
 def has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
-    """Report whether a generator has changed by drawing numbers, and not by a new seed."""
-    if hasattr(generator, "initial_seed"):
+    """Report whether a generator differs from its earlier copy because it was used, rather than reseeded."""
+    if _is_torch(generator):
         return bool(generator.initial_seed() == before.initial_seed())
-    if isinstance(generator, numpy.random.Generator):  # it has no method seed, and a new state has another increment
+    if isinstance(generator, numpy.random.Generator):  # a PCG generator's increment changes only with its seed
         now, then = (each.bit_generator.state["state"].get("inc") for each in (generator, before))
         if now is not None:
             return bool(now == then)
     following = _output(generator, 16)
-    return any(
-        following in _output(before, size) for size in (_NEAR >> 8, _NEAR)
-    )  # the first is faster, and mostly enough
+    # Try a short search first, which is faster and usually enough.
+    return any(following in _output(before, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))

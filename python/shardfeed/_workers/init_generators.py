@@ -1,12 +1,11 @@
-"""Give new seeds to the random generators that worker_init_fn makes or seeds, as those of MONAI's transforms.
+"""Reseed the random number generators that worker_init_fn creates or seeds, such as those of MONAI's transforms.
 
-Such a generator belongs to one worker, and advances with each batch that the worker happens to make. Two cases need help:
+Such a generator belongs to one worker, and advances with every batch that the worker builds. Normally we leave it
+alone, so that it produces the same numbers as under PyTorch. There are two exceptions:
 
-  - With "auto", timing decides which worker makes a batch. So the generators are seeded for each batch.
-  - After a resume, new workers would start from their first seeds again, and repeat the numbers that the run has used.
-    So the generators get seeds that depend on the position. That differs from an uninterrupted run, so the user is warned.
-
-Otherwise the generators are left alone, and give the same numbers as under PyTorch.
+  - With num_workers="auto", timing decides which worker builds a batch, so we reseed the generators for each batch.
+  - After a resume, new workers would start from their initial seeds and repeat earlier random numbers, so we derive
+    new seeds from the resume position. The results differ from an uninterrupted run, and the user is warned.
 """
 
 from __future__ import annotations
@@ -30,39 +29,38 @@ WARNING = (
     'earlier random numbers. For reproducible results, use num_workers="auto", or seed these generators for each '
     "sample with shardfeed.sample_seed()."
 )
-_WORDS = 624  # in the state of random.Random. Its position among them follows.
-_MOST_OBJECTS = (
-    100_000  # to search. A Dataset that caches its samples has many objects nearer to it than its transforms.
-)
+_WORDS = 624  # the state of random.Random is this many words, followed by the position of the next word to use
+# The search limit is high, because a Dataset may cache many samples that are visited before its transforms.
+_MAX_OBJECTS = 100_000
 
 
 class Reseeding(NamedTuple):
-    """When a worker gives new seeds to the generators of its worker_init_fn."""
+    """Specifies when a worker reseeds the generators that its worker_init_fn has seeded."""
 
     for_each_batch: bool = False
-    resumed_at: str = ""  # names the position at which the workers resume a run, or is "" if they don't
+    resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
     def generators_of(self, init: WorkerInit | None, code: list[object]) -> InitGenerators | None:
-        """Return the object that reseeds the generators of init, the worker_init_fn, or None if they never need new seeds."""
+        """Return an InitGenerators for the worker_init_fn `init`, or None if no reseeding is needed."""
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
         return InitGenerators([*code, init], self) if init is not None and needs_new_seeds else None
 
 
 class InitGenerators:
-    """The generators that worker_init_fn has made or seeded, as far as some code can reach them."""
+    """Finds and reseeds the generators that worker_init_fn has created or seeded, among those reachable from `code`."""
 
     def __init__(self, code: list[object], reseeding: Reseeding) -> None:
         self._code, self._reseeding = code, reseeding
-        self._generators: dict[int, RandomGenerator] = {}  # by their numbers among all generators of the code
-        self._unused: list[
-            tuple[RandomGenerator, RandomGenerator]
-        ] = []  # reseeded for a resume, each with a copy from then
+        self._generators: dict[int, RandomGenerator] = {}  # keyed by their index in the result of _all
+        # The generators that were reseeded for a resume and haven't been used since, each with a copy for comparison.
+        self._unused: list[tuple[RandomGenerator, RandomGenerator]] = []
         self._batches = 0
 
     @contextmanager
     def finding(self, worker_seed: int) -> Iterator[None]:
-        """Return a context in which to call worker_init_fn."""
+        """Wrap the call of worker_init_fn, and record which generators it creates or seeds."""
         before = [(each, copy_of(each)) for each in self._all()]
+        # Comparing outputs would miss a generator that is given the seed it already had. A mark reveals that case.
         marks = {id(each): _mark(each) for each, _ in before}
         yield
         untouched = {id(each) for each, _ in unchanged(before) if _marked_part(each) == marks[id(each)]}
@@ -75,23 +73,25 @@ class InitGenerators:
             self._unused = [(each, copy_of(each)) for each in self._generators.values()]
 
     def begin_batch(self, key: str) -> None:
-        """Seed the generators if each batch needs that. key names the batch, and is the same in any worker."""
+        """Reseed the generators, if that is done for each batch. key identifies the batch, regardless of the worker."""
         if self._reseeding.for_each_batch:
             self._seed(key)
 
     def end_batch(self) -> bool:
-        """Report whether the code has used the seeds of a resume. This looks after the batches 1, 2, 4, 8 and so on."""
+        """Report whether a generator reseeded for a resume has been used. Only batches 1, 2, 4, 8, ... are checked."""
         self._batches += 1
-        if not self._unused or self._batches & (self._batches - 1):
+        is_power_of_two = self._batches & (self._batches - 1) == 0
+        if not self._unused or not is_power_of_two:
             return False
         still_unused = unchanged(self._unused)
-        # A generator that has changed without advancing was seeded by the code itself, which may well be reproducible.
-        changed = [pair for pair in self._unused if not any(pair[0] is each for each, _ in still_unused)]
+        unused_ids = {id(each) for each, _ in still_unused}
+        changed = [(each, before) for each, before in self._unused if id(each) not in unused_ids]
         self._unused = still_unused
+        # Ignore generators that the user's code has seeded itself, because those may well be reproducible.
         return any(has_advanced(each, before) for each, before in changed)
 
     def _all(self) -> list[RandomGenerator]:
-        return list(filter(is_own, reachable(self._code, _MOST_OBJECTS)))
+        return list(filter(is_own, reachable(self._code, _MAX_OBJECTS)))
 
     def _seed(self, key: str) -> None:
         generator: Any
@@ -99,38 +99,39 @@ class InitGenerators:
             seed = int.from_bytes(blake2b(f"{key} generator {number}".encode(), digest_size=4).digest(), "little")
             if isinstance(generator, numpy.random.Generator):
                 generator.bit_generator.state = type(generator.bit_generator)(seed).state
-            elif _is_legacy_with_another_algorithm(generator):  # its method seed refuses to work
-                generator.set_state(
-                    numpy.random.RandomState(type(generator._bit_generator)(seed)).get_state(legacy=False)
-                )
+            elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
+                seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
+                generator.set_state(seeded.get_state(legacy=False))
             else:
                 getattr(generator, "manual_seed", generator.seed)(seed)
 
 
 def _is_legacy_with_another_algorithm(generator: Any) -> bool:
-    return isinstance(generator, numpy.random.RandomState) and not isinstance(
-        generator._bit_generator, numpy.random.MT19937
-    )
+    if not isinstance(generator, numpy.random.RandomState):
+        return False
+    return not isinstance(generator._bit_generator, numpy.random.MT19937)
 
 
 def _mark(generator: Any) -> object:
-    """Change how a generator stores its state, but not its next numbers. Return the part of the state that has the mark.
+    """Make a change to a generator's state that doesn't affect its output, and that any seeding undoes.
 
-    Seeding removes the mark. That reveals a worker_init_fn which gives a generator the seed that it had, as seed + worker_id
-    does in worker 0. A torch.Generator has no place for a mark, so GeneratorWatch reports it as unseeded in that case.
+    This reveals a worker_init_fn that sets the seed which the generator already had, as seed + worker_id does in
+    worker 0. Return the marked part of the state, or None for a type that can't be marked. A torch.Generator is such a
+    type, so in this situation GeneratorWatch reports it as unseeded.
     """
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
-        if not state["has_gauss"]:  # so this value is never used
+        if not state["has_gauss"]:  # the cached Gaussian value is unused, so it can serve as the mark
             state["gauss"] = 1.0
             generator.set_state(state)
     elif isinstance(generator, random.Random):
         version, words_and_position, next_normal = generator.getstate()
-        if (
-            words_and_position[_WORDS] == _WORDS
-        ):  # the next call computes new words and starts at the first, so do that now
+        if words_and_position[_WORDS] == _WORDS:
+            # Seeding leaves the position at the end, so that the next call computes new words. Compute them now and
+            # rewind to the first one. The output is the same, and the position 0 serves as the mark.
             generator.getrandbits(32)
-            generator.setstate((version, (*generator.getstate()[1][:_WORDS], 0), next_normal))
+            new_words = generator.getstate()[1][:_WORDS]
+            generator.setstate((version, (*new_words, 0), next_normal))
     return _marked_part(generator)
 
 

@@ -1,9 +1,11 @@
-"""Kill a worker and its children when its parent ends, even if the user's code hangs.
+"""Kill a worker and its children when its parent exits, even if the user's code hangs.
 
-The parent holds the only writing end of a pipe, the lifeline, and never writes. The pipe closes when the parent ends, however
-that happens. The worker leads a process group, which its children join. Linux can be told to send that group SIGKILL when the
-pipe closes. Elsewhere a shell in the group waits for that, and sends the signal. A thread wouldn't do: it can't run while the
-user's code holds Python's lock, and it would end with the worker, before the worker's children.
+The parent holds the only write end of a pipe, called the lifeline, and never writes to it. The pipe therefore closes
+when the parent exits for any reason. The worker leads a process group, which its children join. On Linux, the kernel
+sends SIGKILL to that group when the pipe closes. On other systems, a shell in the group waits and sends the signal.
+
+A thread couldn't do this job. It can't run while the user's code holds the GIL, and it would exit with the worker,
+leaving the worker's children behind.
 """
 
 from __future__ import annotations
@@ -18,10 +20,10 @@ from .._base.system import is_linux
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
-# Like the worker, the shell survives a scheduler's signals. To kill, 0 means the caller's own group.
+# The shell ignores a job scheduler's signals, waits for EOF, and then kills its own process group (pid 0).
 _WATCH = "trap '' HUP INT TERM USR1 USR2; read line; kill -s KILL 0"
 
-_watchers: list[subprocess.Popen[bytes]] = []  # Python would warn if it collected one
+_watchers: list[subprocess.Popen[bytes]] = []  # keeps the shells referenced, to avoid a ResourceWarning
 
 
 def end_with(lifeline: Connection) -> None:

@@ -1,4 +1,4 @@
-"""Find out whether workers that aren't forked can get the user's code. They import the main module again."""
+"""Check that workers started with spawn or forkserver can load the user's code, by re-importing the main module."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _file() -> str | None:
 
 
 def obstacle() -> str:
-    """Say why a new process can't import the main module, or return ""."""
+    """Return the unmet requirement for re-importing the main module, as part of an error message, or "" if none."""
     file = _file()
     if file is None:
         return ""
@@ -39,7 +39,7 @@ def obstacle() -> str:
 
 
 def _is_unguarded(file: str) -> bool:
-    """Report whether the main module is running a line that it would also run if it were imported."""
+    """Report whether the main module is currently running code outside an `if __name__ == "__main__"` guard."""
     main = vars(sys.modules["__main__"])
     innermost = sys._current_frames().get(threading.main_thread().ident or 0)
     lines = [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main] if innermost else []
@@ -50,18 +50,20 @@ def _is_unguarded(file: str) -> bool:
     except (SyntaxError, ValueError):  # the file has changed
         return False
     guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
-    return bool(tree.body) and not any(
-        guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines
-    )
+    is_guarded = any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
+    return bool(tree.body) and not is_guarded
 
 
 def checked(spec: WorkerSpec) -> Any:
-    """Return spec. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
+    """Return spec, wrapped if necessary so that pickling fails when it refers to an unimportable main module."""
     return _WithoutMain(spec) if _file() is None else spec
 
 
 class _WithoutMain:
-    """Unpickles as its value. It pickles the value only while the process starts, since locks and queues allow no other time."""
+    """A wrapper that unpickles as its value, and fails to pickle if the value refers to anything in __main__.
+
+    The check can't be done in advance, because locks and queues can only be pickled while a process is being started.
+    """
 
     def __init__(self, value: object) -> None:
         self._value = value

@@ -1,4 +1,8 @@
-"""Find the objects that the user's code can use, without running it."""
+"""Find the objects that are reachable from the user's code, without running that code.
+
+The checks for unseeded random number generators and stateful transforms inspect these objects. Here, `code` is a list
+of starting points, such as a Dataset and a transform.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +22,8 @@ from .._data.wrappers import parts_of
 from .._imaging.causes import package_of
 from .results import WriteTransforms
 
-_MOST_OBJECTS = 5000
-_MOST_ITEMS = 64  # of a container. A longer one holds data, and no code.
+_MAX_OBJECTS = 5000
+_MAX_ITEMS = 64  # items to visit per container; longer containers usually hold data rather than code
 _SHARED_QUEUES = frozenset({"multiprocessing.queues.Queue", "multiprocessing.queues.SimpleQueue"})
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
 _STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
@@ -28,21 +32,21 @@ _OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 @lru_cache(maxsize=1024)
 def origin(file: str) -> str:
-    """Say where a file is from: "standard" for the standard library, "package" for an installed package, or "user"."""
+    """Classify a source file as "standard" (the standard library), "package" (an installed package) or "user"."""
     if package_of(file) or file.startswith(_OWN):
         return "package"
     return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
 
 
 def origin_of(module: ModuleType | None) -> str:
-    """Say where a module is from, as origin does."""
+    """Classify a module in the same way as origin."""
     if getattr(module, "__name__", "") in sys.builtin_module_names:
         return "standard"
     return origin(getattr(module, "__file__", None) or "")
 
 
 def is_users(value: Any) -> bool:
-    """Report whether a function, method, generator, module or class is the user's own. For another object, its class decides."""
+    """Report whether the user wrote a function, method, generator, module or class, or else the value's class."""
     kind = type(value)
     if kind is MethodType:
         return is_users(value.__func__)
@@ -50,10 +54,11 @@ def is_users(value: Any) -> bool:
         return origin((value.__code__ if kind is FunctionType else value.gi_code).co_filename) == "user"
     if issubclass(kind, ModuleType):
         return origin_of(value) == "user"
-    name = str((value if issubclass(kind, type) else kind).__module__)
-    return (
-        name == "__main__" or origin_of(sys.modules.get(name)) == "user"
-    )  # an executor's worker has another __main__ than the driver
+    cls = value if issubclass(kind, type) else kind
+    name = str(cls.__module__)
+    if name == "__main__":  # go by the name, because in an executor's worker, __main__ is not the user's script
+        return True
+    return origin_of(sys.modules.get(name)) == "user"
 
 
 def has_custom_dataset(data: object) -> bool:
@@ -66,10 +71,10 @@ def code_of(source: Source) -> list[object]:
     return [source.data, source.transform, source.collator]
 
 
-def reachable(code: Iterable[object], limit: int = _MOST_OBJECTS) -> Iterator[Any]:
-    """Yield some objects of the user's, and the objects that they refer to, breadth first and within limits."""
+def reachable(code: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[Any]:
+    """Yield the given objects and everything that they refer to, breadth first, up to `limit` objects."""
     waiting = deque(code)
-    seen: dict[int, object] = {}  # it keeps the objects, so that their ids stay theirs
+    seen: dict[int, object] = {}  # keeps the objects alive, so that their ids aren't reused
     while waiting and len(seen) < limit:
         value = waiting.popleft()
         if type(value) not in _PLAIN and id(value) not in seen:
@@ -79,7 +84,7 @@ def reachable(code: Iterable[object], limit: int = _MOST_OBJECTS) -> Iterator[An
 
 
 def names_in(code: Iterable[object]) -> Iterator[str]:
-    """Yield the names of globals and attributes in those functions of the user's that reachable finds."""
+    """Yield the global and attribute names that are used in reachable user-defined functions."""
     for value in reachable(code):
         if type(value) is FunctionType and is_users(value):
             yield from names_of(value.__code__)
@@ -92,24 +97,24 @@ def has_shared_queue(code: Iterable[object]) -> bool:
 
 
 def _referents(value: Any) -> Iterable[object]:
-    kind = type(value)  # isinstance would ask the object for its __class__
+    kind = type(value)  # isinstance could run user code by reading __class__
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
     if issubclass(kind, type):
         return [member for base in value.__mro__ if is_users(base) for member in vars(base).values()]
     if kind is dict:
-        return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
+        return itertools.islice(value.values(), 4 * _MAX_ITEMS)  # a higher limit, since it may be a __dict__
     if kind in (list, tuple, set, frozenset, deque):
-        return itertools.islice(value, _MOST_ITEMS)
+        return itertools.islice(value, _MAX_ITEMS)
     if kind is WriteTransforms:
         return list(value.functions)
     if issubclass(kind, ModuleType) or str(kind.__module__).startswith("shardfeed."):
         return ()
-    return gc.get_referents(value)[: 4 * _MOST_ITEMS]
+    return gc.get_referents(value)[: 4 * _MAX_ITEMS]
 
 
 def _globals_of(function: FunctionType) -> list[object]:
-    """Return the globals that a function of the user's names, also those of the modules that it names."""
+    """Return the globals that a user-defined function refers to, including those accessed as module.name."""
     if not is_users(function):  # following the code of libraries would never end
         return []
     names = list(names_of(function.__code__))

@@ -1,4 +1,9 @@
-"""Turn the result of a transform into rows. The rules are the same in a Stream and in write."""
+"""Convert the return value of a transform into a list of rows, for both Stream and write().
+
+A transform takes one row. It returns a row, None to drop the row, or a list or generator of rows. A batched transform
+takes a list of rows and returns a list of rows. Each of those may have the key "__input__", with the index of the
+input row that it came from. A result is "drained" once a generator has been converted to a list.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ from .._data.blame import as_exception, is_bad_row
 from .._feed.originals import is_image
 from .copying import copy_row
 
-CALL_ROWS = 64  # that a batched transform of write gets at once
+CALL_ROWS = 64  # the number of rows that write() passes to a batched transform per call
 BOOLEANS_WARNING = (
     "The transform returned True or False, so write() will store that boolean instead of the row. To filter rows, "
     "return the row to keep it, or None to drop it. If you do want to store booleans, specify a column name, as in "
@@ -27,8 +32,11 @@ _GETS_ROWS = (
     'To get a column, use [row["text"] for row in rows].'
 )
 _GETS_ROW = "The transform receives the whole row as a dict."
+# These patterns match the errors of transforms that expect the wrong type of argument.
 _LIST_AS_DICT = re.compile(
-    "list indices must be integers or slices, not str|'list' object has no attribute '(keys|items|values|get)'|mapping, not list"
+    "list indices must be integers or slices, not str"
+    "|'list' object has no attribute '(keys|items|values|get)'"
+    "|mapping, not list"
 )
 _DICT_AS_IMAGE = re.compile("<class 'dict'>|'dict' object has no attribute")
 _INPUT_KEY = "__input__"
@@ -37,12 +45,12 @@ _get_input = operator.itemgetter(_INPUT_KEY)
 
 
 def drained(result: Sample) -> Sample:
-    """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
+    """Convert a generator to a list, copying each row in case it reuses a dict. Return other results unchanged."""
     return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
 
 
 def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
-    """Return the drained result of a batched transform. Add advice to the errors that a function for datasets.map raises."""
+    """Call a batched transform and drain its result. Add a hint if it expected columns, as in datasets.map."""
     try:
         return drained(function(rows))
     except (TypeError, AttributeError) as error:
@@ -52,11 +60,13 @@ def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
 
 
 def advise_column(error: BaseException, row: Sample) -> None:
-    """Add advice to the error of a transform that has refused a row with an image for being a dict, as torchvision's Compose does."""
+    """Add a hint to the error of a transform that expected an image, such as a Compose, but received a whole row."""
     if type(error) not in (TypeError, AttributeError) or type(row) is not dict:
         return
     name = next((name for name, value in row.items() if is_image(value)), None)
-    if name is not None and _DICT_AS_IMAGE.search(str(error)) and _GETS_ROW not in str(error):
+    if name is None:
+        return
+    if _DICT_AS_IMAGE.search(str(error)) and _GETS_ROW not in str(error):
         error.args = (
             f'{error}. {_GETS_ROW} To transform only the image, pass transform={{"{name}": function}}. '
             f'For a Stream, pass transform=lambda row: {{**row, "{name}": function(row["{name}"])}}.',
@@ -64,7 +74,7 @@ def advise_column(error: BaseException, row: Sample) -> None:
 
 
 def rows_of(result: Sample) -> list[Sample]:
-    """Return the rows that a transform has made of one row. The result must be drained."""
+    """Return the rows in the drained result of an unbatched transform."""
     if not isinstance(result, list):
         return [] if result is None else [result]
     if any(isinstance(row, (int, numpy.integer)) for row in result):
@@ -76,25 +86,23 @@ def rows_of(result: Sample) -> list[Sample]:
 
 
 def rows_of_batch(result: Sample) -> list[Sample]:
-    """Return the rows that a batched transform has made. The result must be drained."""
+    """Return the rows in the drained result of a batched transform."""
     if isinstance(result, Mapping):
         raise TypeError(
             f"A batched transform must return a list of rows, but got {type(result).__name__} with keys "
             f'{list(result)}. Return one dict per row, as in [{{"input_ids": ids}} for ids in result["input_ids"]].'
         )
     if not isinstance(result, (list, tuple)):
-        raise TypeError(
-            f"A batched transform must return a list of rows, but got {type(result).__name__}."
-        )
+        raise TypeError(f"A batched transform must return a list of rows, but got {type(result).__name__}.")
     return [row for row in result if row is not None]
 
 
 def is_boolean(result: Sample) -> bool:
-    """Report whether a result, or the first of its rows, is what a predicate returns."""
+    """Report whether a result, or its first row, is a single boolean of Python, NumPy or torch."""
     row = result[0] if type(result) is list and result else result
-    return type(row) is bool or (
-        str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0
-    )
+    if type(row) is bool:
+        return True
+    return str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0
 
 
 def without_input(row: Sample) -> Sample:
@@ -107,13 +115,13 @@ def without_input(row: Sample) -> Sample:
 
 
 def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int]:
-    """Return for each row of a batched transform's result which row of the job it was made from, or -1.
+    """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
-    given has the job's numbers of the rows that the call has got. A row names one of those by its key __input__.
-    If it names none, that is an error if strict is set, and otherwise all inputs are unknown.
+    given lists the numbers of the input rows, so an output row maps to given[row["__input__"]]. An invalid __input__
+    raises an error if strict is set. Otherwise, it makes the inputs of all rows unknown.
     """
     unknown = given[0] if len(given) == 1 else _UNKNOWN_INPUT
-    if set(map(type, rows)) == {dict}:  # the usual results, without a call for each row
+    if set(map(type, rows)) == {dict}:  # fast path for plain dicts
         if not any(_INPUT_KEY in row for row in rows):
             return [unknown] * len(rows)
         with suppress(KeyError, IndexError):
@@ -143,14 +151,14 @@ def _index(value: Sample, count: int) -> int:
 
 
 class WriteTransform(NamedTuple):
-    """One of the transforms of a write."""
+    """A transform that write() applies, with its options."""
 
     function: Transform
     batched: bool
-    has_one_column: bool = False  # whether a list of numbers is the value of a row's only column, and no list of rows
+    has_one_column: bool = False  # if set, a list of numbers is one row's value rather than a list of rows
 
     def of_row(self, row: Sample) -> Sample:
-        """Return a row, None or a list of rows. The list is empty only if the function's was."""
+        """Transform one row into a row, None or a list of rows. Return [] only if the function itself did."""
         try:
             result = self.function(row)
         except Exception as error:
@@ -161,38 +169,40 @@ class WriteTransform(NamedTuple):
         if self.has_one_column and isinstance(result, list):
             if not result:
                 return []
-            if _is_numeric(next((item for item in result if item is not None), None)):
-                return (result,)
+            first_item = next((item for item in result if item is not None), None)
+            if _is_numeric(first_item):
+                return (result,)  # a row with one column
         return rows_of(drained(result)) or None
 
     def of_rows(self, rows: list[Sample]) -> list[Sample]:
-        """Return copies of the rows that some rows give."""
+        """Transform several rows, and return copies of the output rows."""
         if not self.batched:
-            return [copy_row(made) for row in rows for made in rows_of(self.of_row(row))]
+            return [copy_row(output) for row in rows for output in rows_of(self.of_row(row))]
         return list(map(copy_row, self.of_batch(rows)))
 
     def of_batch(self, rows: list[Sample]) -> list[Sample]:
-        """Return the rows that a batched function gives for some rows."""
+        """Call a batched transform, and return its output rows without their __input__ keys."""
         if not rows:
             return []
-        made = rows_of_batch(call_with_rows(self.function, rows))
-        if set(map(type, made)) == {dict} and not any(_INPUT_KEY in row for row in made):
-            return made
-        return list(map(without_input, made))
+        output = rows_of_batch(call_with_rows(self.function, rows))
+        if set(map(type, output)) == {dict} and not any(_INPUT_KEY in row for row in output):
+            return output
+        return list(map(without_input, output))
 
 
 def _is_numeric(item: object) -> bool:
-    """Report whether an item of a list may be part of a tensor. Only types decide, so that all results of a transform mean the same."""
+    """Report whether a list item could be part of a tensor. Only types count, so all rows are treated alike."""
     if isinstance(item, tuple):
-        return (
-            all(map(_is_numeric, item))
-            and len({isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item}) <= 1
-        )
+        if not all(map(_is_numeric, item)):
+            return False
+        # A tuple that mixes sequences and scalars, such as (tokens, label), is a row.
+        are_sequences = [isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item]
+        return all(are_sequences) or not any(are_sequences)
     return not (item is None or isinstance(item, (Mapping, str, bytes)))
 
 
 class WriteTransforms:
-    """The transforms of a write as one: that of its Stream, and then its own. If one is batched, this is too."""
+    """Chains the source Stream's transform and write()'s own transform. The chain is batched if either one is."""
 
     def __init__(self, transforms: Sequence[WriteTransform]) -> None:
         self._transforms = transforms
@@ -201,7 +211,7 @@ class WriteTransforms:
         self._only = transforms[0] if len(transforms) == 1 else None
 
     def __call__(self, given: Sample) -> Sample:
-        """Return a list of rows for a list if this is batched, and otherwise what WriteTransform.of_row does."""
+        """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
         if self._only is not None and not self.batched:
             return self._only.of_row(given)
         if self._only is not None:  # the caller copies the results
@@ -219,26 +229,32 @@ def call_together(
     call: Callable[[int, list[Sample]], list[Sample]],
     skip: Callable[[int, BaseException], object],
 ) -> list[Sample]:
-    """Call batched WriteTransforms for a part of the rows of a step, and return a result for each of these rows.
+    """Call a batched transform on a range of rows. If the call fails, retry row by row to find the bad rows.
 
-    If the call fails, call them for each row to find the bad ones. All rows that are made count as the first row's result, so
-    that a resume begins with a whole call. rows has None for a bad one, and read returns them anew. call and skip get the index
-    of a row, and skip raises unless skip_bad covers the error.
+    Return one entry per input row. The first entry contains all output rows and the others are None, so that a resumed
+    write never starts in the middle of a call.
+
+    Args:
+        part: The indices of the rows to transform.
+        rows: The input rows, with None for those that couldn't be read.
+        read: Reads the input rows again.
+        call: Runs the transform, given the index of the first row and a list of rows.
+        skip: Records a bad row, given its index and error. It raises if skip_bad doesn't cover the error.
     """
     good = {k: rows[k] for k in part if rows[k] is not None}
     try:
-        made = call(min(good), list(good.values())) if good else []
+        output = call(min(good), list(good.values())) if good else []
     except BaseException as error:
         if not is_bad_row(as_exception(error)):
             raise
-        made, has_bad_row = [], False
+        output, has_bad_row = [], False
         rows = read()  # the transform may have changed them
         for k in part:
             try:
-                made += [] if rows[k] is None else call(k, [rows[k]])
-            except BaseException as own:
-                skip(k, own)
+                output += [] if rows[k] is None else call(k, [rows[k]])
+            except BaseException as row_error:
+                skip(k, row_error)
                 has_bad_row = True
         if not has_bad_row:
             raise
-    return [made or None] + [None] * (len(part) - 1)
+    return [output or None] + [None] * (len(part) - 1)

@@ -1,8 +1,10 @@
-"""Carry the user's code through a spawned template without unpickling it there.
+"""Pass the user's code through the template process to the workers, without unpickling it on the way.
 
-A __setstate__ may open files or change data, so it must run once, in the worker. The template therefore keeps the pickle.
-But the pickle of a handle, such as a pipe or a shared tensor, is good for one process only. So handles travel beside the
-pickle, and multiprocessing passes them on to each worker.
+The template is an idle process that starts additional workers (template.py). If it was spawned, it receives the user's
+code as a pickle. A __setstate__ method may open files or change data, so only the workers may unpickle that code.
+
+However, a pickled handle, such as a pipe or a shared tensor, is valid for only one process. Handles are therefore kept
+in a list outside the pickle, and multiprocessing transfers that list to each worker.
 """
 
 from __future__ import annotations
@@ -31,13 +33,17 @@ class Sealed:
         class Unpickler(pickle.Unpickler):
             def find_class(self, module: str, name: str) -> Any:
                 found = super().find_class(module, name)
+                # The pickle contains calls of _Handle(index). Turn them into handles[index].
                 return handles.__getitem__ if found is _Handle else found
 
         return Unpickler(io.BytesIO(pickled)).load()
 
 
 class Sealing:
-    """An argument for a new process, which gets it as a Sealed. Locks and queues can be pickled only during that start."""
+    """Wraps a WorkerSpec, so that a new process receives it as a Sealed.
+
+    The work is done in __reduce__, because locks and queues can only be pickled while a process is being started.
+    """
 
     def __init__(self, spec: WorkerSpec) -> None:
         self._spec = spec
@@ -51,12 +57,13 @@ class Sealing:
 
         file = io.BytesIO()
         pickler: Any = ForkingPickler(file)
+        # The types that multiprocessing pickles specially are handles, except for methods and partial functions.
         for kind in pickler._extra_reducers:
-            if "__call__" not in vars(kind):  # methods and partial functions hold the user's objects
+            if "__call__" not in vars(kind):
                 pickler.dispatch_table[kind] = set_aside
         pickler.dump(self._spec)
         return Sealed, (file.getvalue(), handles)
 
 
 class _Handle(int):
-    """Stands in a pickle for the handle with this index."""
+    """A placeholder in the pickle for the handle with this index."""

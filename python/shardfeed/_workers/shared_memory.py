@@ -1,13 +1,17 @@
-"""Return a worker's batches through shared memory that is reused.
+"""Send a worker's batches to the training process through reusable shared memory.
 
-The memory is in files without a name, so it needs no /dev/shm, and the kernel frees it with its last user. The worker's Outbox divides
-those files into segments, whose sizes are powers of two. Each large array has its own segment, so a loop that keeps the
-labels of a batch doesn't keep its images.
+The memory consists of anonymous files, so it doesn't need /dev/shm, and the kernel frees it when its last user exits.
+The files are divided into segments whose sizes are powers of two. Each large array has its own segment, so keeping the
+labels of a batch doesn't keep its images in memory.
 
-Outbox.pack pickles a batch, and makes a loan of the segment of each large array. The loop's Inbox.unpack builds the arrays
-on the same memory. When the last reference to one is gone, Inbox.returned names its loan, and the loop's next message
-carries that to Outbox.take_back. A segment is free once neither side refers to it. A free segment is warm at first: it
-still has its pages, and is reused first. After _PATIENCE batches, or when the worker rests, it gives them back, and is cold.
+The worker has an Outbox, and the training process has a matching Inbox. A segment goes through these steps:
+
+ 1. Outbox.pack pickles a batch, and lends the segment of each large array to the training process. This is a "loan".
+ 2. Inbox.unpack rebuilds the arrays on top of the same memory.
+ 3. When an array is garbage collected, Inbox.returned reports its loan, and the next message to the worker passes it
+    to Outbox.take_back. The segment is free once neither process refers to it.
+ 4. A free segment is "warm" at first: it still has its physical pages, and is preferred for reuse. After _WARM_BATCHES
+    batches, or when the worker is idle, its pages are released and it becomes "cold".
 """
 
 from __future__ import annotations
@@ -31,11 +35,11 @@ from .._feed.leases import Leases, free_pages
 from .._imaging import Location
 from .tensor_pickling import dumps
 
-LARGE = 1 << 14  # bytes from which an array is shared instead of copied
-_PATIENCE = 8  # batches after which a free segment gives its pages back
+LARGE = 1 << 14  # arrays of at least this many bytes are shared instead of copied
+_WARM_BATCHES = 8  # the number of batches for which a free segment keeps its pages
 
 Segment = tuple[int, int, int]  # file, offset, size
-Loan = tuple[int, Segment, int]  # its number, the segment, bytes used
+Loan = tuple[int, Segment, int]  # loan number, segment, bytes used
 
 
 @functools.cache
@@ -44,8 +48,10 @@ def _buffer_type(size: int) -> Any:
 
 
 def size_of(data: bytes, loans: list[Loan]) -> int:
-    """Estimate the memory that a result of Outbox.pack takes in the loop. Python's objects take about 8 times their pickle."""
-    return sum(size for _, _, size in loans) + 8 * (len(data) or loans[-1][2])
+    """Estimate how much memory a result of Outbox.pack takes once it is unpacked."""
+    sizes = [size for _, _, size in loans]
+    pickle_size = len(data) or sizes[-1]  # a large pickle is sent as the last loan
+    return sum(sizes) + 8 * pickle_size  # Python objects are about 8 times as large as their pickle
 
 
 class _Files:
@@ -56,6 +62,7 @@ class _Files:
         self._leases = Leases()
 
     def _buffer(self, segment: Segment, label: object) -> Any:
+        """Return a buffer for a segment. Once it is garbage collected, self._leases.ended() returns the label."""
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)
@@ -63,43 +70,46 @@ class _Files:
 
 
 class Outbox(_Files):
-    """The worker's side, which allocates."""
+    """The worker's side of the shared memory, which allocates segments and lends them out."""
 
     def __init__(self) -> None:
         super().__init__()
         self.new_files: list[int] = []  # descriptors to send with the next message
-        self._descriptors: list[int] = []  # of all files
-        self._is_cold = True  # whether the last segment that was allocated has no pages
-        self._end = 0  # of the segments in the last file
+        self._descriptors: list[int] = []  # the descriptor of each file
+        self._is_cold = True  # whether the most recently allocated segment had no pages
+        self._end = 0  # the offset of the unallocated space in the last file
         self._batches = self._loans = 0
-        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(
-            deque
-        )  # free segments by size, each with the batch that freed it
-        self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
-        self._fresh: dict[
-            int, tuple[weakref.ref[object], Segment]
-        ] = {}  # allocated for this batch and not lent yet, by address
-        self._lent: dict[int, object] = {}
-        self._reserved: dict[Segment, int] | None = (
-            None if is_linux() else {}
-        )  # the bytes of each that have room on the disk
+        # Free segments by size. Each warm segment is paired with the number of the batch during which it was freed.
+        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)
+        self._cold: dict[int, list[Segment]] = defaultdict(list)
+        # The buffers that were allocated for the current batch and haven't been lent yet, by address.
+        self._fresh: dict[int, tuple[weakref.ref[object], Segment]] = {}
+        self._lent: dict[int, object] = {}  # keeps each lent buffer alive, by loan number
+        # Outside Linux, the files are on disk. This records how many bytes are reserved there for each segment.
+        self._reserved: dict[Segment, int] | None = None if is_linux() else {}
 
     def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
         self._collect()
-        rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
+        rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # a power of two; untouched pages cost nothing
         warm, cold = self._warm[rounded], self._cold[rounded]
         self._is_cold = not warm
-        segment = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
+        if warm:
+            _, segment = warm.pop()
+        elif cold:
+            segment = cold.pop()
+        else:
+            segment = self._grow(rounded)
         buffer = self._buffer(segment, segment)
         if self._reserved is not None and size > (done := self._reserved.get(segment, 0)):
-            reserve(self._descriptors[segment[0]], segment[1] + done, segment[1] + size)
+            file, offset, _ = segment
+            reserve(self._descriptors[file], offset + done, offset + size)
             self._reserved[segment] = size
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
     def locate(self, array: Array) -> Location:
-        """Say where the last array that was allocated is."""
+        """Return the location of an array, which must be the most recently allocated one."""
         file, offset, _ = self._fresh[array.ctypes.data][1]
         return Location(file, self._descriptors[file], offset, self._is_cold)
 
@@ -107,12 +117,12 @@ class Outbox(_Files):
         """Do nothing: a worker's batch ends in pack."""
 
     def trim(self) -> None:
-        """Give back the pages of all free segments."""
+        """Release the pages of all free segments."""
         self._collect()
         self._cool(self._batches + 1)
 
     def pack(self, value: object) -> tuple[bytes, list[Loan]]:
-        """Return the arguments of Inbox.unpack."""
+        """Pickle a value, and return the pickle and the loans for its large arrays."""
         large: list[memoryview] = []
 
         def in_band(buffer: pickle.PickleBuffer) -> bool:
@@ -122,7 +132,7 @@ class Outbox(_Files):
             return False
 
         data = dumps(value, in_band)
-        if len(data) >= 2 * LARGE:  # it would fill the socket, and make the worker wait
+        if len(data) >= 2 * LARGE:  # a large pickle would fill the socket, so send it as the last loan
             large.append(memoryview(data))
             data = b""
         loans = [self.lend(numpy.frombuffer(memory, numpy.uint8)) for memory in large]
@@ -130,7 +140,7 @@ class Outbox(_Files):
         return data, loans
 
     def lend(self, array: Array) -> Loan:
-        """Lend some bytes to the loop, until take_back is called. They are copied unless allocate has returned them."""
+        """Lend an array's bytes until take_back is called. They are copied unless the array came from allocate."""
         if array.ctypes.data not in self._fresh:
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
@@ -147,23 +157,27 @@ class Outbox(_Files):
     def _end_batch(self) -> None:
         self._fresh.clear()
         self._batches += 1
-        self._cool(self._batches - _PATIENCE)
+        self._cool(self._batches - _WARM_BATCHES)
 
     def _collect(self) -> None:
-        for free in self._leases.ended():
-            self._warm[free[2]].append((self._batches, free))
+        """Add the segments that are no longer referenced to the warm lists."""
+        for segment in self._leases.ended():
+            _, _, size = segment
+            self._warm[size].append((self._batches, segment))
 
     def _cool(self, batch: int) -> None:
-        """Give back the pages of the segments that were freed before a batch."""
+        """Release the pages of the segments that were freed before the given batch."""
         for size, warm in self._warm.items():
             while warm and warm[0][0] < batch:
-                segment = warm.popleft()[1]
-                discard(self._maps[segment[0]], segment[1], size)
+                _, segment = warm.popleft()
+                file, offset, _ = segment
+                discard(self._maps[file], offset, size)
                 self._cold[size].append(segment)
 
     def _grow(self, size: int) -> Segment:
+        """Create a segment at the end of the last file, or in a new file if it doesn't fit."""
         last = len(self._maps[-1]) if self._maps else 0
-        if self._end + size > last:  # files double, so that many kept batches need few descriptors
+        if self._end + size > last:  # file sizes double, which keeps the number of descriptors low
             file = memory_file("shardfeed-worker")
             os.ftruncate(file, max(size, 2 * last, 1 << 26))
             self._maps.append(mmap.mmap(file, 0))
@@ -175,7 +189,7 @@ class Outbox(_Files):
 
 
 class OwnMemory(Outbox):
-    """Memory that a reader shares only with its Go process, and never lends to the loop."""
+    """Memory that this process shares only with its Go child process. Its segments are never lent."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -190,7 +204,7 @@ def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: 
     for descriptor in descriptors:
         os.close(descriptor)
     if owner == os.getpid():
-        leases.ended()
+        leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
         _free_unused(maps, leases.labels())
 
 
@@ -200,7 +214,7 @@ def _free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
 
 
 class Inbox(_Files):
-    """The loop's side."""
+    """The training process's side of one worker's shared memory."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -222,25 +236,25 @@ class Inbox(_Files):
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
         """Return the value that the worker has packed."""
         buffers: list[Any] = [self.borrow(loan) for loan in loans]
-        if self._closed:  # by another thread, which may have freed their pages
+        if self._closed:  # another thread has closed the Inbox, and may have released the buffers' pages
             raise RuntimeError(
                 "This iterator's workers were shut down because another iteration over the same loader started. "
                 "Call iter(loader) again."
             )
-        whole = data or buffers.pop()
-        if (
-            len(buffers) > 1
-        ):  # kept labels would keep a file of each worker open, and workers may be new in each iteration
+        pickled = data or buffers.pop()  # a large pickle is sent as the last loan
+        if len(buffers) > 1:
+            # Copy the relatively small arrays. Programs often keep labels, which would otherwise keep one file open
+            # for every worker that has ever run.
             largest = max(map(len, buffers))
             buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
-        return pickle.loads(whole, buffers=buffers)
+        return pickle.loads(pickled, buffers=buffers)
 
     def returned(self) -> list[int]:
         """Return the loans that have ended since the last call."""
         return [number for number, _ in self._leases.ended()]
 
     def close(self) -> None:
-        """Free the segments that aren't in use, once the worker has ended. Otherwise one kept array would keep its whole file."""
+        """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
         self._closed = True
         self._leases.ended()
         _free_unused(self._maps, [segment for _, segment in self._leases.labels()])

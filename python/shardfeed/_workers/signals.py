@@ -1,6 +1,7 @@
-"""Leave the signals of a terminal or a scheduler to the loop, which may need more batches before it saves.
+"""Make workers ignore the signals from a terminal or job scheduler, so that the training process can handle them.
 
-Slurm and systemd signal each process of a job. Workers survive that. If the loop's process ends, its lifeline kills them.
+Slurm and systemd signal every process of a job, but the training loop may need more batches before it saves a
+checkpoint. Workers are still killed when the training process exits (lifeline.py).
 """
 
 from __future__ import annotations
@@ -11,24 +12,27 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 
-_OF_SCHEDULERS = [
+_SCHEDULER_SIGNALS = [
     getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2") if hasattr(signal, name)
 ]
 
 
 @contextmanager
 def held_back(method: str) -> Iterator[None]:
-    """Block the signals in this thread while it starts a worker by a method. The worker inherits that, until it calls leave_to_loop."""
+    """Block scheduler signals in this thread while it starts a worker with the given start method.
+
+    The worker inherits the signal mask, which protects it until it calls leave_to_loop.
+    """
     if method == "forkserver":  # the server would pass the mask on to the program's other processes
         yield
         return
     if method == "spawn":
         from multiprocessing import resource_tracker
 
-        resource_tracker.ensure_running()  # its start unblocks SIGTERM
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, _OF_SCHEDULERS)
+        resource_tracker.ensure_running()  # start it now, because starting it unblocks SIGTERM
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, _SCHEDULER_SIGNALS)
     try:
-        with _deferring_interrupt() if method == "fork" else nullcontext():  # a spawn may block
+        with _deferring_interrupt() if method == "fork" else nullcontext():  # spawn may block, so allow Ctrl-C
             yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
@@ -36,7 +40,7 @@ def held_back(method: str) -> Iterator[None]:
 
 @contextmanager
 def _deferring_interrupt() -> Iterator[None]:
-    """Handle Ctrl-C after this context. Python ignores a KeyboardInterrupt that is raised in a hook of fork."""
+    """Delay Ctrl-C until this context exits, because Python ignores a KeyboardInterrupt raised in a fork hook."""
     handler = signal.getsignal(signal.SIGINT)
     if not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
@@ -52,16 +56,16 @@ def _deferring_interrupt() -> Iterator[None]:
 
 
 def leave_to_loop() -> None:
-    """Make the signals do nothing in this worker. A fork has inherited the loop's handlers."""
-    signal.set_wakeup_fd(-1)  # or the loop's asyncio would get the signal again
+    """Ignore Ctrl-C and scheduler signals in this worker, replacing any handlers inherited from the parent."""
+    signal.set_wakeup_fd(-1)  # otherwise the parent's asyncio event loop would receive this worker's signals
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    for number in _OF_SCHEDULERS:
+    for number in _SCHEDULER_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, _do_nothing)  # the programs that the user's code starts would inherit SIG_IGN
+            signal.signal(number, _do_nothing)  # unlike SIG_IGN, a handler isn't inherited by subprocesses
             signal.siginterrupt(number, False)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=_restore)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _OF_SCHEDULERS)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SCHEDULER_SIGNALS)
 
 
 def _do_nothing(*_: object) -> None:
@@ -69,7 +73,7 @@ def _do_nothing(*_: object) -> None:
 
 
 def _restore() -> None:
-    """Let the user's code terminate its own forks."""
-    for number in _OF_SCHEDULERS:
+    """Restore the default handlers in a process that the user's code has forked, so that it can be terminated."""
+    for number in _SCHEDULER_SIGNALS:
         if signal.getsignal(number) is _do_nothing:
             signal.signal(number, signal.SIG_DFL)

@@ -1,4 +1,4 @@
-"""Stack the arrays of samples straight into the memory that the loop gets."""
+"""Stack the arrays of samples directly into the batch's final memory, which a worker shares with its parent."""
 
 from __future__ import annotations
 
@@ -18,19 +18,22 @@ class _PartialStack:
     """The stacked tensor or array of a batch, while its rows are being filled."""
 
     def __init__(self, whole: Collated) -> None:
-        self._array = numpy.asarray(whole)  # which copies faster than torch
-        self.whole, self.rows, self.filled = whole, list(whole), 0
-        self._kind, self._row = type(whole), (self._array.dtype, self._array.shape[1:])
+        self.whole = whole
+        self.filled = 0  # the number of rows written so far
+        self._array = numpy.asarray(whole)  # NumPy copies faster than torch
+        self.rows = list(whole)  # a view of each row
+        self._kind = type(whole)
+        self._row_dtype_and_shape = self._array.dtype, self._array.shape[1:]
 
     def put(self, row: int, value: Sample) -> Sample:
-        """Copy a value to its row and return that. Return the value itself if it doesn't fit."""
+        """Copy a value into a row, and return the row's view. If its type or shape differs, return the value itself."""
         if type(value) is not self._kind:
             return value
         try:
             array = value if self._kind is numpy.ndarray else value.numpy()
         except (TypeError, RuntimeError):
             return value
-        if (array.dtype, array.shape) != self._row:
+        if (array.dtype, array.shape) != self._row_dtype_and_shape:
             return value
         self._array[row] = array
         self.filled += 1
@@ -38,7 +41,7 @@ class _PartialStack:
 
 
 class Stacker:
-    """Stacks tensors and numpy arrays, in the arrays of bytes that allocate returns."""
+    """Stacks tensors and NumPy arrays. allocate(size) provides the memory, as an array of bytes."""
 
     def __init__(self, allocate: Callable[[int], Array]) -> None:
         self._allocate = allocate
@@ -47,8 +50,10 @@ class Stacker:
     def stack_early(self, value: Sample, row: int, rows: int, path: tuple[object, ...] = ()) -> Sample:
         """Move the large arrays of a sample to their row of the batch, and return the sample with views of that row.
 
-        The next sample then reuses the freed memory, which is several times faster than touching new pages. When the collator
-        later calls stack with those views, it gets the filled batch without another copy.
+        The next sample then reuses the freed memory, which is several times faster than touching new pages. When the
+        collator later calls stack with those views, it gets the filled batch without another copy.
+
+        row is the sample's index in the batch, rows is the batch size, and path locates value within a nested sample.
         """
         kind = type(value)
         if kind is dict:
@@ -68,16 +73,13 @@ class Stacker:
                 return partial.whole
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
-        if (
-            _is_plain(first)
-            and first.nbytes >= LARGE
-            and all(type(v) is type(first) and v.dtype == first.dtype for v in values)
-        ):
+        is_large = _is_plain(first) and first.nbytes >= LARGE
+        if is_large and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
             return library.stack(values, out=self.empty(len(values), first))
         return library.stack(values)  # for small rows, another copy costs less than these checks
 
     def empty(self, rows: int, like: Sample) -> Collated:
-        """Return memory for a stack of tensors or arrays that are like this one."""
+        """Return an uninitialized batch whose rows have the type, dtype and shape of `like`."""
         memory = self._allocate(rows * like.nbytes)
         if not isinstance(like, numpy.ndarray):
             try:
@@ -89,6 +91,7 @@ class Stacker:
 
 
 def _is_plain(value: Sample) -> bool:
+    """Report whether a value is a numeric array or a dense tensor, and not a subclass of either."""
     if type(value) is numpy.ndarray:
         return value.dtype.kind in "biufc"
     return is_dense(value) and type(value) is sys.modules["torch"].Tensor

@@ -1,4 +1,4 @@
-"""Pickle tensors as numpy arrays, whose memory can travel beside the pickle."""
+"""Pickle tensors as NumPy arrays, whose memory can be sent out of band with pickle protocol 5."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def explain_numpy(error: RuntimeError) -> bool:
-    """Report whether torch has failed because it was built for another version of numpy. If so, add the cure to the error."""
+    """Report whether torch failed because it was built for a different NumPy version. If so, add advice to error."""
     if str(error) != "Numpy is not available":
         return False
     error.args = (
@@ -28,7 +28,7 @@ def explain_numpy(error: RuntimeError) -> bool:
 
 
 def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
-    """Pickle a value. in_band says for the memory of each array whether to copy it into the result. None copies all."""
+    """Pickle a value. in_band decides for each buffer whether to copy it into the pickle. By default, all are."""
     file = io.BytesIO()
     _Pickler(file, 5, buffer_callback=in_band).dump(value)
     return file.getvalue()
@@ -37,21 +37,26 @@ def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not is_dense(value):
+            # Images that shardfeed created have cheaper representations. Anything else is pickled as usual.
             original = originals.untouched(value) if type(value).__module__.startswith("PIL.") else None
             return lazy_images.reduced(value) if original is None else (type(original).image, (original,))
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes
-        tensor, order, dtype = value if subclass is None else value.as_subclass(torch.Tensor), None, None
+        tensor = value if subclass is None else value.as_subclass(torch.Tensor)
+        order = None  # the permutation that was applied to the dimensions, if any
+        dtype = None  # the original dtype, if NumPy doesn't support it
         if not tensor.is_contiguous():  # keep layouts such as channels_last
             order = sorted(range(tensor.ndim), key=tensor.stride, reverse=True)
             tensor = tensor.permute(order).contiguous()
         try:
             array = tensor.numpy(force=True)
         except TypeError:  # numpy has no bfloat16 or float8
-            array, dtype = tensor.view(getattr(torch, f"int{8 * tensor.element_size()}")).numpy(), tensor.dtype
+            dtype = tensor.dtype
+            same_size_integer = getattr(torch, f"int{8 * tensor.element_size()}")
+            array = tensor.view(same_size_integer).numpy()
         except RuntimeError as error:
-            if explain_numpy(error):  # which is no fault of the value
+            if explain_numpy(error):  # raise a Failure, so that the value isn't reported as unpicklable
                 raise Failure(error, "a worker while it was sending a tensor") from None
             raise
         return _tensor, (array, order, dtype, subclass, vars(value))
@@ -60,6 +65,7 @@ class _Pickler(pickle.Pickler):
 def _tensor(
     array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]
 ) -> torch.Tensor:
+    """Rebuild a tensor that _Pickler has converted to an array."""
     import torch
 
     tensor = torch.from_numpy(array)

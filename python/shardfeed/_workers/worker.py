@@ -1,4 +1,4 @@
-"""The loop's side of one process of a Pool."""
+"""The handle through which the training process talks to one worker process, and stops it."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from .channel import Channel
 from .context import CURRENT_ROW, CURRENT_TICKET, MUST_EXIT, NO_ROW, Status, Task
 from .shared_memory import Inbox
-from .template import ProcessOfTemplate, exists
+from .template import TemplateChild, exists
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
-_EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed its socket
+_EXIT_SECONDS = 2  # how long to wait for the exit code of a worker that has closed its socket
 
 IMPORTS_AGAIN = (
     "See the worker's output above. With the %s start method, each worker re-imports the main module. Define your "
@@ -26,24 +26,32 @@ IMPORTS_AGAIN = (
 
 
 class Worker:
-    """The loop's side of one worker: its process, its socket and its shared memory. tasks are the open ones of its Pool."""
+    """A worker's process, socket and shared memory, as seen from the training process.
+
+    lifeline is a pipe that kills the worker when it is closed. tasks is the Pool's dict of unfinished tasks, keyed by
+    their sequence numbers, which are called tickets.
+    """
 
     def __init__(
         self, number: int, end: socket.socket, lifeline: Connection, method: str, tasks: dict[int, Task]
     ) -> None:
         self.method = method  # the start method
-        self.number, self.channel, self.lifeline, self.inbox = number, Channel(end, blocks=False), lifeline, Inbox()
+        self.number = number
+        self.channel = Channel(end, blocks=False)
+        self.lifeline = lifeline
+        self.inbox = Inbox()
         self.process: Any = None
-        self.watched: Connection | None = (
-            None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
-        )
-        self.status: Status | None = None  # from the worker's first message
+        # The worker's end of the lifeline. Keeping it open lets the lifeline kill the children of a dead worker.
+        self.watched: Connection | None = None
+        self.status: Status | None = None  # shared with the worker; None until its first message arrives
         self._tasks = tasks
 
     def post(self, ticket: int, task: Task | None) -> None:
+        """Send a task, or None to cancel the ticket. The message also says which shared memory can be reused."""
         self.channel.post((ticket, task, self.inbox.returned()))
 
-    def doing(self) -> str:
+    def activity(self) -> str:
+        """Describe the worker's current activity for an error message."""
         if self.status is None:
             return "during startup"
         if self.status[CURRENT_ROW] != NO_ROW:
@@ -55,9 +63,8 @@ class Worker:
 
     def has_ended(self) -> bool:
         code = self.process.exitcode
-        if (
-            code == 255 and self.method == "forkserver"
-        ):  # also if only the server has ended, as by a scheduler's SIGTERM
+        if code == 255 and self.method == "forkserver":
+            # multiprocessing also reports 255 if only the fork server has exited, for example on SIGTERM.
             return not exists(self.process.pid)
         return code is not None
 
@@ -65,7 +72,7 @@ class Worker:
         """Return the error to raise when this worker has exited unexpectedly."""
         self.process.join(_EXIT_SECONDS)
         code = self.process.exitcode  # None if the process is still exiting
-        number, pid, activity = self.number, self.process.pid, self.doing()
+        number, pid, activity = self.number, self.process.pid, self.activity()
         if code is None:
             problem = f"Worker {number} (pid {pid}) stopped responding {activity}."
         elif code < 0:
@@ -90,14 +97,14 @@ def _describe_signal(number: int) -> str:
     return str(number)
 
 
-def stop(workers: list[Worker], patience: float) -> None:
-    """End the processes of a list, and empty it."""
-    # Let the workers finish their samples. One that is killed may hold a lock that the loop needs, such as tqdm's.
+def stop(workers: list[Worker], timeout: float) -> None:
+    """Stop the workers and empty the list. Kill those that haven't exited within the given number of seconds."""
+    # Let the workers finish their samples. A killed worker might hold a lock that this process needs, such as tqdm's.
     for worker in workers:
         worker.channel.socket.close()
         if worker.process is not None and worker.status is not None:
             worker.status[MUST_EXIT] = 1
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     for worker in workers:
         if worker.process is not None:
             worker.process.join(max(0, deadline - time.monotonic()))
@@ -108,8 +115,10 @@ def stop(workers: list[Worker], patience: float) -> None:
             worker.process.kill()
     while workers:
         worker = workers.pop()
-        inbox, worker.inbox, worker.status = worker.inbox, Inbox(), None  # a traceback may keep the worker
+        # Detach the shared memory, because a traceback may keep the Worker object alive.
+        inbox, worker.inbox = worker.inbox, Inbox()
+        worker.status = None
         if worker.process is not None:
-            worker.process.join(_EXIT_SECONDS if isinstance(worker.process, ProcessOfTemplate) else None)
-            worker.process = None  # which closes its pipes
+            worker.process.join(_EXIT_SECONDS if isinstance(worker.process, TemplateChild) else None)
+            worker.process = None  # dropping the Process closes its pipes
             inbox.close()

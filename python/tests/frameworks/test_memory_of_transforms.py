@@ -604,9 +604,9 @@ def test_no_fork_outlasts_the_search(path, tmp_path):
 
 @pytest.mark.filterwarnings("ignore:.*remembers")
 def test_a_blocked_fork_ends_early_and_releases_its_locks(path, monkeypatch):
-    monkeypatch.setattr(trial, "_PATIENCE", 3600)
-    monkeypatch.setattr(trial, "_BLOCKED", 0.2)
-    monkeypatch.setattr(trial, "_GRACE", 20)
+    monkeypatch.setattr(trial, "_CALL_SECONDS", 3600)
+    monkeypatch.setattr(trial, "_BLOCKED_SECONDS", 0.2)
+    monkeypatch.setattr(trial, "_GRACE_SECONDS", 20)
     lock = multiprocessing.Lock()
     with ThreadPoolExecutor(1) as executor:
         executor.submit(int).result()  # a fork lacks its thread
@@ -620,7 +620,7 @@ def test_a_blocked_fork_ends_early_and_releases_its_locks(path, monkeypatch):
 
 
 def test_a_fork_that_never_rests_is_ended(path, monkeypatch):
-    monkeypatch.setattr(trial, "_PATIENCE", 1)
+    monkeypatch.setattr(trial, "_CALL_SECONDS", 1)
     process = os.getpid()
 
     def spinning(row):

@@ -102,7 +102,7 @@ if __name__ == "__main__":
     print("started", flush=True)
     input()
     for loader in loaders:
-        loader._runner._running[0]._checked = 0  # so that the pool looks at its processes
+        loader._runner._running[0]._last_liveness_check = 0  # so that the pool looks at its processes
     counts = [sum(1 for _ in batches) for batches in passes]
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     print(*counts, flush=True)

@@ -314,7 +314,7 @@ def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, 
     rows = rows_of(in_order(corpus, transform), 10)
     assert before == (random.getstate(), torch.get_rng_state().tolist())
     assert len({value for _, value in rows}) == 11
-    monkeypatch.setattr(DrawWatch, "are_ruled_out", lambda self: False)
+    monkeypatch.setattr(DrawWatch, "can_skip_seeding", lambda self: False)
     assert rows == rows_of(in_order(corpus, transform, 2 if name == "torch" else 0), 10)
     assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
 

@@ -14,11 +14,11 @@ For example, a worker has been given the batches [7, 2, 5] and [0, 9, 4], and __
  3. The other five Reads go to a ThreadPool (threads.py), oldest first.
  4. __getitem__(2) calls self.read(2), which waits for that Read, and returns its value or raises its exception.
     Meanwhile, the Scheduler plans the batches that the worker receives.
- 5. When a batch ends, its unused Reads are dropped, and a ReadAheadReport (report.py) travels to the training loop with the
-    batch. The loader's ReadAheadTotals turn the reports into statistics and warnings.
+ 5. When a batch ends, its unused Reads are dropped, and a ReadAheadReport (report.py) is sent to the training process
+    with the batch. The loader's ReadAheadTotals turn the reports into statistics and warnings.
 
 
-What must stay true
+Invariants
 
   - Only marked methods run in threads. All other user code runs in the reader's thread, in order and with its seeds.
   - A call gets only a result that was planned for the current batch, for the same object, and for an equal index of

@@ -1,4 +1,4 @@
-"""Find the marked methods within a loader's Dataset, and the index that a row has in each."""
+"""Find the methods marked with @read_ahead in a loader's Dataset, and predict the index that each is called with."""
 
 from __future__ import annotations
 

@@ -45,11 +45,9 @@ def read_ahead(method: _Method, /) -> _Method: ...
 @overload
 def read_ahead(*, threads: int = ...) -> Callable[[_Method], _Method]: ...
 def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any:
-    """Mark the method of a Dataset that waits for storage, so that the loader calls it early, in threads.
+    """Decorate a Dataset method that waits for I/O, so that the loader calls it ahead of time in background threads.
 
-    The method must be thread-safe, and its result must depend only on its index. The usual mistake is a file handle
-    that all calls share, with seek and read: concurrent calls then get each other's bytes. Open the file in each
-    call, or use os.pread. Draw random numbers in __getitem__, never in the marked method.
+    Move the slow read into a method that takes the sample's index, and call that method from __getitem__:
 
         class Images(torch.utils.data.Dataset):
             @shardfeed.read_ahead
@@ -59,14 +57,18 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
             def __getitem__(self, index):
                 return self.transform(Image.open(io.BytesIO(self.read(index))).convert("RGB"))
 
-    Each worker of a DataLoader or Loader calls the method for the rows of the batches that it has been given, on
-    up to `threads` threads. __getitem__ runs as before, in order and with its seeds. When it calls the method with
-    the index that it received, it gets the waiting result, or the exception that the call raised. So the batches are
-    the same as without the decorator.
+    Each worker of a shardfeed DataLoader or Loader calls the method for the samples of its upcoming batches, using up
+    to `threads` threads. __getitem__ still runs in order and with the same seeds. When it calls the method with the
+    index that it received, it gets the prefetched result, or the exception that the call raised. The batches are
+    therefore the same as without the decorator. The Dataset may be wrapped in a Subset or ConcatDataset.
 
-    The first call on each Dataset runs alone, so it may create a client lazily. A call with another index, or with
-    further arguments, runs directly. The loader finds the Dataset through Subset and ConcatDataset. Under PyTorch's
-    own DataLoader, and in dataset[0], this is a plain method.
+    The method must be thread-safe, and its result must depend only on the index. A common mistake is to seek and read
+    on a shared file handle, which makes concurrent calls get each other's bytes. Open the file in each call, or use
+    os.pread. Use random numbers only in __getitem__, never in the decorated method.
+
+    The first call on each Dataset runs alone, so it can safely create a client lazily. Calls with a different index or
+    with additional arguments are not prefetched. The decorator has no effect under PyTorch's own DataLoader, or when
+    you index the Dataset directly.
     """
     threads = integer("threads", threads, 1)
     if method is None:

@@ -1,4 +1,4 @@
-"""Count how well reading ahead works, for stats() and for warnings."""
+"""Collect statistics about the methods marked with @read_ahead, for stats() and for warnings."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _UNUSED = (
     "inside {name}. If the method is rarely needed, remove the decorator."
 )
 
-# The warning about unused results comes when they outnumber the used ones by this many, which chance rarely explains.
+# Warn when unused results outnumber used results by this margin, which is unlikely to happen by chance.
 _UNUSED_MARGIN = 16
 
 
@@ -34,11 +34,11 @@ class ReadAheadReport:
     """What happened to the marked methods during one batch. The counters are by the method's name."""
 
     rows: int = 0
-    threads: int = 0  # the highest limit among the methods
-    used: Counter[str] = field(default_factory=Counter)  # planned calls that __getitem__ made
-    unused: Counter[str] = field(default_factory=Counter)
-    in_threads: int = 0  # used calls that a thread has made
-    ready: int = 0  # those among them whose result was already there
+    threads: int = 0  # the highest thread limit of any method
+    used: Counter[str] = field(default_factory=Counter)  # predicted calls that __getitem__ made
+    unused: Counter[str] = field(default_factory=Counter)  # predicted calls that __getitem__ never made
+    in_threads: int = 0  # used calls that ran in a background thread
+    ready: int = 0  # background calls that finished before their result was needed
     warnings: set[str] = field(default_factory=set)
 
 

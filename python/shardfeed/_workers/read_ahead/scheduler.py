@@ -1,4 +1,9 @@
-"""Plan the calls of marked methods for a reader's batches, start them, and hand over their results."""
+"""Predict the calls of methods marked with @read_ahead, run them in threads, and hand their results to __getitem__.
+
+A reader is the object that builds batches in a worker, and a task is the request for one batch. For each task that has
+arrived, the Scheduler makes a plan, which lists the expected calls. A method's first call runs in the reader's own
+thread. If it succeeds without using random numbers, the other planned calls are started in the background.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from .threads import Call, ThreadPool
 
 _POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for the order to exit
 
-_Method = tuple[int, Mark]  # a marked method of one Dataset, which is given by its id
+_Method = tuple[int, Mark]  # the id of a Dataset, and one of its marked methods
 
 
 @dataclass
@@ -41,8 +46,9 @@ class _Read:
         return id(self.dataset), self.mark
 
     def matches(self, index: Index) -> bool:
-        """Report whether a call with an equal index is this read. The method may treat types differently."""
-        is_converted = self.call is None and type(index) is int  # __getitem__ may pass int(index)
+        """Report whether this read can serve a call with an equal index, whose type may affect the result."""
+        # __getitem__ may pass int(index). That is fine as long as the read hasn't started with the original type.
+        is_converted = self.call is None and type(index) is int
         return is_converted or type(index) is type(self.index)
 
 
@@ -87,12 +93,12 @@ class Scheduler:
         self._rows_of = rows_of
         self._holdout = holdout
         self._plans: dict[int, _Plan] = {}  # by the id of a task, oldest first
-        self._task: object = None  # of the current batch
-        self._report: ReadAheadReport | None = None  # of the current batch, once there is something to report
-        self._outer_scheduler: CallHandler | None = None  # of another loader, whose Dataset reads this one
+        self._task: object = None  # the current batch's task
+        self._report: ReadAheadReport | None = None  # the current batch's report, created on first use
+        self._outer_scheduler: CallHandler | None = None  # restored after the batch, in case loaders are nested
         self._pools: dict[Mark, ThreadPool] = {}
         self._started: set[_Method] = set()  # the methods whose first call has succeeded
-        self._called_with_int: set[_Method] = set()  # those for which __getitem__ converts its index to int
+        self._called_with_int: set[_Method] = set()  # the methods that __getitem__ calls with int(index)
 
     def begin_batch(self, task: object) -> None:
         """Take over this thread's calls of marked methods until end_batch."""
@@ -202,7 +208,7 @@ class Scheduler:
             this_thread.scheduler = self
 
     def _wait(self, call: Call, row: Index) -> None:
-        """Wait for a call. Meanwhile the status names its row, even within __getitems__, for the timeout's message."""
+        """Wait for a call. Publish its row in the worker's status meanwhile, so that a timeout error can name it."""
         status = self._context.status
         before = status[CURRENT_ROW]
         if before == NO_ROW:

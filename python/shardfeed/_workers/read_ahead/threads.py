@@ -1,6 +1,6 @@
-"""Run the calls of a marked method in threads.
+"""Run the calls of a @read_ahead method in threads.
 
-concurrent.futures doesn't fit here: Python joins its threads at exit, so one hung read would block the shutdown.
+concurrent.futures is unsuitable, because Python joins its threads at exit, so one hung read would block the shutdown.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Call:
         self._function = None
 
     def wait(self, seconds: float) -> bool:
-        """Wait for at most some seconds, and report whether the result is there. Don't call it again after that."""
+        """Wait up to `seconds`, and report whether the call has finished. Don't wait again once it has."""
         return self._running.acquire(timeout=seconds)
 
     def take_result(self) -> object:
@@ -49,7 +49,7 @@ class Call:
         try:
             raise self._error
         finally:
-            self._error = None  # as in run
+            self._error = None  # avoids a reference cycle through the traceback
 
 
 class ThreadPool:
