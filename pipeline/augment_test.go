@@ -98,11 +98,11 @@ func TestAugmentRefuses(t *testing.T) {
 		{`misalign it with column "bbox"`, options{Augment: warps}, boxes},
 		{`misalign it with column "small"`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
 		{`"mask" appears to contain segmentation masks`, options{Augment: colors}, mask},
-		{"Images.Augment would change a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
-		{"the size of images: end it", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, ids(2)},
+		{"Images.Augment cannot be applied to a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
+		{"the image size; add a final crop", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, ids(2)},
 		{"disables decoding", options{Augment: colors, Encoded: true}, ids(2)},
 		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
-		{"Images.Augment: RandAugment: its Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
+		{"Images.Augment: RandAugment: invalid Bins value 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
 	} {
 		_, err := pipeline.Open(t.Context(), write(t, photo, c.other), pipeline.Config{Images: c.images})
 		if err == nil || !strings.Contains(err.Error(), c.want) {

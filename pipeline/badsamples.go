@@ -237,7 +237,7 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	if needed := s.bad + after.Rows; needed > max(s.cfg.SkipBad, after.SkipBad) {
 		// Don't use fault.Optionf here: callers must see a missing file, not a wrong option.
 		const option = "Options.SkipBad"
-		return fmt.Errorf("%d rows cannot be read; restore the file, or set %s to at least %d to %s",
+		return fmt.Errorf("%d rows cannot be read; restore the file, or set %s to %d or more to %s",
 			lost.End-lost.First, option, needed, outcome)
 	}
 	if s.cfg.DropBad {

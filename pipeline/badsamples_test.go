@@ -192,7 +192,7 @@ func TestLostShardCountsAgainstTheLimit(t *testing.T) {
 	l := newLossy(t, 0, 4, 2)
 	l.lose(t, 1, 2)
 	for _, path := range l.paths() {
-		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to at least 32"} {
+		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to 32 or more"} {
 			err := passOf(t, filesAt(path), skipping(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
 			if err == nil || !strings.Contains(err.Error(), needs) || !strings.Contains(err.Error(), "part-0000") {
 				t.Errorf("%s, limit %d: %v", path, limit, err)

@@ -20,19 +20,19 @@ var labels = pipeline.Images{Mode: "labels"}
 func TestBadImageOptions(t *testing.T) {
 	path := write(t, batch.Ragged("mask", pictures(t, 2)), batch.Ragged("photo", pictures(t, 2)), ids(2))
 	for want, columns := range map[string]byColumn{
-		`"photo": invalid Images.Scale [1 0.5]`:    {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
-		"invalid Images.Ratio [2]":                 {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
-		"apply only to random crops":               {"photo": {Scale: []float64{0.5, 1}}},
-		"Images.Resize is 3":                       {"photo": {Height: 2, Width: 4, Resize: 3}},
-		"no other Images.Crop":                     {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
-		`Images.Mode is "hsv"`:                     {"photo": {Mode: "hsv"}},
-		`Images.Interpolation is "box"`:            {"photo": {Interpolation: "box"}},
-		"Images.Type is int64":                     {"photo": {Type: batch.Int64}},
-		"would blend labels":                       {"mask": {Mode: "labels", Interpolation: "bicubic"}},
-		"Images.Mean would change labels":          {"mask": {Mode: "labels", Mean: []float64{1}}},
-		"Images.Flip differs":                      {"mask": {Mode: "labels", Flip: true}},
-		`"id", which does not contain image files`: {"id": labels},
-		`"masks", which is not among the loaded`:   {"masks": labels},
+		`"photo": invalid Images.Scale [1 0.5]`:       {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
+		"invalid Images.Ratio [2]":                    {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
+		"apply only to random crops":                  {"photo": {Scale: []float64{0.5, 1}}},
+		"invalid Images.Resize 3":                     {"photo": {Height: 2, Width: 4, Resize: 3}},
+		"omit Images.Crop":                            {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
+		`invalid Images.Mode "hsv"`:                   {"photo": {Mode: "hsv"}},
+		`invalid Images.Interpolation "box"`:          {"photo": {Interpolation: "box"}},
+		"invalid Images.Type int64":                   {"photo": {Type: batch.Int64}},
+		"cannot be used with label masks; omit it":    {"mask": {Mode: "labels", Interpolation: "bicubic"}},
+		"Images.Mean cannot be used with label masks": {"mask": {Mode: "labels", Mean: []float64{1}}},
+		"Images.Flip differs":                         {"mask": {Mode: "labels", Flip: true}},
+		`"id", which does not contain image files`:    {"id": labels},
+		`"masks", which is not among the loaded`:      {"masks": labels},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, pipeline.Config{Images: pipeline.Images{Columns: columns}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)

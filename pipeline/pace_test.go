@@ -235,9 +235,9 @@ func TestFollowingTheAdviceHalvesTheWait(t *testing.T) {
 		data          *paced
 		before, after pipeline.Config
 	}{
-		"I/O-bound; set Config.AutoWorkers":    {&paced{spend: taking(12)}, pipeline.Config{Workers: 4}, pipeline.Config{Workers: 4, AutoWorkers: true}},
-		"AutoWorkers, and set Config.Prefetch to 2": {&paced{spend: taking(12)}, pipeline.Config{Workers: 4, Prefetch: 4}, pipeline.Config{Workers: 4, Prefetch: 20, AutoWorkers: true}},
-		"workers idle: set Config.Prefetch to 32":   {&paced{spend: unevenly}, pipeline.Config{Workers: 4, Prefetch: 8}, pipeline.Config{Workers: 4, Prefetch: 32}},
+		"I/O-bound; set Config.AutoWorkers":           {&paced{spend: taking(12)}, pipeline.Config{Workers: 4}, pipeline.Config{Workers: 4, AutoWorkers: true}},
+		"AutoWorkers, and set Config.Prefetch to 2":   {&paced{spend: taking(12)}, pipeline.Config{Workers: 4, Prefetch: 4}, pipeline.Config{Workers: 4, Prefetch: 20, AutoWorkers: true}},
+		"workers are idle; set Config.Prefetch to 32": {&paced{spend: unevenly}, pipeline.Config{Workers: 4, Prefetch: 8}, pipeline.Config{Workers: 4, Prefetch: 32}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c.data.rows = 2000
@@ -276,7 +276,7 @@ func TestAStalledReadCounts(t *testing.T) {
 		}}
 		p = data.open(t, pipeline.Config{Workers: 2})
 		stepThrough(t, p.Epoch(t.Context(), 0, 0))
-		if stage, advice := during.Bottleneck(); stage != "user code" || !strings.Contains(advice, "storage") || during.WaitShare() < 0.85 {
+		if stage, advice := during.Bottleneck(); stage != "user code" || !strings.Contains(advice, "I/O-bound") || during.WaitShare() < 0.85 {
 			t.Errorf("%s, %.2f: %s", stage, during.WaitShare(), advice)
 		}
 	})

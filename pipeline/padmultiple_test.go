@@ -102,7 +102,7 @@ func TestPadMultipleErrors(t *testing.T) {
 	dir := write(t, batch.Ragged("tokens", staircase(30)))
 	files := func(multiple int) pipeline.Dataset { return pipeline.Files(dir, shards.Options{PadMultiple: multiple}) }
 	for want, data := range map[string]pipeline.Dataset{
-		"is -1":                          files(-1),
+		"PadMultiple -1":                 files(-1),
 		"no column is padded":            files(8),
 		"is 4 for source 1":              pipeline.Concat(files(8), files(4)),
 		"row 25 has 25 tokens (32 after": files(8).Bucket(30, ""),

@@ -249,14 +249,14 @@ func TestWrongConfig(t *testing.T) {
 		"BatchSize -1":                         {BatchSize: -1},
 		"combined with Config.GlobalBatch":     {BatchSize: 1, GlobalBatch: 2},
 		"combined with Config.Sampler":         {Order: "torch", Sampler: func([]int) (sampler.Order, error) { return nil, nil }},
-		`"any": use shuffled`:                  {Order: "any"},
-		"Rank is 3":                            {Rank: 3},
+		`"any"; use shuffled`:                  {Order: "any"},
+		"invalid Rank 3":                       {Rank: 3},
 		"Workers -1":                           {Workers: -1},
 		"between 1 and 4096":                   {Prefetch: 1 << 20},
 		"5 is out of range: the dataset has 5": {Select: []int{5}},
 		"no column contains images":            {Images: pipeline.Images{Flip: true}},
 		"both must be positive":                {Images: pipeline.Images{Height: 3}},
-		`text for column "id"`:                 {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
+		`a string for non-text column "id"`:    {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

@@ -76,7 +76,7 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 
 func TestSplitRefusesChangedFiles(t *testing.T) {
 	for want, change := range map[string]func(file string) error{
-		"lacks files": os.Remove,
+		"is missing files": os.Remove,
 		"b.jsonl has changed": func(file string) error {
 			putIDs(t, file, 250, 300) // of the same size
 			return os.Chtimes(file, time.Time{}, time.Unix(1e9, 0))

@@ -152,7 +152,7 @@ func TestStreamNoticesOtherTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err := w.try(1)
-	wantText(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "other rows")
+	wantText(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
 }
 
 func TestStreamNoticesAnotherListing(t *testing.T) {
@@ -171,7 +171,7 @@ func TestStreamNoticesAnotherListing(t *testing.T) {
 		d := c.stream(pipeline.Streaming{}, once)
 		_, at := newWorld(t, d, pipeline.Config{}, 1).run(2)
 		change(c)
-		wantText(t, newWorld(t, d, pipeline.Config{AllowChanges: true}, 1).resume(at), "listing", text)
+		wantText(t, newWorld(t, d, pipeline.Config{AllowChanges: true}, 1).resume(at), "file list", text)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 		"newer version":                 func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
 		"corrupt":                       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
 		"unknown source or stream lane": func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
-		"only epoch 0":                  func(c *sampler.Cursor) { c.Epoch = 1 },
+		"only has epoch 0":              func(c *sampler.Cursor) { c.Epoch = 1 },
 	} {
 		damaged := at
 		damage(&damaged)
@@ -362,7 +362,7 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err := transformed.try(1)
-	wantText(t, err, "changed since they were last read")
+	wantText(t, err, "has changed for the shuffle window")
 
 	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
 	w := newWorld(t, d, pipeline.Config{}, 1)

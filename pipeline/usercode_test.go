@@ -94,7 +94,7 @@ func TestMistakesOfOwnData(t *testing.T) {
 			b.Nulls = map[string][]batch.Null{"id": {{Row: true}}}
 			return b, err
 		},
-		"it was released": func(step batch.Step) (*batch.Batch, error) {
+		"batch that was released": func(step batch.Step) (*batch.Batch, error) {
 			b, err := numbers(0).Read(t.Context(), step)
 			b.Release()
 			return b, err

@@ -181,11 +181,11 @@ func TestPlainColumnsStayMapped(t *testing.T) {
 func TestWrongOptionsForTypedShards(t *testing.T) {
 	_, dir := typedTable(t)
 	for want, opts := range map[string]shards.Options{
-		`column "price": it has 1 null`: {},
-		"no column has lists":           {Columns: []string{"n", "tags"}, MaxLength: 2},
-		`column "tags", whose rows`:     {Nulls: true, Pad: map[string]float64{"tags": 0}},
-		`not read: ["typo"]`:                  {Nulls: true, Fill: map[string]float64{"typo": 0}},
-		`no column "typo"`:              {Columns: []string{"tags", "typo"}},
+		`column "price": found 1 null`:                          {},
+		"requires a column of variable-length":                  {Columns: []string{"n", "tags"}, MaxLength: 2},
+		`column "tags", which does not contain variable-length`: {Nulls: true, Pad: map[string]float64{"tags": 0}},
+		`not read: ["typo"]`:                                    {Nulls: true, Fill: map[string]float64{"typo": 0}},
+		`no column "typo"`:                                      {Columns: []string{"tags", "typo"}},
 	} {
 		_, err := shards.Open(dir, opts)
 		wantError(t, err, want)
@@ -216,7 +216,7 @@ func TestDamagedTypedShards(t *testing.T) {
 	table := openWith(t, dir, shards.Options{Nulls: true})
 	must(t, os.Truncate(name, 100))
 	_, err = table.Read(t.Context(), batch.Step{Samples: []int{6}})
-	wantError(t, err, "cut short")
+	wantError(t, err, "truncated")
 	_, err = shards.Open(dir, shards.Options{Nulls: true})
 	wantError(t, err, "part-00001.arrow")
 

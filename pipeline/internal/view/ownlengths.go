@@ -184,7 +184,7 @@ func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 		isValid := length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size)) // false for NaN
 		if !isValid {
 			leaf, row := s.find(sample)
-			return fmt.Errorf("%w (row %d corresponds to row %d of source %s)", err, sample, row, leaf.table.name)
+			return fmt.Errorf("%w (row %d corresponds to row %d of %s)", err, sample, row, leaf.table.name)
 		}
 	}
 	return err
