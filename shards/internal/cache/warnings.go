@@ -17,7 +17,7 @@ func LimitWarnings(warn func(string)) func(messages []string) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, message := range messages {
-			kind := strings.Join(strings.FieldsFunc(message[strings.Index(message, ": ")+1:], unicode.IsDigit), "")
+			kind := warningKind(message)
 			if seen[message] || similar[kind] == maxSimilar {
 				continue
 			}
@@ -29,4 +29,14 @@ func LimitWarnings(warn func(string)) func(messages []string) {
 			warn(message)
 		}
 	}
+}
+
+// warningKind returns the text that similar warnings have in common. It omits all digits, and the first clause,
+// which names the file or column. That clause ends at the first colon or, if there is none, at the first semicolon.
+func warningKind(message string) string {
+	end := strings.Index(message, ": ")
+	if end < 0 {
+		end = strings.Index(message, "; ")
+	}
+	return strings.Join(strings.FieldsFunc(message[end+1:], unicode.IsDigit), "")
 }

@@ -61,3 +61,15 @@ func TestSimilarWarnings(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestSimilarWarningsWithoutColon(t *testing.T) {
+	var got []string
+	warn := LimitWarnings(func(s string) { got = append(got, s) })
+	for i := range 26 {
+		warn([]string{fmt.Sprintf("%c.bin has a header; remove it", 'a'+i)})
+	}
+	warn([]string{"z.bin is truncated; copy it again"})
+	if len(got) != maxSimilar+1 {
+		t.Errorf("got %d warnings, want %d: %q", len(got), maxSimilar+1, got)
+	}
+}

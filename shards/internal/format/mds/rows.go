@@ -26,7 +26,7 @@ var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha2
 func (s *shard) first(ctx context.Context) (columns []format.Column, err error) {
 	for i, c := range s.columns {
 		if c.opaque() {
-			format.Warn(ctx, fmt.Sprintf("column %q has unsupported encoding %s, so its values are returned as raw bytes",
+			format.Warn(ctx, fmt.Sprintf("column %q has unsupported encoding %s; its values are returned as raw bytes",
 				c.name, c.encoding))
 		}
 		if c.encoding == "pil" {
