@@ -134,7 +134,7 @@ func TestFileNameOnRequest(t *testing.T) {
 				t.Errorf("%s has the columns %v, then %v", path, plain.Fields(), again.Fields())
 			}
 			_, _, err := readAndListen(t, path, shards.Options{Columns: []string{"filename"}})
-			if err == nil || !strings.Contains(err.Error(), `"file_name" is also available if it is listed in Options.Columns`) {
+			if err == nil || !strings.Contains(err.Error(), `"file_name" is also available if you add it to Options.Columns`) {
 				t.Errorf("%s: %v", path, err)
 			}
 		}

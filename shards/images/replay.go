@@ -37,9 +37,9 @@ import (
 
 // Replayer runs Pillow operations that the Python package has recorded (see "Deferred images" in the
 // package documentation). It is unrelated to resuming a loader. The zero value is ready to use.
+// It is used by the shardfeed command; Go programs should use a [Recipe].
 //
-// Deprecated: Replayer is an implementation detail of the shardfeed command. It continues to work,
-// but Go programs should use a [Recipe].
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file

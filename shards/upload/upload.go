@@ -23,7 +23,7 @@ import (
 // recorded different rows for the same part, or has finished the output.
 var ErrOvertaken = errors.New("another process has written to the same output")
 
-// IsURL reports whether a name is in an object store: it begins with s3://, gs:// IsURL reports whether name is an object storage URL, which begins with s3://, gs:// or az://.
+// IsURL reports whether name is an object storage URL, which begins with s3://, gs:// or az://.
 func IsURL(name string) bool { return scheme.IsStore(name) }
 
 // Config describes an attempt. The zero value writes one table in one part.

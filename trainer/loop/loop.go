@@ -43,7 +43,7 @@ type Model interface {
 	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
 }
 
-// Run describes a training run. Data, Epochs, Model and Optimizer are required,
+// Run describes a training run. Data, Epochs, Model and Optimizer are required.
 // Order.Global is also required, unless Data is a pipeline.
 type Run struct {
 	Data Data

@@ -131,7 +131,7 @@ func checkResizing(s *state, i Interpolation, v2 bool) error {
 
 func resize(c *canvas.Canvas, size image.Point, i Interpolation, widthFirst bool) error {
 	if from := c.Size(); widthFirst && !c.Tensor && from.Y > 100*from.X {
-		if err := c.Doubt("some versions of Pillow 12 scale the height of a very narrow image first"); err != nil {
+		if err := c.Doubt("Pillow 12 releases differ in how they resize very narrow images"); err != nil {
 			return err
 		}
 	}

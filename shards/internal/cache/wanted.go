@@ -40,7 +40,7 @@ func (d *dataset) offerFileNames(err error) error {
 	if err == nil || !d.format.FileNames || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
 		return err
 	}
-	return fault.Optionf("%w; column %q is also available if it is listed in Options.Columns", err, format.FileName)
+	return fault.Optionf("%w; column %q is also available if you add it to Options.Columns", err, format.FileName)
 }
 
 // nameAll lets the errors about a decoded shard name the columns that it omits.

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-var errUnknownCall = errors.New("feed: unknown call: the Python package may have another version than the command")
+var errUnknownCall = errors.New("feed: unknown call; " +
+	"check that the Python package and the shardfeed command are the same version")
 
 // caller is Go's end of a call socket.
 type caller struct {

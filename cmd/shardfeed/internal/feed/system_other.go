@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-var errSystem = errors.New("feed: sharing batches with Python needs Linux or macOS: on Windows, use WSL")
+var errSystem = errors.New("feed: sharing batches with Python requires Linux or macOS; on Windows, use WSL")
 
 func sharedMemory(*temporaryName, int, func(int) error) ([]byte, *os.File, error) {
 	return nil, nil, errSystem

@@ -218,14 +218,14 @@ type limitedAllocator struct{ memory.GoAllocator }
 
 func (a *limitedAllocator) Allocate(size int) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
-		panic(fmt.Sprintf("cannot allocate %d bytes: the limit is %d", size, format.MaxBlockBytes))
+		panic(fmt.Sprintf("invalid Arrow buffer size %d: must be between 0 and %d bytes", size, format.MaxBlockBytes))
 	}
 	return a.GoAllocator.Allocate(size)
 }
 
 func (a *limitedAllocator) Reallocate(size int, b []byte) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
-		panic(fmt.Sprintf("cannot allocate %d bytes: the limit is %d", size, format.MaxBlockBytes))
+		panic(fmt.Sprintf("invalid Arrow buffer size %d: must be between 0 and %d bytes", size, format.MaxBlockBytes))
 	}
 	return a.GoAllocator.Reallocate(size, b)
 }

@@ -93,7 +93,8 @@ type Bad struct {
 	Fatal  bool // if set, Options.SkipBad can't skip it
 }
 
-var errMalformed = errors.New("feed: a worker's result is malformed: the Python package may have another version than the command")
+var errMalformed = errors.New("feed: a worker's result is malformed; " +
+	"check that the Python package and the shardfeed command are the same version")
 
 // readResult reads a worker's result, which is empty if it has had no job.
 func readResult(r io.Reader) ([]byte, error) {
