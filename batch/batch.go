@@ -190,8 +190,8 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	if refs < 1 {
 		return nil, errors.New("batch: cannot move a batch that was released or was not created by New or From")
 	}
-	inRightMemory := alloc == nil || sameAllocator(alloc, b.alloc)
-	if refs == 1 && inRightMemory {
+	isExclusive := refs == 1
+	if isExclusive && (alloc == nil || sameAllocator(alloc, b.alloc)) {
 		return b, nil
 	}
 	b.moved.Store(true)

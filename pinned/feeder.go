@@ -363,7 +363,7 @@ func (it *iteration) body(b *batch.Batch) (err error) {
 
 // callBody yields a batch or an error to the loop body.
 func (it *iteration) callBody(b *batch.Batch, err error) {
-	if err != nil { // for a batch, the method body records the wait
+	if err != nil { // for a batch, iteration.body records the wait instead
 		it.mu.Lock()
 		it.stats.Wait += time.Since(it.waitStart)
 		it.mu.Unlock()

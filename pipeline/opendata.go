@@ -15,9 +15,9 @@ import (
 // openData is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
 // so none of them needs the Pipeline itself. It doesn't change after Open or New.
 type openData struct {
-	cfg    Config       // with its defaults
-	set    *view.Set    // with defaults applied
-	reader *view.Reader // the dataset after all operations, such as Select and Mix
+	cfg    Config       // the configuration, with defaults applied
+	set    *view.Set    // the dataset after all operations, such as Select and Mix
+	reader *view.Reader // copies the rows of set into batches
 	own    bool         // whether the pipeline was created by New, from custom Data
 
 	transforms *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace

@@ -114,8 +114,8 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 		return r.fresh, at, mismatch
 	}
 	next, at, err := r.resumeRunState(c)
-	otherSingleSource := errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes()
-	if errors.Is(err, runstate.ErrUnknown) || otherSingleSource {
+	singleSourceChanged := errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes()
+	if errors.Is(err, runstate.ErrUnknown) || singleSourceChanged {
 		err = mismatch // the error from resumeSame is more informative
 	}
 	return next, at, err

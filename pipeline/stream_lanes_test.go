@@ -194,7 +194,7 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 	}
 }
 
-// A document that is longer than a row ends a run with kept columns, and this is the cure.
+// A document that is longer than a row ends a run with kept columns. This test checks the suggested fix.
 func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
 	c := newCorpus(t, 1, 300)
 	data := func(tooLong string) pipeline.Dataset {

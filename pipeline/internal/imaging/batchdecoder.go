@@ -85,7 +85,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		}
 	}
 	s.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
-	// Masks are decoded first, because they need the size from the still encoded file of their image.
+	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
 	s.decoders = columnDecoders(cfg, slices.Concat(masks, others))
 	return s, nil
 }

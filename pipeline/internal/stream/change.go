@@ -47,8 +47,10 @@ func (s *Stream) Resume(st bookmark.Start) {
 	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must
 	// then forget their sections.
 	wasChanged := o.changed.Swap(st.Changed)
-	mayJump := needsCheck && st.CanChange() == nil
-	forget := wasChanged || st.Changed || mayJump
+	forget := wasChanged || st.Changed
+	if !forget && needsCheck {
+		forget = st.CanChange() == nil // the check may make the lanes jump
+	}
 	for number, marks := range st.ByLane(o.Lanes) {
 		if lanesChanged {
 			marks = nil
@@ -218,10 +220,12 @@ func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) boo
 func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*mismatchError, probed []int, err error) {
 	differences = make([]*mismatchError, o.Lanes)
 	isComparable := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
+	canCompare := func(lane int) bool {
+		return slices.ContainsFunc(marks[lane], isComparable) && st.KnowsWindow(lane, marks[lane])
+	}
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		canCompare := slices.ContainsFunc(marks[number], isComparable) && st.KnowsWindow(number, marks[number])
-		isProbe := canCompare && len(probed) < probedLanes
+		isProbe := len(probed) < probedLanes && canCompare(number)
 		if isProbe {
 			probed = append(probed, number)
 		}

@@ -157,14 +157,14 @@ const evenEnough = 85
 // so that no slot reads two lanes, unless that would more than halve the number of lanes.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
-	isEven := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }
+	isBalanced := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }
 	fallback := 0 // the largest acceptable number that does not divide slots
 	for lanes := min(len(files), slots, limit); lanes > 0 && 2*lanes >= fallback; lanes-- {
 		if slots%lanes == 0 {
-			if isEven(lanes) {
+			if isBalanced(lanes) {
 				return lanes
 			}
-		} else if fallback == 0 && isEven(lanes) {
+		} else if fallback == 0 && isBalanced(lanes) {
 			fallback = lanes
 		}
 	}

@@ -78,9 +78,9 @@ func (n *Next) updateLanes(d Data, component Component) {
 // A rank reads all lanes of its slots, so more lanes help only if there are enough slots. renumber picks the
 // smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
 func (n *Next) renumber(d Data, next *sampler.EndlessStage, savedSources int) {
-	dividedBatch := d.Global%n.Slots == 0
+	slotsDivideBatch := d.Global%n.Slots == 0
 	isSuitable := func(slots int) bool {
-		if dividedBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
+		if slotsDivideBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
 			return false
 		}
 		isUneven := func(id int) bool { return slots%n.Sources[id].Lanes != 0 }

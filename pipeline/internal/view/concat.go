@@ -48,7 +48,7 @@ func join(children []*Set) (*Set, error) {
 				i, child.name, child.sampleKind(), head.name, head.sampleKind())
 		}
 		s.childStarts = append(s.childStarts, s.n)
-		s.n = s.n + child.n
+		s.n += child.n
 		s.sizes = Sizes{append(s.sizes.Shards, child.sizes.Shards...), append(s.sizes.Units, child.sizes.Units...)}
 		s.streams = s.streams || child.streams
 		s.scattered = cmp.Or(s.scattered, child.scattered)

@@ -55,8 +55,8 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 		then, now = factsMissingFrom(then, now), factsMissingFrom(now, then)
 		bothHaveNames := thenNames != "" && nowNames != ""
 		if bothHaveNames && thenNames != nowNames {
-			then = then + namesFact + thenNames
-			now = now + namesFact + nowNames
+			then += namesFact + thenNames
+			now += namesFact + nowNames
 		}
 	case thenNames != nowNames:
 		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+

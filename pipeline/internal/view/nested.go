@@ -26,7 +26,7 @@ type flatField struct {
 // has flattened it. It reports whether any table has changed.
 func (r *Reader) nest(column string) (changed bool) {
 	tables := r.typedTables()
-	top := topOf(r.typedTables(), column)
+	top := topOf(tables, column)
 	fields := make([][]flatField, len(tables))
 	classes := map[string][]string{}
 	someNested := false

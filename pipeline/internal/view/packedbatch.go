@@ -246,7 +246,7 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 				g.tables[p.table].warnOfSplit()
 			}
 			segments = append(segments, s)
-			free = free - s.length
+			free -= s.length
 		}
 		if free > 0 {
 			segments = append(segments, segment{length: free})

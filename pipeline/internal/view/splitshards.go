@@ -147,8 +147,8 @@ func (s *Set) warnOfDownloads(side *Set) {
 	touched, shards := 0, 0
 	for i, n := range side.sizes.Units {
 		if n > 0 {
-			touched = touched + s.sizes.Units[i]
-			shards = shards + 1
+			touched += s.sizes.Units[i]
+			shards++
 		}
 	}
 	if touched <= 5*side.n || shards < 2 {
