@@ -100,11 +100,11 @@ func TestSplitShardsAfterOtherOperations(t *testing.T) {
 	side := func(some, _ pipeline.Dataset) pipeline.Dataset { return some }
 	for want, d := range map[string]pipeline.Dataset{
 		"at least 2 shards, but the dataset has 1": side(all.Select([]int{4, 5}).SplitShards(0.5, 0, nil)),
-		"non-ascending":                  side(all.Select([]int{9, 0}).SplitShards(0.5, 0, nil)),
-		"because weighted or mix":        side(pipeline.Mix([]pipeline.Dataset{all, all}, []float64{1, 1}, 0).SplitShards(0.5, 0, nil)),
-		"greater than 0 and less than 1": side(all.SplitShards(math.NaN(), 0, nil)),
-		"add up to 15 rows":              side(all.SplitShards(0.5, 0, []int{8, 7})),
-		"invalid size -1":                side(all.SplitShards(0.5, 0, []int{-1, 9, 8})),
+		"non-ascending":                   side(all.Select([]int{9, 0}).SplitShards(0.5, 0, nil)),
+		"because calling weighted or mix": side(pipeline.Mix([]pipeline.Dataset{all, all}, []float64{1, 1}, 0).SplitShards(0.5, 0, nil)),
+		"greater than 0 and less than 1":  side(all.SplitShards(math.NaN(), 0, nil)),
+		"add up to 15 rows":               side(all.SplitShards(0.5, 0, []int{8, 7})),
+		"invalid size -1":                 side(all.SplitShards(0.5, 0, []int{-1, 9, 8})),
 	} {
 		if _, err := d.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)

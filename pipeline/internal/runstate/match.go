@@ -41,7 +41,7 @@ func (c *comparison) match() (ids []int, err error) {
 	lostNames := hadNames && !hasNames
 	if addsSources && lostNames {
 		return nil, errors.New("the state was saved with named sources, but the current sources have no names; " +
-			"pass the same names to Mix")
+			"use the same source names as in the original mixture")
 	}
 	return ids, nil
 }

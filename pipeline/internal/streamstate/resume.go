@@ -68,8 +68,8 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	batchMatchesStage := c.Global == last.Global || fillsSlotsEvenly
 	switch {
 	case !batchMatchesStage && c.Step > 0:
-		return at, fault.OtherBatchf("the global batch size %d in the saved state is not the value that it was saved "+
-			"with; do not edit this field, even to resume with a different batch size", c.Global)
+		return at, fault.OtherBatchf("the global batch size %d in the saved state is not the value that the "+
+			"original run used; do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at[0] > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at[0])
 	case slices.Compare(at[:], last.From[:]) < 0:

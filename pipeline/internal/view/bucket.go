@@ -62,7 +62,7 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	}
 	buckets.buckets = true
 	buckets.sorted = true
-	buckets.scattered = "bucket"
+	buckets.scattered = "calling bucket"
 	return buckets, nil
 }
 

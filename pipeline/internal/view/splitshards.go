@@ -17,7 +17,7 @@ import (
 func (s *Set) Units() ([]int, error) {
 	cause := s.scattered
 	if s.draw != nil {
-		cause = "weighted or mix"
+		cause = "calling weighted or mix"
 	}
 	if cause != "" {
 		return nil, s.errorf("cannot split by shard because %s does not preserve shard boundaries; split the dataset first", cause)

@@ -28,6 +28,6 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	drawn.traits = drawn.withFact("row weights (%s)", digest(weights)).withFact("an epoch length of %d", length)
 	drawn.length = length
 	drawn.sorted = false
-	drawn.scattered = "weighted"
+	drawn.scattered = "calling weighted"
 	return &drawn, nil
 }
