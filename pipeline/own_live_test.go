@@ -157,7 +157,7 @@ func TestOwnBadRowIsSkippedOnce(t *testing.T) {
 		}
 		checkPostError(t, run.skipped[0], "row 12 of posts")
 		cfg.World = 2
-		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "same rows fail on all ranks") != (grouping != "rows") {
+		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "other ranks find different bad rows") != (grouping != "rows") {
 			t.Errorf("on two ranks, the warnings are %q", run.warnings)
 		}
 	})

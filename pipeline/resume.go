@@ -84,8 +84,8 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	strict.cfg.AllowChanges = false
 	next, at, err := strict.continuation(saved)
 	if err != nil {
-		return nil, c, fault.Optionf("%s, so Config.AllowChanges has no effect: %w; if the dataset has changed, %s",
-			where, err, nearest)
+		return nil, c, fault.Optionf("%s, so Config.AllowChanges has no effect, and the run cannot resume: %w; "+
+			"if the dataset has changed, %s", where, err, nearest)
 	}
 	return next, at, nil
 }
@@ -283,7 +283,7 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
 		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
 		if isOld || hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
-			return "train with this version until every stream lane has produced a row, save the state, " +
+			return "train with this version until every parallel reader has produced a row, save the state, " +
 				"and resume from it with Config.AllowChanges"
 		}
 		if !r.cfg.AllowChanges {

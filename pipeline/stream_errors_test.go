@@ -258,11 +258,11 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	}
 	w := newWorld(t, d, cfg, 1)
 	for text, damage := range map[string]func(c *sampler.Cursor){
-		"the saved dataset did not":     func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
-		"newer version":                 func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
-		"corrupt":                       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
-		"unknown source or stream lane": func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
-		"only has epoch 0":              func(c *sampler.Cursor) { c.Epoch = 1 },
+		"the saved dataset did not": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
+		"newer version":             func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
+		"corrupt":                   func(c *sampler.Cursor) { c.Order = c.Order[:30] },
+		"unknown source or reader":  func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
+		"only has epoch 0":          func(c *sampler.Cursor) { c.Epoch = 1 },
 	} {
 		damaged := at
 		damage(&damaged)

@@ -166,7 +166,7 @@ func TestCursorsStayBelow64KB(t *testing.T) {
 			}
 		}
 		consumed, err := pipeline.Consumed(h.at)
-		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("could not be recorded") == s.namesInputs {
+		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("could not record them") == s.namesInputs {
 			t.Errorf("the run has consumed %+v or %v, and the warnings are %q", consumed, err, w.warnings)
 		}
 	}

@@ -52,10 +52,10 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	d.warnOfSharedLanes(plan)
 	if mayDiffer || replayed > longReplay*current.batches.Size {
-		d.cfg.Warn(fmt.Sprintf("to reach step %d of epoch %d, rank %d has to replay about %d earlier rows (equivalent "+
-			"to %d batches) because no stream position was saved for that step; "+
-			"documents may be repeated or skipped if the transform or a file has changed since the run began; "+
-			"to avoid the replay, resume from the saved states of all ranks, and do not skip steps or epochs",
+		d.cfg.Warn(fmt.Sprintf("no read position was saved for step %d of epoch %d, "+
+			"so rank %d has to replay about %d earlier rows (equivalent to %d batches). "+
+			"If the transform or a file has changed, documents may be repeated or skipped. "+
+			"To avoid the replay, resume from the saved states of all ranks, and do not skip steps or epochs",
 			skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
 	}
 }
@@ -71,10 +71,10 @@ func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Compon
 	files := plural(len(component.Files), "file")
 	if s.Lanes > lanes && lanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("%s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
-			component.Label(), files, plural(lanes, "lane"), s.Lanes))
+			component.Label(), files, plural(lanes, "parallel reader"), s.Lanes))
 	}
 	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
-		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d stream lanes, "+
+		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d parallel readers, "+
 			"so rows begin to repeat after about %d%% of the data has been read; reduce Streaming.Lanes, or use smaller files",
 			files, component.Label(), lanes, even))
 	}
@@ -98,10 +98,10 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		return
 	}
 	s.WatchSorting(func(column string) {
-		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q and uses only %s for a global batch size of %d, "+
-			"so batches will be poorly shuffled, which can hurt training; "+
-			"create smaller, shuffled shards with shardfeed convert --shuffle, or use a Dataset (in Go, "+
-			"pipeline.Files), which shuffles all rows", component.Label(), column, plural(count, "lane"), global))
+		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q, so batches will be poorly shuffled "+
+			"(only %s for a global batch size of %d). Create smaller, shuffled shards with shardfeed convert --shuffle, "+
+			"or use a Dataset (in Go, pipeline.Files), which shuffles all rows",
+			component.Label(), column, plural(count, "parallel reader"), global))
 	})
 }
 
@@ -140,14 +140,15 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 			"so that each document is transformed %s (when resuming, also set Config.AllowChanges)",
 			lanes, plural(world/lanes, "time"))
 	}
-	cost := fmt.Sprintf("%.3g times its share", worstTimes)
+	var overall string
 	if len(plan.Components) > 1 {
-		cost += fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*waste)
+		overall = fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*waste)
 	}
 	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
-	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s (%s), so this rank reads and transforms %s; "+
+	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
+		"so this rank reads and transforms %.3g times its share%s; "+
 		"the batches are not affected, but to avoid the duplicate work, %s",
-		world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
+		world, lanes, worst.Label(), plural(len(worst.Files), "file"), worstTimes, overall, advice))
 }
 
 // mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.

@@ -21,8 +21,8 @@ func (d *openData) warnOfOrder(p *plan) {
 	if cause := d.set.Scattered(); cause != "" && (name == "streaming" || name == "interleaved") {
 		c.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
 			"so each machine reads or downloads most shards even with sampling order %q; "+
-			"if the dataset is too large for one machine, use only select with ascending indices, split, "+
-			"concat and pack, and call mix last", cause, name))
+			"if the dataset is too large for one machine, use only split(), concat(), pack() and "+
+			"select() with ascending indices, and call mix() last", cause, name))
 		return
 	}
 	machines := 1 + (c.World-1)/c.localRanks() // an upper bound, since the number of local ranks may be unknown
@@ -62,9 +62,9 @@ func (d *openData) warnOfLanes(p *plan) {
 		what, chosen = p.runState.Starved(global)
 	}
 	if what != "" {
-		d.cfg.Warn(fmt.Sprintf("sampling order %q reads only %s of %s at a time for a global batch size of %d because "+
-			"the shards are few or large; this can hurt training if the data is sorted (for example, by class); "+
-			"in that case, create smaller, shuffled shards with shardfeed convert --shuffle",
+		d.cfg.Warn(fmt.Sprintf("batches may be poorly shuffled: sampling order %q reads only %s of %s at a time "+
+			"for a global batch size of %d. If the data is sorted (for example, by class), "+
+			"create smaller, shuffled shards with shardfeed convert --shuffle",
 			StreamingAuto, plural(chosen, "shard"), what, global))
 	}
 }

@@ -386,8 +386,8 @@ func (d *EndlessRank) Taken(epoch, step int) []int {
 // Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
 func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().supports(o.Global, o.Slots) {
-		return fmt.Errorf("sampler: invalid stream configuration: slot count %d, "+
-			"stage count %d and global batch size %d are inconsistent", o.Slots, len(o.Stages), o.Global)
+		return fmt.Errorf("sampler: invalid stream configuration: Endless.Slots (%d) and the number of stages (%d) "+
+			"must be positive and compatible with global batch size %d", o.Slots, len(o.Stages), o.Global)
 	}
 	slots := o.Slots
 	for i, s := range slices.Backward(o.Stages) {

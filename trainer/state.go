@@ -16,8 +16,8 @@ import (
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	if d.pending > 0 {
 		d.cfg.Log.Warn("the checkpoint does not include the accumulated gradients of pending steps, "+
-			"so resuming after those steps loses their samples; "+
-			"save when Pending returns 0, or call Flush on all ranks first", "steps", d.pending)
+			"so those gradients are lost on resume; "+
+			"save when DDP.Pending returns 0, or call Flush on all ranks first", "steps", d.pending)
 	}
 	tensors, err := d.tensors("", d.value)
 	if err != nil {

@@ -164,7 +164,7 @@ func (s saver) save(dir string, c Checkpoint, keep int) error {
 		return fmt.Errorf("checkpoint: failed to save step %d: %w", c.Step, err)
 	}
 	if err := s.prune(dir, keep, c.Step); err != nil {
-		return fmt.Errorf("checkpoint: step %d was saved, but %w: %w", c.Step, ErrCleanup, err)
+		return fmt.Errorf("checkpoint: step %d was saved, but old files may remain: %w: %w", c.Step, ErrCleanup, err)
 	}
 	return nil
 }
@@ -185,7 +185,7 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 		return fmt.Errorf("checkpoint: failed to save the metric for step %d: %w", step, err)
 	}
 	if err := s.prune(dir, keep, step); err != nil {
-		return fmt.Errorf("checkpoint: the metric for step %d was saved, but %w: %w", step, ErrCleanup, err)
+		return fmt.Errorf("checkpoint: the metric for step %d was saved, but old files may remain: %w: %w", step, ErrCleanup, err)
 	}
 	return nil
 }

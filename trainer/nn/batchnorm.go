@@ -132,8 +132,8 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		}
 		if l.count == 1 {
 			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
-				"increase the batch size, or set DropLast if only the last batch of an epoch is this small "+
-				"(with 2 rows per rank, set Tail to sampler.Drop)", l.Name)
+				"increase the batch size. If only the last batch is too small, set DropLast "+
+				"(or set Tail to sampler.Drop if the batch size per rank is 2)", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

@@ -27,10 +27,10 @@ const (
 )
 
 // ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
-var ErrWarned = errors.New("error was already reported as a warning")
+var ErrWarned = errors.New("the unreadable part of a file was skipped; see the warning for details")
 
 // ErrIncomplete is matched by the error for a sample of an archive that lacks a file.
-var ErrIncomplete = errors.New("the sample is missing a value")
+var ErrIncomplete = errors.New("a sample in the archive is missing a required file or field")
 
 // Error is an error with a kind. It has the text of Err.
 type Error struct {

@@ -18,7 +18,7 @@ var passingErrnos = []syscall.Errno{
 }
 
 // ErrNoLibrary is matched by the error for a file that only a missing library can read.
-var ErrNoLibrary = errors.New("a required library is missing")
+var ErrNoLibrary = errors.New("a required library is missing on this machine")
 
 // passing is an error that MarkPassing has marked.
 type passing struct{ error }

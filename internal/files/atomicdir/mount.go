@@ -109,8 +109,8 @@ func Move(from, to string) error {
 		return err
 	}
 	if err := moveFiles(from, to); err != nil {
-		return fmt.Errorf("cannot create %s: the file system cannot rename directories or files (%v): %w in %s; "+
-			"move the files manually, and write to a local disk next time", to, cause(err), ErrKept, from)
+		return fmt.Errorf("cannot create %s: the file system cannot rename directories or files (%v): %w; "+
+			"move the files from %s manually, and write to a local disk next time", to, cause(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // it has only empty directories
 	return nil

@@ -139,7 +139,7 @@ func Parse(word string, length int) (b Bookmark, err error) {
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
 	isOldFormat := len(parts) == 1 && (len(numbers) == shortFields || len(numbers) == longFields)
 	if !b.IsRecent && !isOldFormat {
-		return b, fmt.Errorf("invalid stream bookmark %.80q: got %d numbers in %d parts, expected %d numbers in 3 parts",
+		return b, fmt.Errorf("invalid stream read position %.80q: got %d numbers in %d parts, expected %d numbers in 3 parts",
 			word, len(numbers), len(parts), len(fields))
 	}
 	for i, text := range numbers {
@@ -156,7 +156,7 @@ func Parse(word string, length int) (b Bookmark, err error) {
 		err = cmp.Or(err, decode(parts[2], b.Backlog.code))
 	}
 	if err != nil {
-		return b, fmt.Errorf("invalid stream bookmark %.80q: %w", word, err)
+		return b, fmt.Errorf("invalid stream read position %.80q: %w", word, err)
 	}
 	return b, nil
 }

@@ -134,7 +134,7 @@ func (b Bookmark) supersedes(other Bookmark) bool {
 func (st Start) Validate(lanes int) error {
 	for lane, marks := range st.ByLane(lanes) {
 		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.Backlog().has(m.Position) }) {
-			return fmt.Errorf("the list of unread rows for stream lane %d is missing or incomplete; "+
+			return fmt.Errorf("the saved list of unread rows for parallel reader %d is missing or incomplete; "+
 				"load the saved states without modifying them", lane)
 		}
 	}
@@ -235,7 +235,7 @@ func (st Start) CanGoOn() error {
 	return nil
 }
 
-var errNeedsAllRanks = fault.Optionf("the saved state does not contain the position of every stream lane, " +
+var errNeedsAllRanks = fault.Optionf("the saved state does not contain all of the stream's read positions, " +
 	"which is required to resume a stream that has changed; resume from the unmodified saved states of all ranks (if " +
 	"you already do, run one step with the change before skipping any steps), " + allowChangesAdvice)
 

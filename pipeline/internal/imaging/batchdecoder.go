@@ -121,7 +121,7 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 			if augments(d) {
 				advice += ", and remove Images.Augment"
 			}
-			cfg.Warn(fmt.Sprintf("column %q: %s; to preserve the pixel values, %s", d.Column, loss, advice))
+			cfg.Warn(fmt.Sprintf("column %q: %s; to decode the images without losing pixel values, %s", d.Column, loss, advice))
 		}
 		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
 	}

@@ -247,8 +247,7 @@ func (c *comparison) checkStreaming() error {
 	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.sources, usesOrder)
 	wasStreaming := c.savedBatch() > 0
 	if len(c.Stages) > 1 && isStreaming != wasStreaming {
-		return fmt.Errorf("cannot resume because either the saved or the current mixture uses a streaming order, "+
-			"but the other does not; %w", ErrOther)
+		return fmt.Errorf("cannot switch a mixture to or from a streaming order when resuming; %w", ErrOther)
 	}
 	return nil
 }

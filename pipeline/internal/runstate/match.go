@@ -65,8 +65,8 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 		old = alike[0]
 	}
 	if old > 0 && c.now.Sources[0].Name == "" {
-		return nil, fmt.Errorf("the state was saved with the dataset that is now source %d of the mixture; "+
-			"move that source to the front, because unnamed sources can only be added at the end", old)
+		return nil, fmt.Errorf("cannot resume: the original dataset must be the first source, "+
+			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", old)
 	}
 	if len(alike) > 1 && !hasSamePaths(old) {
 		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset; "+

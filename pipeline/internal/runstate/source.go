@@ -93,7 +93,7 @@ func (c *comparison) checkPaths(id int, saved, now Source) error {
 			saved.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
 	}
 	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, saved.Paths) }); i >= 0 {
-		return fmt.Errorf("the data that was saved as %s is now %s, and path %s has taken its place; "+
+		return fmt.Errorf("the mixture's sources were reordered or renamed: saved %s is now %s, and path %s has taken its place; "+
 			"restore the original order or names of the sources, and add new sources at the end",
 			saved.label(id), c.now.Sources[i].label(i), paths)
 	}
@@ -149,15 +149,15 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 	}
 	growth := fmt.Sprintf("%s has grown by %d rows", label, added)
 	if usesIndices {
-		return fmt.Errorf("%s, which would change the rows that its split, selection or weights refer to; %s",
-			growth, newSourceAdvice)
+		return fmt.Errorf("%s has grown by %d rows, which would change the rows that its split, selection or weights "+
+			"refer to; %s", label, added, newSourceAdvice)
 	}
 	if hasOtherChanges {
 		return differs
 	}
 	if midEpoch {
-		return fault.Optionf("%s, but Config.AllowChanges allows a dataset to grow only between epochs; "+
-			"until the current epoch ends, %s", growth, newSourceAdvice)
+		return fault.Optionf("%s has grown by %d rows, but Config.AllowChanges allows a dataset to grow only between epochs; "+
+			"until the current epoch ends, %s", label, added, newSourceAdvice)
 	}
 	c.note("%s (saved: [%s], current: [%s])", growth, saved.text(), now.text())
 	return nil

@@ -27,12 +27,11 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case c.isApproximate:
-		s.Options.Warn(fmt.Sprintf("stream %s has changed during this run, and the saved state does not contain the "+
-			"position of every stream lane. Reading resumes from approximate positions, "+
+		s.Options.Warn(fmt.Sprintf("stream %s has changed during this run, and the saved state is missing some read positions, "+
 			"so documents may be repeated or skipped. To resume exactly, load the saved states of all ranks", s.name))
 	case c.isUnrecorded:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
-			"so each affected stream lane skips the rest of its current shuffle window (in a mixture, "+
+			"so each affected parallel reader skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case c.isNew:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "Reading resumes with the input rows that have not been delivered "+
@@ -51,17 +50,16 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		}
 	}
 	if omitted.Uncounted > 0 && !c.isApproximate {
-		s.Options.Warn(fmt.Sprintf("%s: some stream lanes skip the rest of their current shuffle window because the "+
-			"saved state does not record which of its rows were delivered. "+
-			"A lane that reaches the end of its files starts its next pass", s.name))
+		s.Options.Warn(fmt.Sprintf("%s: some parallel readers skip the rest of their current shuffle window because the "+
+			"saved state does not record which rows were already used. "+
+			"A reader that reaches the end of its files starts its next pass", s.name))
 	}
 	if omitted.LeftOut > 0 {
-		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents that could not be recorded within the size limit "+
-			"of the saved state; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
+		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
+			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	if skipped {
-		s.Options.Warn(fmt.Sprintf("stream %s has changed, so the skipped steps now contain different documents, "+
-			"and the documents that you meant to skip may still appear; to exclude specific documents, "+
-			"filter them out in the transform", s.name))
+		s.Options.Warn(fmt.Sprintf("stream %s has changed, so the skipped steps now contain different documents; "+
+			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}
 }

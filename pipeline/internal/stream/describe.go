@@ -178,8 +178,8 @@ func (s *Stream) noRowsError(rows string) error {
 	dropsLong := s.packing != nil && s.packing.Drop
 	switch {
 	case dropsLong && s.columns != nil:
-		return fault.Optionf("pipeline: stream %s has no document of 1 to %d tokens in %s, "+
-			"and Packing.TooLong drops longer documents; increase the packed length", s.name, s.packing.Length, rows)
+		return fault.Optionf("pipeline: stream %s has nothing to pack: every document in %s is empty or longer than %d tokens; "+
+			"increase the packed length, or unset Packing.TooLong to keep long documents", s.name, rows, s.packing.Length)
 	case s.Transform == nil:
 		return fault.Optionf("pipeline: stream %s has no tokens to pack in %s; check that the token column is not empty",
 			s.name, rows)

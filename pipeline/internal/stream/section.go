@@ -171,9 +171,8 @@ func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	lostAllDocuments := missing > 1 && len(pieces) == 0
 	if hasSeveralInputs && lostAllDocuments {
 		s.inputsWarning.Do(func() {
-			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed, "+
-				"and the documents that were already delivered cannot be traced to their input rows, "+
-				"so the remaining documents of the affected transform calls are skipped; to avoid this in the future, %s",
+			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
+				"so some unread documents are skipped to avoid duplicates; to prevent this in the future, %s",
 				s.name, s.Name, reportInputsAdvice))
 		})
 	}

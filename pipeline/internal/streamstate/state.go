@@ -209,7 +209,7 @@ func (s Source) isValid() bool {
 func (s *State) validate() error {
 	for id, source := range s.Sources {
 		if !source.isValid() {
-			return fmt.Errorf("source %d has an invalid file list or number of stream lanes", id)
+			return fmt.Errorf("source %d has an invalid file list or number of parallel readers", id)
 		}
 	}
 	for i, id := range s.Mixed {

@@ -70,7 +70,8 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	for _, t := range s.tables() {
 		if err := t.openLengths(b.Column); err != nil {
-			return nil, fmt.Errorf("%w; alternatively, pass bucket a column or an array that contains the length of each row", err)
+			return nil, fmt.Errorf("%w; to bucket rows without a token column, "+
+				"specify a column or an array that contains the length of each row", err)
 		}
 	}
 	if b.Size != math.Floor(b.Size) || b.Size > groups.MaxSize {

@@ -128,9 +128,9 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
 		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
 	}
-	return nil, fmt.Errorf("%w: packing requires the row lengths of this file; "+
-		"restore the file (it can be skipped only if pack is called before select or split, "+
-		"and the lengths were stored by write, convert or index --lengths)", err)
+	return nil, fmt.Errorf("%w: packing requires the row lengths of this file; restore the file. "+
+		"To make files skippable, store their lengths with write(), shardfeed convert or shardfeed index --lengths, "+
+		"and call pack() before select() or split()", err)
 }
 
 // BucketsNeedAll is the advice for a lost file of data in buckets.

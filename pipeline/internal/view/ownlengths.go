@@ -122,9 +122,8 @@ func (t *table) skipLength(bad *batch.SampleError) error {
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
 		if t.isOwn() && len(t.ownSource().unmeasured) > 0 {
-			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s); unless the same rows fail on all ranks, "+
-				"other rows may be duplicated or skipped; "+
-				"to be safe, select only the valid rows before calling pack or bucket",
+			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s). If other ranks find different bad rows, "+
+				"valid rows may be duplicated or skipped; select only the valid rows before packing or bucketing",
 				t.name, len(t.ownSource().unmeasured)))
 		}
 	}

@@ -136,7 +136,8 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 	}
 	t.opts.Tokens = 0
 	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length before they are packed; "+
-		"to split them at the packed length, set Options.Tokens to %d (also when running shardfeed index)", t.name, length))
+		"to split them at the packed length, set Options.Tokens to %d, and use the same value for shardfeed index",
+		t.name, length))
 	return s
 }
 

@@ -134,8 +134,8 @@ func (s *Set) warnOfMissingClasses(classes []int, chosen []bool, rest bool) {
 		side = "second"
 	}
 	if len(lost) > 0 {
-		s.warn(fmt.Sprintf("%s: the %s part of the stratified split is missing %d of the %d classes (such as the class "+
-			"of row %d), regardless of the seed; make that part larger, merge rare classes, or split without stratifying",
+		s.warn(fmt.Sprintf("%s: the %s part of the stratified split is missing %d of the %d classes, such as the class "+
+			"of row %d; make that part larger, merge rare classes, or split without stratifying",
 			s.name, side, len(lost), len(lost)+len(present), example))
 	}
 }

@@ -217,8 +217,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 		return nil
 	}
 	if slices.Contains(samples, -1) {
-		return fault.Optionf("pipeline: cannot read a step from before the most recent change to the run's data or " +
-			"settings; resume from a state saved before that change")
+		return fault.Optionf("pipeline: cannot read a step this early because the run's data or settings changed after it; " +
+			"resume from a state saved before that change")
 	}
 	if err := r.set.check(samples); err != nil {
 		return err

@@ -104,7 +104,7 @@ func runNode(ctx context.Context, r *run) (err error) {
 		defer close(watched)
 		select {
 		case <-n.store.Failed():
-			stop(cmp.Or(n.otherError(), errors.New("the run has failed")))
+			stop(cmp.Or(n.otherError(), errors.New("the multi-node run has failed; see the output of each node")))
 		case <-ended:
 		}
 	}()
@@ -147,8 +147,7 @@ func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc i
 	defer cancel()
 	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: size, Addr: addr, Token: secret})
 	if err != nil {
-		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s (ranks in the following error are "+
-			"node ranks): %w", size, addr, err)
+		return nil, fmt.Errorf("launch: failed to connect the %d nodes at %s: %w (rank numbers refer to nodes)", size, addr, err)
 	}
 	n := &nodes{store: store, node: node, size: size}
 	if err := n.set(ctx, "node", node, nodeInfo{nproc}); err != nil {

@@ -39,7 +39,7 @@ func (w World) checkFile(ctx context.Context) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, addrfile.ErrForeign):
-		return fmt.Errorf("rendezvous: %w; remove the file or choose a different path", err)
+		return fmt.Errorf("rendezvous: cannot overwrite the existing file: %w; remove the file or choose a different path", err)
 	case err != nil:
 		return fmt.Errorf("rendezvous: rank 0: %w", err)
 	}
@@ -88,7 +88,8 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 	n, err := addrfile.Read(s.world.File)
 	switch {
 	case errors.Is(err, addrfile.ErrForeign):
-		return first, nil, fmt.Errorf("rendezvous: %w; remove the file, or use a different path on all ranks", err)
+		return first, nil, fmt.Errorf("rendezvous: cannot read the address of rank 0: %w; "+
+			"remove the file, or use a different path on all ranks", err)
 	case err != nil:
 		return first, err, nil
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-var errUnknownCall = errors.New("feed: unknown call; " +
+var errUnknownCall = errors.New("feed: received an unknown request from Python; " +
 	"check that the Python package and the shardfeed command are the same version")
 
 // caller is Go's end of a call socket.

@@ -44,7 +44,7 @@ func unlinkedFile(temporary *temporaryName) (*os.File, error) {
 	name := cmp.Or(temporary.path, filepath.Join(os.TempDir(), "shardfeed-"+rand.Text()))
 	file, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("%w; set TMPDIR to a writable directory", err)
+		return nil, fmt.Errorf("failed to create a temporary file: %w; set TMPDIR to a writable directory", err)
 	}
 	if err := os.Remove(file.Name()); err != nil {
 		return nil, errors.Join(err, file.Close())

@@ -254,7 +254,7 @@ func (o *options) printWhere() error {
 	sample, err := o.d.SampleAt(o.epoch, step, row)
 	if err != nil {
 		if o.d.Global == 0 {
-			err = fmt.Errorf("%w; without --global, each step has only one sample per rank", err)
+			err = fmt.Errorf("invalid --where: %w; without --global, each step has only one sample per rank", err)
 		}
 		return cli.Usage(err)
 	}

@@ -170,8 +170,8 @@ func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 // isn't finite.
 func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
 	if device.OutOfMemory(err) {
-		return fmt.Errorf("%w; use more GPUs, or reduce --global-batch (currently %d) and increase --accumulate to keep the "+
-			"effective batch size", err, o.globalBatch)
+		return fmt.Errorf("training ran out of GPU memory: %w; use more GPUs, or reduce --global-batch (currently %d) "+
+			"and increase --accumulate to keep the effective batch size", err, o.globalBatch)
 	}
 	if _, ok := errors.AsType[*trainer.NonFiniteError](err); !ok {
 		return err
@@ -179,5 +179,5 @@ func (o *options) advise(ctx context.Context, err error, b device.Backend) error
 	if n, countErr := b.Overflows(ctx); countErr == nil && n > 0 {
 		return fmt.Errorf("%w: %d gradients overflowed bfloat16; try --grad-dtype float32", err, n)
 	}
-	return fmt.Errorf("%w; try lowering --lr (currently %v) or setting --clip-norm", err, o.lr)
+	return fmt.Errorf("training diverged: %w; try lowering --lr (currently %v) or setting --clip-norm", err, o.lr)
 }

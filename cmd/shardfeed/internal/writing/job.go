@@ -96,7 +96,7 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
 	_, err = p.run(ctx, w, !p.Driven)
 	if err == nil && p.interrupted {
-		return fmt.Errorf("%s: %w (that process has now completed the output)", out, ErrOvertaken)
+		return fmt.Errorf("write to %s was interrupted: %w (that process has now completed the output)", out, ErrOvertaken)
 	}
 	return err
 }
@@ -116,7 +116,8 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 	w.Accept, w.GivesUp = p.accept, p.givesUp
 	complete, err = j.Run(ctx, w)
 	if errors.Is(err, upload.ErrOvertaken) && !p.temporary { // the part can resume
-		err = fmt.Errorf("%s: %w; wait for that process to finish, or call write() again with resume=True", p.out, ErrOvertaken)
+		err = fmt.Errorf("cannot write to %s: %w; wait for that process to finish, or call write() again with resume=True",
+			p.out, ErrOvertaken)
 	}
 	return complete, err
 }
@@ -162,7 +163,7 @@ func newCaller(input io.Reader, answers io.Writer) caller {
 }
 
 // errIncomplete says that Python has failed, or was killed.
-var errIncomplete = errors.New("the input is incomplete")
+var errIncomplete = errors.New("the input is incomplete because the Python process stopped sending data")
 
 // readLine reads a line of JSON.
 func readLine(in *bufio.Reader, v any) error {

@@ -21,7 +21,7 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 			tables[i] = append(tables[i], t.Columns)
 			all, err = merge(all, t.Columns)
 			if err != nil {
-				return refuse("part %d: %v; to rewrite this part, remove %s", i, err, recorded.Name)
+				return refuse("cannot merge the columns of part %d: %v; to rewrite this part, remove %s", i, err, recorded.Name)
 			}
 		}
 	}

@@ -63,10 +63,10 @@ func Read(path string) (f File, err error) {
 		return f, err
 	}
 	if !info.Mode().IsRegular() {
-		return f, fmt.Errorf("%s is %w: expected a regular file, but got file type %v", path, ErrForeign, info.Mode().Type())
+		return f, fmt.Errorf("%s: %w: expected a regular file, but got file type %v", path, ErrForeign, info.Mode().Type())
 	}
 	if user, ours := owner(info); !ours {
-		return f, fmt.Errorf("%s is %w: the file is owned by a different user (uid %d)", path, ErrForeign, user)
+		return f, fmt.Errorf("%s: %w: the file is owned by a different user (uid %d)", path, ErrForeign, user)
 	}
 	text, err := io.ReadAll(io.LimitReader(file, maxSize+1))
 	if err != nil {

@@ -161,7 +161,7 @@ func classify(err error) error {
 	case errors.Is(err, ErrForeign):
 		return err
 	case errors.As(err, &record):
-		return fmt.Errorf("%w: the response starts with %.40q", ErrForeign, record.RecordHeader[:])
+		return fmt.Errorf("%w: expected a TLS handshake, but the response starts with %.40q", ErrForeign, record.RecordHeader[:])
 	case errors.As(err, &remote) && remote.Op == "remote error": // a TLS alert
 		return fmt.Errorf("%w: %w", ErrForeign, remote.Err)
 	}
