@@ -106,7 +106,8 @@ func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, er
 // checkVacant returns an error if joining the tables would overwrite a file in dir.
 func checkVacant(dir string, tables []string) error {
 	taken := func(name string) error {
-		return fmt.Errorf("%s: %w; move the file, or join the tables in a different directory", filepath.Join(dir, name), fs.ErrExist)
+		return fmt.Errorf("joining the tables would overwrite %s: %w; move the file, or use a different output "+
+			"directory", filepath.Join(dir, name), fs.ErrExist)
 	}
 	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return taken(manifest.Name)

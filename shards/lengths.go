@@ -63,7 +63,8 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 		}
 		counts, err := histogram.Sum(groups[shard], column, cmp.Or(t.maxLength, math.MaxInt))
 		if err != nil {
-			return nil, fmt.Errorf("shards: column %q of shard %d: %w; write or index the dataset again", column, shard, err)
+			return nil, fmt.Errorf("shards: cannot read the sequence lengths of column %q of shard %d: %w; write or "+
+				"index the dataset again", column, shard, err)
 		}
 		return counts, nil
 	}, nil

@@ -60,8 +60,7 @@ func (d Decoder) validateAugmentedShape() error {
 	before, conversion, after := d.augmentStages()
 	all := slices.Concat(plain, before, conversion, after)
 	if n, err := all.Supported(); n >= len(plain)+len(before) && err != nil {
-		return fmt.Errorf("images: RandomErasing must be the last operation in Decoder.Augment, "+
-			"because the image is converted to a tensor before erasing: %w", err)
+		return fmt.Errorf("images: RandomErasing must be the last operation in Decoder.Augment: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("images: Decoder.Augment: %w", err)
 	}

@@ -190,7 +190,8 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 	w.doubtful = false
 	m, err := w.apply(w, size, b.common)
 	if err == nil && w.doubtful {
-		err = errors.New("cannot reproduce Pillow's resize exactly: a filter weight depends on platform-specific rounding of sin")
+		err = errors.New("cannot reproduce Pillow's resize exactly: the result depends on platform-specific " +
+			"floating-point rounding")
 	}
 	if err != nil {
 		refuse(b.results, err)
@@ -276,7 +277,8 @@ type regionFinder struct {
 	pixels int // that all of them read together
 }
 
-var errRegionOnly = errors.New("images: regionFinder does not decode pixels")
+var errRegionOnly = errors.New("images: internal error: regionFinder only computes crop regions and cannot decode " +
+	"pixels")
 
 func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 	sources := sourcesOf(r)

@@ -87,7 +87,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 		for i, r := range s.Results {
 			results++
 			switch why := r.Refusal; {
-			case why != nil && (strings.Contains(why.Error(), "very narrow") || strings.Contains(why.Error(), "rounding of sin")):
+			case why != nil && (strings.Contains(why.Error(), "very narrow") || strings.Contains(why.Error(), "floating-point rounding")):
 				doubts++
 			case why != nil || crc32.ChecksumIEEE(r.Output) != c.Results[i].CRC:
 				t.Errorf("wrong pixels (refusal: %v) of %q %v, gray %v, for %v", why, c.File, c.Size, c.Gray, r.Operations)

@@ -27,7 +27,8 @@ func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShar
 			for k, note := range part.Segments {
 				var own Keys
 				if err := json.Unmarshal(note, &own); err != nil {
-					return fmt.Errorf("%s contains corrupt progress records: %w; remove it to write its rows again", part.Name, err)
+					return fmt.Errorf("output part %s contains corrupt progress records: %w; remove it to write its "+
+						"rows again", part.Name, err)
 				}
 				if err := use(i, k, own.Keys); err != nil {
 					return err
@@ -38,7 +39,8 @@ func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShar
 	}
 	err := each(func(part, _ int, keys []coltype.Type) (err error) {
 		if all, err = coltype.WidenKeys(all, keys); err != nil {
-			return Clash{fmt.Errorf("part %d: %w; to write that part again, remove %s", part, err, parts[part].Name)}
+			return Clash{fmt.Errorf("column types conflict in output part %d: %w; to write that part again, remove %s",
+				part, err, parts[part].Name)}
 		}
 		return nil
 	})

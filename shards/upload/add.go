@@ -114,7 +114,7 @@ func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err 
 	}
 	r.Note, err = normalize(note)
 	if err != nil {
-		return r, fmt.Errorf("%s: the progress note is not valid JSON: %w", a.out, err)
+		return r, fmt.Errorf("%s: the upload's progress metadata is not valid JSON: %w", a.out, err)
 	}
 	return r, nil
 }
@@ -123,8 +123,8 @@ func (a *Attempt) overtaken() error {
 	if a.cfg.Temporary {
 		return fmt.Errorf("cannot write to %s: %w: %w", a.out, errExists, ErrOvertaken)
 	}
-	return fmt.Errorf("%s: part %d: %w, or has removed the prefix; "+
-		"wait for that process to finish, then retry if the output is still incomplete", a.out, a.cfg.Part, ErrOvertaken)
+	return fmt.Errorf("%s: cannot continue uploading part %d, because the output was modified or removed: %w; wait for "+
+		"the other process to finish, then retry if the output is still incomplete", a.out, a.cfg.Part, ErrOvertaken)
 }
 
 // record makes r the next step of the part, or adopts an equal step of another attempt. file has its

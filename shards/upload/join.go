@@ -96,8 +96,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
-			return nil, fmt.Errorf("%s: invalid hidden file %q: must not be empty, "+
-				"and must have an unreserved name that starts with a dot, such as .about", a.out, name)
+			return nil, fmt.Errorf("%s: invalid hidden file %q: the content must not be empty, and the name must start "+
+				"with a dot (such as .about) and must not be reserved", a.out, name)
 		}
 		c.Files[name] = content
 	}
@@ -133,7 +133,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	}
 	for _, s := range shards {
 		if !slices.Contains(a.cfg.Tables, s.Table) {
-			return nil, fmt.Errorf("%s: %w that includes table %q; use the same options, or remove the prefix to start again",
+			return nil, fmt.Errorf("%s: %w: the earlier write includes table %q, but this one does not; use the same "+
+				"options, or remove the prefix to start again",
 				a.out, errUnfinished, s.Table)
 		}
 	}
@@ -198,7 +199,7 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	}
 	for _, s := range shards {
 		if found.files[s.path()].Size != s.Bytes {
-			return a.out.damaged(s.path(), errors.New("the object was removed or replaced"))
+			return a.out.damaged(s.path(), errors.New("the uploaded shard was removed or replaced"))
 		}
 	}
 	commits, err := a.out.commits(a.ctx)
@@ -212,7 +213,8 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	}
 	for _, other := range commits {
 		if other.First != "" && other.First != c.First {
-			return fmt.Errorf("%s: %w with different splits; finish that write, or remove the prefix to start again",
+			return fmt.Errorf("%s: %w: the earlier write was started with different splits; finish that write, or "+
+				"remove the prefix to start again",
 				a.out, errUnfinished)
 		}
 	}

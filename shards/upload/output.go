@@ -224,7 +224,8 @@ func (o output) checkName(ctx context.Context) error {
 	}
 	_, err := source.Beside(ctx, source.File{Name: string(o)}, path.Base(string(o)))
 	if err == nil {
-		return fmt.Errorf("cannot write to %s: %w as an object; choose a different prefix", o, errExists)
+		return fmt.Errorf("cannot write to %s, which is an object rather than a prefix: %w; choose a different prefix",
+			o, errExists)
 	}
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // as under a policy for the prefix
 		return nil

@@ -42,7 +42,7 @@ func (a *Attempt) storePlan() error {
 			return a.agree(&stored)
 		}
 	}
-	return fmt.Errorf("object storage reports that %s exists when creating it, but not when reading it; "+
+	return fmt.Errorf("object storage reports that %s already exists, but the object cannot be found when it is read; "+
 		"check for a caching proxy", a.out.url(planName))
 }
 
@@ -70,11 +70,11 @@ func (a *Attempt) checkPlan(found *contents) error {
 func (a *Attempt) checkParts(stored *plan) error {
 	switch {
 	case stored.Version != version:
-		return fmt.Errorf("%s: %w started by a different version of shardfeed; "+
-			"finish it with that version, or remove the prefix", a.out, errUnfinished)
+		return fmt.Errorf("%s: %w: the earlier write was started by a different version of shardfeed; finish it with "+
+			"that version, or remove the prefix", a.out, errUnfinished)
 	case stored.Parts != a.cfg.Parts:
-		return fmt.Errorf("%s: %w: the number of parts was %d, but is now %d; "+
-			"use the original number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
+		return fmt.Errorf("%s: %w: cannot resume because the number of parts was %d, but is now %d; use the original "+
+			"number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
 	}
 	return nil
 }
@@ -87,8 +87,8 @@ func (a *Attempt) agree(stored *plan) error {
 		return a.cfg.Agree(stored.Plan)
 	}
 	if !bytes.Equal(stored.Plan, a.cfg.Plan) {
-		return fmt.Errorf("%s: %w with different settings; "+
-			"use the same source and options, or remove the prefix to start again", a.out, errUnfinished)
+		return fmt.Errorf("%s: %w: the earlier write was started with different settings; use the same source and "+
+			"options, or remove the prefix to start again", a.out, errUnfinished)
 	}
 	return nil
 }

@@ -285,7 +285,7 @@ func (a *Attempt) close(abort bool) error {
 		return nil
 	}
 	_ = a.wait() // Done reports it
-	a.err = fmt.Errorf("%s: the upload attempt is closed", a.out)
+	a.err = fmt.Errorf("%s: the upload has already been closed", a.out)
 	err := a.temp.Remove()
 	a.temp = nil
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), closeTimeout)

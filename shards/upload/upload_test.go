@@ -48,7 +48,7 @@ func TestPlaces(t *testing.T) {
 		{"out/", s.url, ""},
 		{"out/empty/", s.url, ""},
 		{"a", bucket, "/a: destination already exists"},
-		{"out", s.url + "/", "already exists as an object"},
+		{"out", s.url + "/", "an object rather than a prefix: destination already exists"},
 		{"out/.hidden", s.url, "out/.hidden: destination already exists"},
 		{"out/.lengths", s.url, "out/.lengths: destination already exists"},
 		{"out/.upload/mine", s.url, "out/.upload/mine: destination already exists"},
@@ -251,7 +251,7 @@ func TestMistypedPrefix(t *testing.T) {
 	check(t, create(s.url, 1))
 	start := s.url[:len(s.url)-1]
 	_, err := shards.Open(start, shards.Options{})
-	wantError(t, err, start+": no files found: file does not exist; check the spelling, or append *")
+	wantError(t, err, start+": no files found: file does not exist; check the spelling of the path, or append *")
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("%v isn't fs.ErrNotExist", err)
 	}
@@ -345,7 +345,7 @@ func TestPlanThatIsTakenAndMissing(t *testing.T) {
 	}
 	s.server.SetFault(testserver.If(storesPlan, testserver.Status(http.StatusPreconditionFailed, "PreconditionFailed")))
 	_, err := upload.Begin(t.Context(), s.url, upload.Config{})
-	wantError(t, err, "plan.json exists when creating it")
+	wantError(t, err, "plan.json already exists, but the object cannot be found")
 }
 
 // outage fails more requests than a client tries before the bucket has answered.

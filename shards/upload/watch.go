@@ -49,7 +49,7 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 		return nil, nil, err
 	}
 	if stored.Parts < 1 || stored.Parts > manifest.MaxParts {
-		return nil, nil, out.damaged(planName, errors.New("the number of parts is out of range"))
+		return nil, nil, out.damaged(planName, errors.New("the number of parts in the upload plan is out of range"))
 	}
 	if stored.Parts == 1 && found.records[0] > 0 { // a new start may have replaced the plan
 		var last record

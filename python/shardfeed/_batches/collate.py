@@ -264,8 +264,9 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     """Merge the rows of a packed batch into one row, and add seq_idx, the document index of each token."""
     if starts is None:
         raise ValueError(
-            "flatten=True requires position_ids to find document boundaries (or seq_idx, if position_ids is listed in "
-            "keep). The transform must return that column, with the same length in every row."
+            "flatten=True requires position_ids to find document boundaries. Make the transform return that "
+            'column, with the same length in every row. If you packed with keep=["position_ids"], return the '
+            "seq_idx column instead."
         )
     shape = starts.shape[:2]
     for name, value in batch.items():

@@ -676,6 +676,7 @@ def _check_no_missing_shards(calls: Caller, name: str) -> None:
     lost = calls.call({"Lost": True})
     if lost:
         raise FileNotFoundError(
-            f"Cannot read column {name!r} because {lost} rows are in missing shards, and skip_bad does not apply to "
-            "whole columns. Restore the files, or pass previously saved values to split(), select() or weighted()."
+            f"Cannot read column {name!r} because {lost} rows are in missing shards. The skip_bad option does not "
+            "apply to whole columns. Restore the missing files, or pass a saved copy of the column to split(), "
+            "select() or weighted()."
         )

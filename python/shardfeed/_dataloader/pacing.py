@@ -85,10 +85,9 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     depth = fixed.sampler_ahead()
     position.warn_once(
         f"With --workers=auto or SHARDFEED_WORKERS=auto, this DataLoader uses at most {depth} workers. Its sampler, "
-        f"{type(stateful).__name__}, is stateful, so only {depth} batches are prefetched, as in PyTorch. Otherwise, a "
-        "program that saves the sampler's state would skip more batches when it resumes. To remove the limit, use "
-        "shardfeed.DataLoader with "
-        'num_workers="auto", and save the state of the loader instead.'
+        f"{type(stateful).__name__}, is stateful, so prefetching more batches would cause them to be skipped on "
+        'resume. To remove the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the '
+        "loader instead of the sampler."
     )
     return settings._replace(sampler_limit=depth)
 

@@ -167,7 +167,8 @@ class Position:
         if back and self._rewind_log:  # before the first next() call, there is nothing to rewind
             if back > len(self._rewind_log):
                 raise ValueError(
-                    f"The back argument is too large: the loader can rewind by at most {len(self._rewind_log)} batches."
+                    "The back argument is too large: state_dict(back=...) can rewind by at most "
+                    f"{len(self._rewind_log)} batches."
                 )
             record, progress = self._rewind_log[-back]
         _measure(record, samplers)

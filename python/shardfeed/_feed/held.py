@@ -103,7 +103,8 @@ class HeldFiles:
                 self._files = fetch()
             if self._files is None:
                 raise OSError(
-                    "The image file is no longer available because shardfeed.write failed before the file was loaded."
+                    "Cannot load the image file because an earlier error stopped shardfeed.write. The file is no "
+                    "longer available."
                 )
             return self._files
 

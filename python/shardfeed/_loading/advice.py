@@ -36,9 +36,9 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
     """Warn if set_epoch has moved away from the epoch of a loaded state. loaded comes from Position.left_behind."""
     if loaded is not None:
         warn(
-            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will not "
-            'resume from the saved position. Use state["epoch"] as the epoch: step // len(loader) is incorrect after '
-            "the length has changed or skip() was called."
+            f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will "
+            'not resume from the saved position. Use state["epoch"] as the epoch instead of computing it from the '
+            "step count."
         )
 
 
@@ -110,8 +110,8 @@ def check_distributed_save(reader: Reader) -> bool:
     if not reader.table.get("streams") or reader.place.world_size == 1:
         return False
     warn(
-        "torch.distributed.checkpoint keeps only one rank's state under each key, but a Stream has a different state "
-        "on each rank. Resuming will have to transform the other ranks' rows again, and will not be exact if the "
-        "Stream has changed. Save shardfeed.AllRanks(loader) instead."
+        "torch.distributed.checkpoint keeps only one rank's state under each key, but a Stream has a different "
+        "state on each rank. Resuming from this checkpoint will be slower, and will not be exact if the Stream has "
+        "changed. Save shardfeed.AllRanks(loader) instead."
     )
     return True

@@ -108,8 +108,8 @@ def check_drop_bad(source: Source, native: bool) -> None:
     """Raise ValueError if drop_bad=True doesn't work with the data or the other options."""
     if replaces_rows(source.data):
         raise ValueError(
-            "drop_bad=True cannot drop rows of a wrapped shardfeed.Dataset that sets skip_bad, because that Dataset "
-            "replaces them itself. Remove skip_bad from the Dataset, and pass it to the Loader."
+            "drop_bad=True cannot drop bad rows when your dataset wraps a shardfeed.Dataset with skip_bad, because "
+            "the inner Dataset replaces them itself. Remove skip_bad from the Dataset, and pass it to the Loader."
         )
     if not source.skip_bad:
         raise ValueError(

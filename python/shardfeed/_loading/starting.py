@@ -43,7 +43,7 @@ class Workers(NamedTuple):
         checks_main_module = method != "fork" and (has_fallback or may_expect_fork)
         try:
             if checks_main_module and (obstacle := main_module.obstacle()):
-                raise TypeError(f"Workers that use the {method} start method require {obstacle}")
+                raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}")
             return _start(spec, count, connect, method, new_pool())
         except TypeError as error:
             if may_fork:

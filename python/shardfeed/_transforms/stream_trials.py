@@ -83,9 +83,9 @@ class StreamTrials:
         if tried == keys:
             return None
         return ValueError(
-            f"The transform returned rows with keys {keys}, but it returned keys {tried} when it was run in a separate "
-            "process to detect its output columns. Make sure that the keys depend only on the transform's arguments "
-            "and your own variables, not on library settings or the current process."
+            f"The transform returned rows with keys {keys}, but it returned keys {tried} in a trial run in a "
+            "separate process. Make sure that the keys do not depend on library settings or on which process runs "
+            "the transform."
         )
 
     def end(self) -> None:

@@ -135,8 +135,8 @@ def numbers(value: Any) -> Array:
         array = numpy.asarray(value)
     except ValueError:
         raise TypeError(
-            "The list has items of different lengths. Pad them, or return a tuple or dict if each item is a separate "
-            "column."
+            "Cannot store a list that has items of different lengths. Pad them, or return a tuple or dict if each "
+            "item is a separate column."
         ) from None
     if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
         what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"

@@ -67,8 +67,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 		return fmt.Errorf("%w; %v", err, why)
 	}
 	if d.index == nil && d.opts.Counts == nil {
-		err = fmt.Errorf("%w (the dataset has no index, "+
-			"so a later run cannot account for the missing rows or resume within this epoch)", err)
+		err = fmt.Errorf("%w (the dataset has no index, so a later run cannot resume within this epoch while the file "+
+			"is missing)", err)
 	}
 	lost := &LostError{File: missing.Name, First: -1, Err: err}
 	rows := 0

@@ -67,7 +67,8 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 	if err == nil {
 		_, text, err = readBeside(ctx, shard, manifest.Name)
 	}
-	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("%w; copy the file again, or remove it", histogram.ErrDamaged)}
+	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("cannot load the sequence length file: %w; copy "+
+		"the file again, or remove it", histogram.ErrDamaged)}
 	if errors.Is(err, histogram.ErrDamaged) {
 		return nil, damaged
 	} else if err != nil { // the lengths can still be taken from the rows, which may be cached

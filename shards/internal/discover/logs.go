@@ -113,8 +113,8 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 		if err == nil {
 			continue
 		}
-		err = fault.Optionf("%s is a table in the %s format, and its data files may not match its current contents: %w; "+
-			"export the table to Parquet with %s (Options.Split %q reads every file, including deleted rows)",
+		err = fault.Optionf("%s: reading this %s table as plain Parquet files may return wrong rows: %w; export the table to "+
+			"Parquet with %s, or set Options.Split to %q to read every file, even if that includes deleted rows",
 			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
 		if byDirectory {
 			return fmt.Errorf("shards: %w", err)
@@ -181,7 +181,8 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 		case differs("total-delete-files", 0):
 			return errors.New("the Iceberg table has delete files, which are not supported")
 		case differs("total-data-files", int64(len(files))) || differs("total-files-size", size):
-			return fmt.Errorf("the %d data files found do not match the %s files of the current snapshot",
+			return fmt.Errorf("the data files do not match the current Iceberg snapshot in number or total size (found "+
+				"%d files, snapshot lists %s)",
 				len(files), s.Summary["total-data-files"])
 		default:
 			return nil

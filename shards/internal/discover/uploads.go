@@ -171,7 +171,8 @@ func unfinished(dir string) error {
 	if !scheme.IsStore(dir) {
 		advice = "copy the dataset again, including " + manifest.Name + ", after the write or convert has finished"
 	}
-	return fault.MarkUnreadable(fmt.Errorf("%s is an unfinished upload (no %s lists its shards); %s", dir, manifest.Name, advice))
+	return fault.MarkUnreadable(fmt.Errorf("dataset %s is an unfinished upload: its shard list %s is missing; %s",
+		dir, manifest.Name, advice))
 }
 
 // explainEmpty returns a better error than err if a path has no files. Its upload may have
@@ -194,5 +195,5 @@ func explainEmpty(ctx context.Context, name string, err error) error {
 	if len(hidden) > 0 {
 		return unfinished(dir)
 	}
-	return fmt.Errorf("%w; check the spelling, or append * to match names with this prefix", err)
+	return fmt.Errorf("%w; check the spelling of the path, or append * to match all files that start with it", err)
 }

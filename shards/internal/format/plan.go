@@ -23,7 +23,7 @@ var (
 	// ErrIrregular marks the errors that a Plan avoids.
 	ErrIrregular = errors.New("the JSON rows have an irregular structure")
 	// ErrInColumn marks the errors that a Plan for other columns avoids.
-	ErrInColumn = errors.New("a column cannot be read")
+	ErrInColumn = errors.New("failed to read a column of the JSON rows")
 )
 
 // Hides reports whether a column is in a member that stays JSON.

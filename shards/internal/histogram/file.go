@@ -19,7 +19,7 @@ func Read(dir string, count int) ([]Shard, error) {
 	}
 	shards, err := Parse(data, count)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w; remove the file", name, err)
+		return nil, fmt.Errorf("cannot read sequence length file %s: %w; remove the file", name, err)
 	}
 	return shards, nil
 }

@@ -102,9 +102,9 @@ func (v *View) check(groups int) error {
 	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
 		return errors.New("the index has no parts, columns or shards")
 	case len(p.Rows) != n || len(p.Bytes) != n:
-		return errors.New("the lists of row counts, sizes and file groups differ in length")
+		return errors.New("the index's lists of row counts, sizes and file groups differ in length")
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
-		return errors.New("file group numbers are unsorted or out of range")
+		return errors.New("the file group numbers in the index are unsorted or out of range")
 	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
 		return errors.New("the row or byte counts in the index are inconsistent")
 	}

@@ -124,7 +124,8 @@ func (j *Job) finished(ctx context.Context) (bool, error) {
 }
 
 func errNoIndex(name string) error {
-	return fmt.Errorf("cannot overwrite %s: %w and is not an index; choose a different file name", name, fs.ErrExist)
+	return fmt.Errorf("cannot overwrite %s, which is not an index: %w; choose a different file name",
+		name, fs.ErrExist)
 }
 
 // scanShare publishes what this process's share of the files has, unless an earlier run has.

@@ -50,8 +50,8 @@ func CheckURL(ctx context.Context, url string) error {
 		return err
 	}
 	if len(below) > 0 {
-		return fmt.Errorf("cannot write the index to %s: %w as a prefix of other objects; "+
-			"specify a file name, such as %s/train.index", url, fs.ErrExist, url)
+		return fmt.Errorf("cannot write the index to %s, which is a prefix of other objects: %w; specify a file name, "+
+			"such as %s/train.index", url, fs.ErrExist, url)
 	}
 	if _, err := olderIndex(ctx, url); err != nil {
 		return err

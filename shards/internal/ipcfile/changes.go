@@ -94,7 +94,8 @@ func (s *File) WhyUnreadable(addr uintptr) error {
 	if err == io.EOF {
 		err = s.errRewritten()
 	} else if !fault.IsPassing(err) {
-		err = fmt.Errorf("cannot read the memory-mapped file: either the storage failed, or %w", s.errRewritten())
+		err = fmt.Errorf("cannot read the memory-mapped file: either the storage failed, or the file was modified: %w",
+			s.errRewritten())
 	}
 	return fault.MarkPassing(err)
 }

@@ -447,7 +447,7 @@ func TestRefused(t *testing.T) {
 			f.fields[0] = fieldOf{name: "x", kind: floating, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
 		}, true, `column "x": type number 3 is unsupported`},
 		{"lists of strings", func(f *forged) { f.fields[0] = listsOf(2, listsOf(3, fieldOf{name: "x", kind: 5})) }, true, `column "x": type fixed_size_list[2 3] of utf8 is unsupported`},
-		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": fixed-size lists of length 0 are unsupported`},
+		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": unsupported: fixed-size lists of length 0 cannot be read`},
 		{"lists of a negative length", func(f *forged) { f.fields[0] = listsOf(-1, intOf("x", 8, true)) }, false, `column "x": malformed schema: invalid fixed list size -1`},
 		{"lists without a type", func(f *forged) { f.fields[0].kind = fixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
 		{"too large a row", func(f *forged) {

@@ -165,7 +165,8 @@ func (s *schema) add(t table, p partialColumn) error {
 	p.extra = p.extra || meaning.Hidden
 	p.typed = p.typed || meaning.Typed
 	if meaning.AsJSON {
-		s.append(p, Column{}, fmt.Errorf("%w: the column must be converted to JSON and cannot be read in place", ErrEncoding))
+		s.append(p, Column{}, fmt.Errorf("%w: the column must be converted to JSON and cannot be read directly from a "+
+			"memory-mapped file", ErrEncoding))
 		return s.skip(t, len(p.levels))
 	}
 	kind, before := t.byte(kindOf), s.counts
@@ -449,7 +450,7 @@ func wrongSize(size int) error {
 	if size < 0 {
 		return fmt.Errorf("malformed schema: invalid fixed list size %d", size)
 	}
-	return fmt.Errorf("fixed-size lists of length 0 are %w", ErrUnsupported)
+	return fmt.Errorf("%w: fixed-size lists of length 0 cannot be read", ErrUnsupported)
 }
 
 // unsupported returns the error for a type within the levels.

@@ -39,7 +39,7 @@ func (t *Table) leaveRest(file *ipcfile.File, names []string, matrices map[strin
 	}
 	switch {
 	case len(t.shards) > 1 && !slices.Equal(rest, t.rest.Columns):
-		return nil, file.Err(fmt.Errorf("%w: the set of columns that require decoding differs from file %s",
+		return nil, file.Err(fmt.Errorf("%w: the columns of this file are encoded differently from those of file %s",
 			ErrMeaning, t.shards[0].Name))
 	case rest == nil:
 		return names, nil

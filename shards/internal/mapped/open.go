@@ -254,7 +254,8 @@ func (t *Table) checkShard(s *shard, files Files, index *manifest.Manifest, entr
 			err = s.sum.check(context.Background(), s.Name)
 		}
 	case t.opts.Checksums:
-		err = s.Err(fmt.Errorf("file has no checksum because it is not listed in an %s in its directory", manifest.Name))
+		err = s.Err(fmt.Errorf("file has no checksum because it is not listed in an %s file in its directory",
+			manifest.Name))
 	case index != nil && files.Indexes.Whole[filepath.Dir(s.Name)]:
 		err = s.Err(fmt.Errorf("file is not listed in %s; move the file to a different directory, or remove the index", index.Path()))
 	}

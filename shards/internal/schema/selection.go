@@ -89,8 +89,8 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 	}
 	for _, name := range sorted {
 		if isOpen(name) {
-			return nil, nil, fault.Optionf("shards: Options.Matrices: no unused columns remain for matrix %q; "+
-				"list its columns explicitly", name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q would be empty because all columns are "+
+				"already used elsewhere; list its columns explicitly", name)
 		}
 		if !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)

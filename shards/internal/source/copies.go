@@ -125,13 +125,13 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	}
 	n, err := io.Copy(to, io.LimitReader(remote.Watched(ctx, resp.Body), c.key.size+1))
 	if _, local := err.(*os.PathError); local {
-		err = fmt.Errorf("%w, and writing a temporary copy of the file failed: %w; "+
-			"set TMPDIR to a disk with enough free space", remote.ErrNoRanges, err)
+		err = fmt.Errorf("%w; writing a temporary copy of the file failed: %w; set TMPDIR to a disk with enough free "+
+			"space", remote.ErrNoRanges, err)
 	} else if err != nil {
 		err = remote.BrokeOff(n, c.key.size, err)
 	} else if n != c.key.size {
-		err = fmt.Errorf("%w, or the download was truncated: the server did not send the expected %d bytes",
-			remote.ErrChanged, c.key.size)
+		err = fmt.Errorf("the server did not send the expected %d bytes, so the download was truncated or the file was "+
+			"modified: %w", c.key.size, remote.ErrChanged)
 	} else if sum != nil {
 		err = sum.Check()
 	}

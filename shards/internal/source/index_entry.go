@@ -38,7 +38,8 @@ func (f File) uploaded() bool {
 }
 
 func (p *indexEntry) differs(why string) error {
-	return fmt.Errorf("%w in the index %s: %s; restore the file, or run shardfeed index again", remote.ErrChanged, p.index.Name, why)
+	return fmt.Errorf("%w: the file does not match its entry in the index %s: %s; restore the file, or run shardfeed "+
+		"index again", remote.ErrChanged, p.index.Name, why)
 }
 
 // checkIndexed compares what a server says about a file with the index.

@@ -117,7 +117,7 @@ func (v *Inventory) Check() error {
 	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
 		return errors.New("the lists of file names and file attributes differ in length")
 	case slices.Min(v.Sizes) < 0 || slices.Max(v.Sizes) > 1<<50:
-		return errors.New("the size of a file is out of range")
+		return errors.New("a file size in the index is negative or too large")
 	}
 	return v.checkNames()
 }

@@ -139,7 +139,7 @@ func (l *Located) unlocated(i int, cause error) error {
 		advice = "move it next to its data files or open a local copy of it, " +
 			"because a remote index can only refer to its own host or bucket"
 	}
-	return fmt.Errorf("the index %s lists file %s%s, which was not found (%v), and %w; if the index was moved, %s",
+	return fmt.Errorf("the index %s lists file %s%s, which was not found (%v): %w; if the index was moved, %s",
 		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
 }
 

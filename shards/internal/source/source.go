@@ -241,7 +241,7 @@ func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 
 // changed returns the error for a file whose content is no longer what List saw.
 func changed(name string) error {
-	return fmt.Errorf("%s: %w; reopen the dataset to read the new contents", name, remote.ErrChanged)
+	return fmt.Errorf("%s: %w; reopen the dataset to read the new contents of the file", name, remote.ErrChanged)
 }
 
 // skipCounter also counts the bytes of a local file that its reader skips.

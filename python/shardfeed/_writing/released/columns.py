@@ -236,7 +236,7 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
             elif item is None or (is_file and key == "path"):
                 plain[key] = tagged.to_plain(item)
             elif fields.setdefault(column, {}).setdefault(len(plains), item) is not item:
-                raise ValueError("Two fields map to the same column name.")
+                raise ValueError(f"Two fields of a nested dict map to the same column name, {column!r}.")
             elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and is_image(item)):
                 plain[key] = tagged.tag("field", column, 0)
             else:
@@ -244,7 +244,7 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
         return plain
 
     if not all(map(tagged.is_object, values)):
-        raise ValueError("A dict key is not a valid column name.")
+        raise ValueError("Cannot store the dict as columns, because one of its keys is not a valid column name.")
     for value in values:
         plains.append(take(name, value))  # noqa: PERF401, since take needs its length
     return _Split(fields, plains)

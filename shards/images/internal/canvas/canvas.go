@@ -75,7 +75,7 @@ func (c *Canvas) Doubt(reason string) error {
 	if !c.strict {
 		return nil
 	}
-	return fmt.Errorf("the result may differ from torchvision's: %s", reason)
+	return fmt.Errorf("the transformed image may differ from torchvision's: %s", reason)
 }
 
 // Size returns the width and the height of the image.

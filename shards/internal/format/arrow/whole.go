@@ -133,7 +133,8 @@ func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.Arra
 		return arrays.NewData(t, length, []*memory.Buffer{nil}, nil, length, 0), err
 	}
 	if slices.Contains(notInPlace, t.ID()) {
-		return nil, fmt.Errorf("%w: type %v cannot be read in place", ipcfile.ErrEncoding, t)
+		return nil, fmt.Errorf("%w: Arrow type %v cannot be read directly from a memory-mapped file",
+			ipcfile.ErrEncoding, t)
 	}
 	length, nulls, stored, err := nodes.Next(len(t.Layout().Buffers))
 	if err != nil {

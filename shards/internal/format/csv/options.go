@@ -101,7 +101,7 @@ func (o *options) set(key, value string) (err error) {
 	case "skipinitialspace", "skip_blank_lines":
 		on, err := strconv.ParseBool(value)
 		if err != nil {
-			return errors.New("the value must be true or false")
+			return errors.New("the value of this CSV setting must be true or false")
 		} else if key == "skipinitialspace" {
 			o.skipSpace = on
 		} else {
@@ -124,8 +124,8 @@ func (o *options) set(key, value string) (err error) {
 	case "encoding":
 		o.encoding, err = encodingOf(value)
 	default:
-		return errors.New("unknown setting; valid settings are sep, header, skiprows, skipfooter, skip_blank_lines, " +
-			"skipinitialspace, decimal, thousands, na_values, quoting, escapechar and encoding")
+		return errors.New("unknown CSV setting; valid settings are sep, header, skiprows, skipfooter, " +
+			"skip_blank_lines, skipinitialspace, decimal, thousands, na_values, quoting, escapechar and encoding")
 	}
 	return err
 }

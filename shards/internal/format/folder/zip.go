@@ -137,7 +137,7 @@ func (a archives) read(ctx context.Context, entry zipEntry, content []byte) erro
 		err = errors.New("the zip entry is encrypted")
 	}
 	if err != nil {
-		return fmt.Errorf("%w; unzip the archive first", err)
+		return fmt.Errorf("cannot read a file in the zip archive: %w; unzip the archive first", err)
 	}
 	defer in.Close()
 	if _, err := io.ReadFull(in, content); err != nil {

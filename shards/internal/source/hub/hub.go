@@ -94,7 +94,8 @@ func isHub(u *url.URL) bool {
 func offline() error {
 	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
 		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
-			return fmt.Errorf("%w, and %s is set; unset the variable to download the data", remote.ErrOffline, name)
+			return fmt.Errorf("%w; downloads are disabled because %s is set; unset the variable to download the data",
+				remote.ErrOffline, name)
 		}
 	}
 	return nil

@@ -124,7 +124,8 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 	if err != nil {
 		return ranges, nil // range requests can resume after a slow connection breaks off
 	} else if int64(len(content)) != f.Size {
-		return nil, fmt.Errorf("%w: the size is no longer %d bytes", remote.ErrChanged, f.Size)
+		return nil, fmt.Errorf("%w: the downloaded file does not have the expected size of %d bytes",
+			remote.ErrChanged, f.Size)
 	}
 	if sum := remote.ChecksumOf(listedHeader(f)); sum != nil {
 		sum.Write(content)

@@ -225,7 +225,7 @@ var ErrNoRanges = errors.New("the server does not support range requests")
 // checkAddress returns the error for a URL whose host doesn't exist, with what to check.
 func checkAddress(url string, err error) error {
 	if s, exact := scheme.Of(url); exact && s.Endpoint != "" {
-		return fmt.Errorf("%w; check the URL and %s", err, s.Endpoint)
+		return fmt.Errorf("cannot find the storage host: %w; check the URL and %s", err, s.Endpoint)
 	}
 	return fmt.Errorf("%w; check the URL", err)
 }
