@@ -116,8 +116,8 @@ func TestHello(t *testing.T) {
 		want   string
 	}{
 		{func(m *wire.Message) { m.Version = 9 }, "uses protocol version 9, but rank 0 uses version 2"},
-		{func(m *wire.Message) { m.Rank = 2 }, "rank 0 has world size 2"},
-		{func(m *wire.Message) { m.Rank = -1 }, "rank 0 has world size 2"},
+		{func(m *wire.Message) { m.Rank = 2 }, "rank 2 is out of range for world size 2"},
+		{func(m *wire.Message) { m.Rank = -1 }, "rank -1 is out of range for world size 2"},
 		{func(m *wire.Message) { m.Rank = 0 }, "rank 0 has already joined"},
 		{func(m *wire.Message) { m.Size = 0 }, "the joining rank has world size 0, but rank 0 has world size 2"},
 	} {
@@ -391,7 +391,7 @@ func TestWrongWorld(t *testing.T) {
 		{World{}, "invalid rank 0 or world size 0"},
 		{World{Rank: 2, Size: 2, Addr: "localhost:1"}, "invalid rank 2 or world size 2"},
 		{World{Rank: -1, Size: 2, Addr: "localhost:1"}, "invalid rank -1 or world size 2"},
-		{World{Size: 1 << 40, Addr: "localhost:1"}, "at most 1048576"},
+		{World{Size: 1 << 40, Addr: "localhost:1"}, "between 1 and 1048576"},
 		{World{Size: 2}, "has no address for rank 0; on all ranks, set MASTER_ADDR"},
 		{World{Size: 2, Addr: "localhost"}, "localhost"},
 	} {

@@ -73,7 +73,7 @@ func (o *Objects) items(depth int) bool {
 	return err == nil && (depth == 0 || o.shape[depth] == n)
 }
 
-var errNoNumber = errors.New("not a number")
+var errNoNumber = errors.New("the JSON value is not a number")
 
 // compact appends a value as JSON without white space.
 func (o *Objects) compact(to []byte, depth int) (_ []byte, err error) {

@@ -105,8 +105,12 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 		return s.file.Err(format.Truncated(err))
 	}
 	offset := func(i int) int64 { return int64(binary.LittleEndian.Uint32(offsets.Bytes()[4*i:])) }
-	if offset(0) != int64(s.Samples) || offset(1) < at {
+	if offset(0) != int64(s.Samples) {
 		return s.file.Err(fmt.Errorf("the shard has %d rows, but index.json declares %d", offset(0), s.Samples))
+	}
+	if offset(1) < at {
+		return s.file.Err(fmt.Errorf("the shard is corrupt: the first row starts at offset %d, inside the %d-byte header",
+			offset(1), at))
 	}
 	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // the columns again
 		return s.file.Err(format.Truncated(err))

@@ -231,9 +231,11 @@ func (s *Server) rejection(hello wire.Message, token bool) string {
 	case hello.Version != s.hello.Version:
 		return fmt.Sprintf("the joining rank uses protocol version %d, but rank 0 uses version %d; "+
 			"build all ranks with the same shardfeed version", hello.Version, s.hello.Version)
-	case hello.Size != size || hello.Rank < 0 || hello.Rank >= size:
+	case hello.Size != size:
 		return fmt.Sprintf("the joining rank has world size %d, but rank 0 has world size %d; "+
 			"set the same WORLD_SIZE on all ranks", hello.Size, size)
+	case hello.Rank < 0 || hello.Rank >= size:
+		return fmt.Sprintf("rank %d is out of range for world size %d", hello.Rank, size)
 	case hello.Kind == "connect":
 		if first := s.members[hello.Rank]; first == nil || subtle.ConstantTimeCompare([]byte(hello.Pass), []byte(first.pass)) != 1 {
 			return fmt.Sprintf("the connection does not come from the process that joined as rank %d", hello.Rank)
