@@ -121,7 +121,7 @@ func TestRanksCompete(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir := writeEqualParts(t, 16)
 	opts := shards.Options{Cache: t.TempDir(), CacheSize: 9 * partBytes / 2, Warn: func(message string) {
-		if strings.Contains(message, "exceeds") {
+		if strings.Contains(message, "exceeding its size limit") {
 			t.Error(message)
 		}
 	}}

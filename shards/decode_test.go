@@ -173,7 +173,7 @@ func TestNullInList(t *testing.T) {
 		t.Fatal(err)
 	}
 	opts := shards.Options{Cache: t.TempDir()}
-	if _, err := shards.Open(name, opts); err == nil || !strings.Contains(err.Error(), `column "x"`) || !strings.Contains(err.Error(), "it has 1 null, the first in row 0") {
+	if _, err := shards.Open(name, opts); err == nil || !strings.Contains(err.Error(), `column "x"`) || !strings.Contains(err.Error(), "found 1 null, the first in row 0") {
 		t.Errorf("a null in a list: %v", err)
 	}
 	opts.Fill = map[string]float64{"x": -1}
@@ -200,7 +200,7 @@ func TestNullRow(t *testing.T) {
 	if err := errors.Join(w.WriteMasked([][]bool{null}, batch.Values("x", make([]int64, 200))), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `part-00000.arrow: column "x": it has 1 null, the first in row 170`) {
+	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `part-00000.arrow: column "x": found 1 null, the first in row 170`) {
 		t.Errorf("a null in row 170: %v", err)
 	}
 }

@@ -88,8 +88,8 @@ func TestColumns(t *testing.T) {
 func TestNulls(t *testing.T) {
 	const dir = "testdata/huggingface/nulls"
 	for column, want := range map[string]string{
-		"n": "row 0:", "ok": "row 0:", "text": "row 0:", "list": "row 0:", "pair": "row 0:", "image": "row 9: remove these rows",
-		"image.path": "row 9:", // the row without an image
+		"n": "row 0;", "ok": "row 0;", "text": "row 0;", "list": "row 0;", "pair": "row 0;", "image": "row 9; remove these rows",
+		"image.path": "row 9;", // the row without an image
 	} {
 		_, err := shards.Open(dir, shards.Options{Columns: []string{column}})
 		if !errors.Is(err, shards.ErrUnsupported) || !strings.Contains(err.Error(), fmt.Sprintf("00000-of-00002.arrow: column %q", column)) || !strings.Contains(err.Error(), want) {

@@ -82,7 +82,7 @@ func TestIndexInAStore(t *testing.T) {
 		t.Errorf("a read-only bucket: %v", err)
 	}
 	bucket.SetReadOnly(false)
-	if _, err := index(root+"data", root+"data/x.jsonl", 0, 1); err == nil || !strings.Contains(err.Error(), "taken for a data file") {
+	if _, err := index(root+"data", root+"data/x.jsonl", 0, 1); err == nil || !strings.Contains(err.Error(), "mistaken for a data file") {
 		t.Errorf("a name of data: %v", err)
 	}
 

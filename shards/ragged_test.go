@@ -184,10 +184,10 @@ func TestWrongOffsets(t *testing.T) {
 		bad           []int // rows
 		want          string
 	}{
-		{-1, 5, []int{0, 1}, "row 0 has items 0 to 4294967295 of 9"},
-		{3, 10, []int{1, 2}, "row 1 has items 3 to 10 of 9"},
-		{6, 5, []int{1}, "row 1 has items 6 to 5 of 9"},
-		{3, math.MinInt32, []int{1, 2}, "row 1 has items 3 to 2147483648 of 9"},
+		{-1, 5, []int{0, 1}, "row 0: offsets 0 to 4294967295 are out of range for 9 items"},
+		{3, 10, []int{1, 2}, "row 1: offsets 3 to 10 are out of range for 9 items"},
+		{6, 5, []int{1}, "row 1: offsets 6 to 5 are out of range for 9 items"},
+		{3, math.MinInt32, []int{1, 2}, "row 1: offsets 3 to 2147483648 are out of range for 9 items"},
 	} {
 		dir := filepath.Join(t.TempDir(), "shards")
 		w, err := shards.Create(dir, shards.WriterConfig{})
@@ -201,7 +201,7 @@ func TestWrongOffsets(t *testing.T) {
 		}
 		name := filepath.Join(dir, "part-00000.arrow")
 		damage(t, name, offsets(0, 3, 5, 9), offsets(0, tt.second, tt.third, 9))
-		want := fmt.Sprintf(`shards: %s: record batch 0: column "x": malformed: %s`, name, tt.want)
+		want := fmt.Sprintf(`shards: %s: record batch 0: column "x": malformed %s`, name, tt.want)
 		alloc := &slabs{}
 		s := open(t, dir, shards.Options{Alloc: alloc})
 		for row := range 3 {

@@ -92,7 +92,7 @@ func TestErrorsInSmallFiles(t *testing.T) {
 		return dir
 	}
 	for bad, want := range map[string]string{
-		"{\"n\": 1}\n{\"n\": null}": `60.jsonl: column "n": it has 1 null, the first in row 1: `,
+		"{\"n\": 1}\n{\"n\": null}": `60.jsonl: column "n": found 1 null, the first in row 1; `,
 		"{\"n\": 1}\n{\"n\": 1 oh}": "60.jsonl: row 1: line 2: ",
 	} {
 		if _, err := shards.Open(write(bad), shards.Options{Cache: t.TempDir()}); err == nil || !strings.Contains(err.Error(), want) {

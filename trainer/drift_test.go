@@ -259,8 +259,8 @@ func TestParamsThatChangeAfterNew(t *testing.T) {
 		change func(context.Context, *local.Group, *plane)
 		want   string
 	}{
-		"unfrozen": {func(_ context.Context, _ *local.Group, m *plane) { m.params[0].Role = trainer.Trained }, "the Role of first.weight has changed"},
-		"frozen":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Role = trainer.Frozen }, "the Role of bias has changed"},
+		"unfrozen": {func(_ context.Context, _ *local.Group, m *plane) { m.params[0].Role = trainer.Trained }, "the Role of parameter first.weight changed"},
+		"frozen":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Role = trainer.Frozen }, "the Role of parameter bias changed"},
 		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias no longer uses the memory"},
 		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias no longer uses the memory"},
 		"a new DDP": {func(ctx context.Context, g *local.Group, m *plane) {

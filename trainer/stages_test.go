@@ -58,7 +58,7 @@ const (
 	noMistake       = ""
 	ownSchedule     = "learning rate mismatch"
 	sharedOptimizer = "multiple ranks share the same optimizer"
-	frozenBuffer    = "tracker.sum: their Role is Frozen"
+	frozenBuffer    = "tracker.sum; these parameters were modified although their Role is Frozen"
 )
 
 // program is a random training in stages.

@@ -136,7 +136,7 @@ func TestFetchFails(t *testing.T) {
 		want string
 	}{
 		"corrupt": {bad: ok[:500], want: "sample 7: images: "},
-		"size":    {bad: good(t, "gray"), want: "sample 7: images: the image has 150×103 pixels"},
+		"size":    {bad: good(t, "gray"), want: "sample 7: images: image size is 150×103"},
 		"panic": {bad: ok, want: "sample 7: panic: boom", crop: func(_, sample int, from, _ image.Point) image.Rectangle {
 			if sample == 7 {
 				panic(boom)

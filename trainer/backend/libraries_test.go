@@ -106,7 +106,7 @@ func TestLibrariesOfPip(t *testing.T) {
 			t.Errorf("the program prints\n%s%s", out, log)
 		}
 	}
-	if out, _ := newMachine(t).run(); !strings.Contains(out, "a plain kernel and NCCL  nccl: can't load") {
+	if out, _ := newMachine(t).run(); !strings.Contains(out, "a plain kernel and NCCL  nccl: cannot load") {
 		t.Skipf("the system has libraries, which come first:\n%s", out)
 	}
 	check()
@@ -117,12 +117,14 @@ func TestLibrariesOfPip(t *testing.T) {
 
 func TestCuBLASIsLeftOut(t *testing.T) {
 	m := newMachine(t)
+	noHandle := m.install("a/libcublas.so.12", failingCuBLAS)
+	noStream := m.install("b/libcublas.so.12", "int cublasSetStream_v2(void *h, void *s) { return 1; }")
 	for path, warning := range map[string]string{
 		"none":          "",
 		"/no/such/file": "/no/such/file: cannot open",
-		"libc.so.6":     "it has no function cublasCreate",
-		m.install("a/libcublas.so.12", failingCuBLAS):                                            "doesn't start: kernels: cublasCreate: the library was not initialized",
-		m.install("b/libcublas.so.12", "int cublasSetStream_v2(void *h, void *s) { return 1; }"): "doesn't start: kernels: cublasSetStream",
+		"libc.so.6":     "function cublasCreate_v2 not found",
+		noHandle:        "failed to initialize library " + noHandle + ": kernels: cublasCreate: the library was not initialized",
+		noStream:        "failed to initialize library " + noStream + ": kernels: cublasSetStream",
 	} {
 		out, log := m.run("SHARDFEED_CUBLAS=" + path)
 		if !strings.Contains(out, "a plain kernel") || !strings.Contains(log, warning) || (log == "") != (warning == "") {

@@ -304,7 +304,7 @@ func TestContainersThatForgetTheirLayers(t *testing.T) {
 	var said strings.Builder
 	log.SetOutput(&said)
 	inner := func() naming { return naming{&Linear{Name: "fc", In: 4, Out: 4}} }
-	wantError(t, "Params", firstStep(t, []Layer{withoutParams{inner()}}, 4), "leaves out fc.weight")
+	wantError(t, "Params", firstStep(t, []Layer{withoutParams{inner()}}, 4), "omits parameter fc.weight")
 	wantError(t, "neither", firstStep(t, []Layer{inner()}, 4), "")
 	wantError(t, "Init", firstStep(t, []Layer{withoutInit{inner()}}, 4), "")
 	if strings.Count(said.String(), "call Init") != 1 || !strings.Contains(said.String(), "withoutInit") {

@@ -202,9 +202,9 @@ func TestModelsThatCannotRun(t *testing.T) {
 	}
 	wantError(t, "Init on a GPU", (&Classifier{Net: onGPU}).Init(1), "gpu.Classifier")
 	for want, net := range map[string][]Layer{
-		"contains a nil layer": SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
-		"no parameter":         nil,
-		"In (4) and Out (-1)":  append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
+		"contains a nil layer":    SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
+		"no trainable parameters": nil,
+		"In (4) and Out (-1)":     append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
 	} {
 		_, err := stage(t, &Classifier{Net: net}, trainer.Config{})
 		wantError(t, "a run", err, want)

@@ -504,6 +504,7 @@ func TestUpdateErrors(t *testing.T) {
 	}
 	for want, spoil := range map[string]func(*AdamW, *update){
 		", but this model requires 4":        func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
+		"belongs to a different model":       func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
 		"invalid Step -1":                    func(_ *AdamW, u *update) { u.Step = -1 },
 		"invalid Betas[0] -1":                func(o *AdamW, _ *update) { o.Betas = [2]float64{-1, 0.9} },
 		"invalid Betas[1] 1":                 func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, 1} },

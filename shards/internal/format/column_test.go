@@ -97,7 +97,7 @@ func TestRows(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := rows.Set("e", "text"); err == nil || !strings.Contains(err.Error(), `file: row 4: column "e" has the types bool and string`) {
+	if err := rows.Set("e", "text"); err == nil || !strings.Contains(err.Error(), `file: row 4: column "e" has incompatible types bool and string`) {
 		t.Errorf("a column with booleans takes text: %v", err)
 	}
 	if err := rows.Flush(); err != nil {

@@ -456,7 +456,7 @@ func TestRefused(t *testing.T) {
 				x = listsOf(math.MaxInt32, x)
 			}
 			f.fields[0] = x
-		}, false, "no memory holds a row"},
+		}, false, "a dimension is negative or too large"},
 		{"a newer type", func(f *forged) { f.fields[0] = fieldOf{name: "x", kind: 99} }, true, `column "x": unsupported: unknown Arrow type number 99`},
 		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": cannot locate columns that follow column "new": unsupported: unknown Arrow type number 99`},
 		{"no type", func(f *forged) { f.fields[0].kind = 0 }, true, `column "x": unsupported: unknown Arrow type number 0`},
@@ -529,7 +529,7 @@ func TestRefused(t *testing.T) {
 		}, false, "malformed footer: record batch 0"},
 		{"metadata too short", func(f *forged) {
 			f.block = func(o int64, _ int32, b int64) (int64, int32, int64) { return o, 16, b }
-		}, false, "of metadata, in 8 bytes"},
+		}, false, "(8 bytes available)"},
 		{"a batch twice", func(f *forged) { f.again = 1 }, false, "malformed footer: record batches 0 to 1 overlap"},
 		{"a body beyond the footer", func(f *forged) {
 			f.block = func(o int64, m int32, b int64) (int64, int32, int64) { return o, m, b + 1 }
@@ -587,7 +587,7 @@ func TestNoFile(t *testing.T) {
 			t.Errorf("a file that %s: %v, want %s", name, err, c.want)
 		}
 	}
-	if _, err := Open(t.Context(), dir, nil); err == nil || !strings.Contains(err.Error(), "is not a file") {
+	if _, err := Open(t.Context(), dir, nil); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
 		t.Errorf("a directory: %v", err)
 	}
 	if _, err := Open(t.Context(), filepath.Join(dir, "none"), nil); !errors.Is(err, os.ErrNotExist) {

@@ -94,7 +94,7 @@ func TestPackedDamaged(t *testing.T) {
 		{`"shape":[2]`, `"shape":[5]`, `column "b": malformed packed column: shape [5] in the metadata does not match shape [2]`},
 		{`"shape":[2]`, `"shape":[0]`, `column "b": malformed packed column: shape [0] in the metadata does not match shape [2]`},
 		{`"shape":[2]`, `"shape":-1 `, `column "b": malformed packed column: invalid metadata: json: cannot unmarshal`},
-		{`"uint8"`, `"uint9"`, `column "a": malformed packed column: invalid metadata: batch: "uint9" is not a type`},
+		{`"uint8"`, `"uint9"`, `column "a": malformed packed column: invalid metadata: batch: unknown data type "uint9"`},
 		{`"type":"uint8"`, `"Kind":"uint8"`, `column "a": malformed packed column: invalid size 0 or offset 8`},
 		{`"kind":"bool"`, `"kind":"text"`, `column "a": malformed packed column: expected numbers or booleans, but got "text"`},
 		{"rows\x00", "rosw\x00", `column "a": malformed schema: the column is marked as packed, but the file contains no packed data`},

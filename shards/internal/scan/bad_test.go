@@ -33,7 +33,7 @@ func TestBadRowsCountOnce(t *testing.T) {
 		if len(h.skipped) != 2 {
 			t.Errorf("%s: skipped %q, want 2 rows", files[0], h.skipped)
 		}
-		checkError(t, failure(t, dir, shards.Options{SkipBad: 1}), files[2], "more than 1", "Options.SkipBad")
+		checkError(t, failure(t, dir, shards.Options{SkipBad: 1}), files[2], "exceeds the limit of 1", "Options.SkipBad")
 		checkError(t, failure(t, dir, shards.Options{}), files[0], "Options.SkipBad")
 	}
 }
@@ -191,7 +191,7 @@ func TestLostBeforeListing(t *testing.T) {
 		}
 		checkGap(t, s, h, []string{"a.jsonl", "b.jsonl", "c.jsonl"})
 		checkError(t, failure(t, root+"/{a,b,c}.jsonl", shards.Options{}), "b.jsonl")
-		checkError(t, failure(t, root+"/{a,b,d}.jsonl", shards.Options{SkipBad: 1}), "d.jsonl", "more than 1")
+		checkError(t, failure(t, root+"/{a,b,d}.jsonl", shards.Options{SkipBad: 1}), "d.jsonl", "exceeds the limit of 1")
 		checkError(t, failure(t, root+"/{b,d}.jsonl", shards.Options{SkipBad: 9}), "b.jsonl")
 		checkError(t, failure(t, root+"/{A/a,c}.jsonl", shards.Options{SkipBad: 9}), "A/a.jsonl")
 	}

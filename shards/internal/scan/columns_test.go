@@ -42,7 +42,7 @@ func TestLaterColumns(t *testing.T) {
 		"declared key":           {"jsonl", `{"y": 1}`, `{"x": 2, "y": 3}`, typed("int64"), "null 2", ""},
 		"declared object":        {"jsonl", `{"y": 1}`, `{"x": {"a":2}, "y": 3}`, typed("json"), `null {"a":2}`, ""},
 		"declared list":          {"jsonl", `{"y": 1}`, `{"x": [1,2], "y": 3}`, typed("json"), "null [1,2]", ""},
-		"lacking whole column":   {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, whole, "1 null", `b.jsonl lacks the column "x"`},
+		"lacking whole column":   {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, whole, "1 null", `b.jsonl is missing column "x"`},
 		"another table":          {"jsonl", `{"x": 1, "id": 1}`, `{"id": 2, "score": 3}`, whole, "", "Options.Columns"},
 		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, options{}, "", "Options.Columns"},
 		"lacking, not read":      {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, onlyX, "1 2", ""},

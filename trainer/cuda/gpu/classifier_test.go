@@ -351,10 +351,10 @@ func TestRefusesAsTheHost(t *testing.T) {
 		}), image(144), "ReLU: the same layer instance is used twice"},
 		{"too few channels", func() []nn.Layer {
 			return append(nn.MLP(144, 8), &nn.BatchNorm{Name: "bn", Channels: 4}, &nn.Linear{Name: "fc", In: 8, Out: 2})
-		}, image(144), "bn takes 4 channels"},
+		}, image(144), "bn expects 4 channels"},
 		{"too few channels at the end", func() []nn.Layer {
 			return append(nn.MLP(144, 8), &nn.BatchNorm{Name: "bn", Channels: 4})
-		}, image(144), "bn takes 4 channels"},
+		}, image(144), "bn expects 4 channels"},
 		{"dropout above 1", before(func() nn.Layer { return &nn.Dropout{P: 2} }), image(144), "between 0 and 1"},
 	} {
 		p := newPair(t, e, c.net, nil)

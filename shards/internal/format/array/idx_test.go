@@ -75,10 +75,10 @@ func TestBadLabels(t *testing.T) {
 		want           string
 	}{
 		{idxFile(8, 42, 7, 2, 3), idxFile(8, 7, 7), ""},
-		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 6), "images has 7 rows, and "},
+		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 6), "images has 7 rows, but array "},
 		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 7), "labels: row 6: the file is truncated"},
 		{idxFile(8, 7, 7), idxFile(8, 42, 7, 2, 3), "expected images in"},
-		{idxFile(8, 42, 7, 2, 3), nil, "needs the file labels beside it"},
+		{idxFile(8, 42, 7, 2, 3), nil, "requires the file labels in the same directory"},
 	} {
 		dir := t.TempDir()
 		for name, content := range map[string][]byte{"images": c.images, "labels": c.labels} {

@@ -70,7 +70,7 @@ func TestTokenFiles(t *testing.T) {
 		"npy without a header":    {Files: []string{"0.npy", parttest.LittleEndian[uint16](1, 2)}, Options: pairs, Want: "tokens=1 2"},
 		"flat npy":                {Files: []string{"a.npy", parttest.NPY("'>u2'", "(3,)", "\x00\x01\x00\x09\xff\xff")}, Options: documents, Want: "tokens=1 9|65535"},
 		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", Said: "ignoring Options."},
-		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "ignoring Options.Tokens"},
+		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "ignoring Options.TokenType, Options.Tokens:"},
 		"another type":            {Files: llmc, Options: format.Options{Tokens: 5, TokenType: batch.Uint32}, Want: "tokens=1 9 2 9 3", Said: "Options.TokenType has no effect"},
 		"llm.c":                   {Files: llmc, Options: documents, Want: "tokens=1|9 2|9 3", Said: "Options.Marker"},
 		"marker first":            {Files: train(9, 7, 9, 8), Options: documents, Want: "tokens=9 7|9 8", Said: "Options.Marker"},

@@ -40,7 +40,7 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a\n0.5\n9007199254740994", "", `a[0.5 9.007199254740994e+15]`, ""},
 	{"a,b\n1e999,1e-999", "", `a["1e999"] b["1e-999"]`, "exactly"},
 	{"a\n5e-324\n-inf\nNAN\n0e-999", "", `a[5e-324 -Inf null 0]`, ""},
-	{"zip\n12\n007", "", `zip[12 7]`, `line 3: column "zip": "007" is read as a number`},
+	{"zip\n12\n007", "", `zip[12 7]`, `line 3: column "zip": value "007" is read as a number`},
 	{"a,b\nNA,\"\"\nDE,\nNone,x", "", `a["NA" "DE" "None"] b["" null "x"]`, ""},
 	{"\"a\",\"b\"\n1,\"\"\n2,\"x\"", "", `a[1 2] b["" "x"]`, ""},
 	{"a\n1\n?\n2", "", `a["1" "?" "2"]`, "na_values"},
@@ -92,7 +92,7 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a\x00\n\x001\x00", "", "", "utf-16le"},
 	{"a\x00\n\x001\x00", "encoding=utf-16-le", "a[1]", ""},
 	{"a\n1", "skip=1", "", "valid settings are sep, header"},
-	{"a\n1", "skiprows=-1", "", "0 or more"},
+	{"a\n1", "skiprows=-1", "", "must be a non-negative integer"},
 }
 
 // readCSVText returns the columns of a file, and its warnings or its error.

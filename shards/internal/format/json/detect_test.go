@@ -16,7 +16,7 @@ func TestListOfRowsBesideOtherMembers(t *testing.T) {
 		warning       string
 	}{
 		{"a version", outline{key: "version", kind: '1'}, true, "records", "data", ""},
-		{"a longer list", outline{key: "labels", kind: '[', entries: 3}, true, "records", "data", `without ["labels"]`},
+		{"a longer list", outline{key: "labels", kind: '[', entries: 3}, true, "records", "data", `ignoring keys ["labels"]`},
 		{"a list of the same length", outline{key: "labels", kind: '[', entries: 2}, true, "row", "", "read as one row"},
 		{"a longer list, in one of several files", outline{key: "labels", kind: '[', entries: 3}, false, "row", "", "read as one row"},
 	} {

@@ -81,7 +81,7 @@ func FuzzJSON(f *testing.F) {
 			return
 		}
 		if err != nil {
-			if strings.Contains(err.Error(), "not JSON") || err == errEnd {
+			if strings.Contains(err.Error(), "invalid JSON") || err == errEnd {
 				t.Errorf("%q: %v", text, err)
 			}
 			return
