@@ -77,6 +77,7 @@ func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	return allocate(step, layout, alloc)
 }
 
+// allocate returns a batch with an unfilled slab from alloc, and a reference count of one.
 func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	slab, err := alloc.Get(layout.Size())
 	if err != nil {
@@ -111,10 +112,10 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		return nil, err
 	}
 	for i, c := range columns {
-		if err := c.checkData(layout.spans[i]); err != nil {
+		if err := c.checkData(layout.spans[i]); err != nil { // a span is a column's place in the slab
 			return nil, err
 		}
-		layout.spans[i].bools = c.Bool && c.Type == Uint8
+		layout.spans[i].bools = c.Bool && c.Type == Uint8 // so that the batch's column has Bool set too
 	}
 	b, err := New(step, layout, nil)
 	if err != nil {
@@ -183,8 +184,9 @@ func (b *Batch) Column(name string) Column {
 //
 // A pipeline calls Move on the batches that user code returns.
 //
-// The prepare function of loader.Map may also call Move on its input: the extra Release from the
-// loader is ignored. If the source of that input will use it again, call Retain first.
+// The prepare function of loader.Map may also call Move on its input. Both Move and the loader then release
+// the input, so a moved batch tolerates one extra Release. If the source of that input will use it again,
+// call Retain first.
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {
@@ -213,6 +215,7 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	return moved, nil
 }
 
+// sameAllocator reports whether a == b. It returns false for types on which == would panic.
 func sameAllocator(a, b Allocator) bool { return reflect.ValueOf(a).Comparable() && a == b }
 
 // Bytes returns the size of the slab.
@@ -242,8 +245,9 @@ func (b *Batch) Release() {
 // Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
 // loader may prefetch more batches. This is true for [Heap].
 //
-// A custom Allocator can opt in with a method Unlimited(Allocator) bool. The method receives the
-// batch's allocator, so it can return false when it is called through a wrapper that embeds it.
+// A custom Allocator can opt in with a method Unlimited(Allocator) bool, whose argument is the batch's allocator.
+// The method should return true only if that argument is its receiver. Otherwise a wrapper that embeds the
+// allocator to add a limit would inherit the method, and appear unlimited too.
 func (b *Batch) Unlimited() bool {
 	a, ok := b.alloc.(interface{ Unlimited(Allocator) bool })
 	return ok && a.Unlimited(b.alloc)

@@ -30,8 +30,8 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// hasFields reports whether t is a struct whose fields have their own columns.
-func hasFields(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasEncoding(t) }
+// isPlainStruct reports whether t is a struct whose fields have their own columns.
+func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasOwnEncoding(t) }
 
 // sqlScanner is sql.Scanner.
 type sqlScanner interface{ Scan(any) error }
@@ -45,6 +45,7 @@ type methods struct{ text, json, csv, sql bool }
 func (m methods) unmarshals() bool { return m.text || m.json || m.csv }
 
 // containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
+// seen holds the types already visited, to stop at recursive types.
 func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] || t == timeType {
 		return false
@@ -74,6 +75,7 @@ func scansWithoutFields(t reflect.Type) bool { return methodsOf(t).sql || method
 // knownMethods caches the results of methodsOf by reflect.Type, because interface checks are slow.
 var knownMethods sync.Map
 
+// methodsOf reports which decoding methods a pointer to t has.
 func methodsOf(t reflect.Type) methods {
 	if t.Kind() != reflect.Struct && t.PkgPath() == "" { // only named types, and structs that embed one, have methods
 		return methods{}
@@ -91,12 +93,12 @@ func methodsOf(t reflect.Type) methods {
 	return m
 }
 
-func parsesText(t reflect.Type) bool   { return methodsOf(t).text }
-func parsesJSON(t reflect.Type) bool   { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
-func isSQLScanner(t reflect.Type) bool { return methodsOf(t).sql }
+func hasUnmarshalText(t reflect.Type) bool { return methodsOf(t).text }
+func parsesJSON(t reflect.Type) bool       { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
+func isSQLScanner(t reflect.Type) bool     { return methodsOf(t).sql }
 
-// hasEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
-func hasEncoding(t reflect.Type) bool {
+// hasOwnEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
+func hasOwnEncoding(t reflect.Type) bool {
 	m := methodsOf(t)
 	return m.text || m.json || t == durationType
 }
@@ -109,11 +111,11 @@ func canBeNil(t reflect.Type) bool {
 	return false
 }
 
-// itemOf strips all pointers and lists from t. It returns the remaining type and the number of lists:
+// innermostItem strips all pointers and lists from t. It returns the remaining type and the number of lists:
 // for [][]*int, int and 2. A list type with its own encoding is not stripped.
-func itemOf(t reflect.Type) (item reflect.Type, depth int) {
-	for range 2 * maxDimensions {
-		if isListType(t) && !hasEncoding(t) {
+func innermostItem(t reflect.Type) (item reflect.Type, depth int) {
+	for range 2 * maxDimensions { // each dimension may have a list and a pointer
+		if isListType(t) && !hasOwnEncoding(t) {
 			depth++
 		} else if t.Kind() != reflect.Pointer {
 			break
@@ -134,11 +136,13 @@ var numberTypes = [reflect.UnsafePointer + 1]Type{
 // A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid.
 // The caller has already removed the pointer that makes a field nullable.
 func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
-	for ; !hasEncoding(indirect(t)) && len(shape) <= maxDimensions; t = t.Elem() {
+	// Each iteration removes one level of list. Types that are stored as text or JSON are not tensors.
+	for ; !hasOwnEncoding(indirect(t)) && len(shape) <= maxDimensions; t = t.Elem() {
+		isOutermost := shape == nil
 		isPointer := t.Kind() == reflect.Pointer
 		isBytePointer := isPointer && t.Elem().Kind() == reflect.Uint8
 		switch {
-		case isPointer && shape == nil: // **T: a column has only one level of nulls
+		case isPointer && isOutermost: // the field is a **T, but a column has only one level of nulls
 			return reflect.Invalid, nil
 		case isBytePointer && slices.Equal(shape, []int{-1}): // []*byte: a byte string cannot contain nulls
 			return reflect.Invalid, nil
@@ -163,6 +167,7 @@ func memoryOf(v reflect.Value, t Type) []byte {
 		n = v.Len()
 		v = v.Index(0)
 	}
+	// A bool is stored as Uint8, but not every byte is a valid bool. An int is stored as Int64, but may be smaller.
 	if numberTypes[v.Kind()] != t || v.Kind() == reflect.Bool || int(v.Type().Size()) != t.Size() {
 		return nil
 	}

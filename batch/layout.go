@@ -130,6 +130,7 @@ func (f Field) String() string {
 	return fmt.Sprintf("%s %v%v", f.Name, f.Type, f.Shape)
 }
 
+// validate checks the field's name, type and shape, and that the size of a row does not overflow.
 func (f Field) validate() error {
 	if f.Name == "" {
 		return fmt.Errorf("batch: column name must not be empty")
@@ -157,6 +158,7 @@ func (f Field) validate() error {
 //
 // A ragged column is stored as int32 offsets followed by the concatenated items of all rows.
 // The offsets are the index of each row's first item, followed by the total number of items.
+// For example, the rows "ab" and "cde" have the offsets 0 2 5 and the items "abcde".
 type Layout struct {
 	fields []Field
 	names  map[string]int // column indices by name; nil if there are so few columns that a linear search is faster
@@ -190,44 +192,66 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 		if err := f.validate(); err != nil {
 			return Layout{}, err
 		}
-		_, duplicate := l.names[f.Name]
-		if l.names == nil {
-			duplicate = slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name })
+		if err := l.registerName(i); err != nil {
+			return Layout{}, err
 		}
-		if duplicate {
-			return Layout{}, fmt.Errorf("batch: duplicate column name %s", f.Name)
+		itemCount := 0
+		if f.Ragged() && len(items) > 0 {
+			itemCount, items = items[0], items[1:]
 		}
-		if l.names != nil {
-			l.names[f.Name] = i
+		if err := l.placeColumn(i, itemCount); err != nil {
+			return Layout{}, err
 		}
-		// Reserve space for n rows or, in a ragged column, for the offsets and n items.
-		n, what := rows, "rows"
-		fits := true
-		l.spans[i].offsets = l.size
-		if f.Ragged() {
-			n, what = 0, "items"
-			f = f.Item()
-			if len(items) > 0 {
-				n, items = items[0], items[1:]
-			}
-			if n < 0 || n > math.MaxInt32 {
-				return Layout{}, fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
-					"use a smaller batch size", f.Name, n)
-			}
-			l.spans[i].items = n
-			fits = l.add(uint(rows)+1, 4)
-		}
-		l.spans[i].begin = l.size
-		if !fits || !l.add(uint(n), f.RowBytes()) {
-			return Layout{}, fmt.Errorf("batch: column %s is too large to allocate (%d %s of %d bytes each)", f.Name, n, what, f.RowBytes())
-		}
-		l.spans[i].end = l.spans[i].begin + n*f.RowBytes()
 	}
 	if len(items) > 0 {
 		return Layout{}, fmt.Errorf("batch: too many item counts passed to NewLayout (%d extra); "+
 			"pass one count per ragged column", len(items))
 	}
 	return l, nil
+}
+
+// registerName checks that no earlier column has the name of column i, and adds it to l.names if that exists.
+func (l *Layout) registerName(i int) error {
+	name := l.fields[i].Name
+	var duplicate bool
+	if l.names != nil {
+		_, duplicate = l.names[name]
+		l.names[name] = i
+	} else {
+		duplicate = slices.ContainsFunc(l.fields[:i], func(f Field) bool { return f.Name == name })
+	}
+	if duplicate {
+		return fmt.Errorf("batch: duplicate column name %s", name)
+	}
+	return nil
+}
+
+// placeColumn reserves space for column i at the end of the slab. items is its item count, if it is ragged.
+func (l *Layout) placeColumn(i, items int) error {
+	f, span := l.fields[i], &l.spans[i]
+	span.offsets = l.size
+
+	// The values take count units of unitBytes each. A unit is a row or, in a ragged column, an item.
+	var unit string
+	var count, unitBytes int
+	offsetsFit := true
+	if f.Ragged() {
+		if items < 0 || items > math.MaxInt32 {
+			return fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
+				"use a smaller batch size", f.Name, items)
+		}
+		unit, count, unitBytes = "items", items, f.Item().RowBytes()
+		span.items = items
+		offsetsFit = l.add(uint(l.rows)+1, 4) // the int32 offsets come first
+	} else {
+		unit, count, unitBytes = "rows", l.rows, f.RowBytes()
+	}
+	span.begin = l.size
+	if !offsetsFit || !l.add(uint(count), unitBytes) {
+		return fmt.Errorf("batch: column %s is too large to allocate (%d %s of %d bytes each)", f.Name, count, unit, unitBytes)
+	}
+	span.end = span.begin + count*unitBytes
+	return nil
 }
 
 // add reserves space for n elements of size bytes each, rounded up to Align. It returns false if
@@ -258,7 +282,8 @@ func (l Layout) At(slab []byte, i int) Column {
 	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end], Bool: p.bools}
 	if c.Ragged() {
-		c.Offsets = View[int32](Column{Field: Field{Name: c.Name, Type: Int32}, Data: slab[p.offsets:][:4*(l.rows+1)]})
+		offsetBytes := slab[p.offsets:][:4*(l.rows+1)]
+		c.Offsets = View[int32](Column{Field: Field{Name: c.Name, Type: Int32}, Data: offsetBytes})
 	}
 	return c
 }
@@ -286,6 +311,7 @@ func (l Layout) Offsets(name string) (offset, items int) {
 // is no such column.
 func (l Layout) Column(slab []byte, name string) Column { return l.At(slab, l.index(name)) }
 
+// index returns the index of the named column. It panics if there is none.
 func (l Layout) index(name string) int {
 	if i, ok := l.names[name]; ok {
 		return i
@@ -314,17 +340,19 @@ type Column struct {
 
 // Row returns row i as a column of its items. Use View to read its values.
 func (c Column) Row(i int) Column {
-	row := Column{Field: c.Item(), Rows: 1, Bool: c.Bool}
-	size := row.RowBytes()
-	begin := i
-	if len(c.Shape) > 0 {
-		begin, row.Rows = i*c.Shape[0], c.Shape[0]
+	row := Column{Field: c.Item(), Bool: c.Bool} // each of its rows is one item of c
+	var firstItem int
+	switch {
+	case c.Ragged():
+		firstItem, row.Rows = int(c.Offsets[i]), int(c.Offsets[i+1]-c.Offsets[i])
+	case len(c.Shape) > 0:
+		firstItem, row.Rows = i*c.Shape[0], c.Shape[0]
+	default: // a single value
+		firstItem, row.Rows = i, 1
 	}
-	if c.Ragged() {
-		begin, row.Rows = int(c.Offsets[i]), int(c.Offsets[i+1]-c.Offsets[i])
-	}
-	end := (begin + row.Rows) * size
-	row.Data = c.Data[begin*size : end : end]
+	itemBytes := row.RowBytes()
+	end := (firstItem + row.Rows) * itemBytes
+	row.Data = c.Data[firstItem*itemBytes : end : end]
 	return row
 }
 
@@ -392,6 +420,7 @@ func encode[T Element | int | bool](values []T) (Type, []byte) {
 	return typeOf[T](), bytesOf(values)
 }
 
+// bytesOf returns the memory of values, without a copy.
 func bytesOf[T Element | int | bool](values []T) []byte {
 	var zero T
 	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(values))), len(values)*int(unsafe.Sizeof(zero)))
@@ -426,6 +455,7 @@ func Append[T Element | int](dst []T, c Column) []T {
 	panic(fmt.Sprintf("batch: cannot convert column %v: Go has no 16-bit float type; use View[uint16] instead", c.Field))
 }
 
+// convert implements Append for a column whose values have type F.
 func convert[F Element, T Element | int](dst []T, c Column) []T {
 	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 { // data from a Parquet page may be unaligned
 		aligned := bytesOf(make([]F, len(c.Data)/size))

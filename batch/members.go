@@ -26,12 +26,15 @@ type member struct {
 	inJSON          bool // the member is decoded from a JSON object instead of from columns
 }
 
+// isFlattened reports whether the member is the root or an embedded struct, and so adds no part to column names.
+func (m *member) isFlattened() bool { return m.column == "" }
+
 // A tree is the root member of a struct type, with information that is computed once per type.
 type tree struct {
 	member
 	columns map[string]bool // the column names of all members
 	keys    []keyField      // the fields, flattened for decoding JSON objects
-	finders sync.Pool       // *finder values from earlier batches, for reuse
+	finders sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
 
 	hasUnmarshaler bool  // some type in the tree has an Unmarshal method, so the file format matters
 	fieldsErr      error // why the struct cannot be read field by field; if set, only its UnmarshalJSON can read it
@@ -39,6 +42,12 @@ type tree struct {
 
 // rowTrees and objectTrees cache a *tree per reflect.Type, for batch rows and JSON objects respectively.
 var rowTrees, objectTrees sync.Map
+
+// The values for the inJSON argument of treeOf.
+const (
+	forBatchRows   = false
+	forJSONObjects = true
+)
 
 // treeOf returns the tree for struct type t. inJSON selects the tree for decoding JSON objects.
 func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
@@ -65,7 +74,7 @@ func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
 
 // scanTreeOf is like treeOf, but also accepts a row type without usable fields if it has UnmarshalJSON.
 func scanTreeOf(t reflect.Type) (*tree, error) {
-	root, err := treeOf(t, false)
+	root, err := treeOf(t, forBatchRows)
 	if err != nil && methodsOf(t).json {
 		return &tree{member: member{typ: t, path: cmp.Or(t.Name(), "struct")}, hasUnmarshaler: true, fieldsErr: err}, nil
 	}
@@ -77,54 +86,68 @@ func scanTreeOf(t reflect.Type) (*tree, error) {
 // If t is embedded, hidden lists the column names that the outer structs already use; they shadow
 // t's fields. enclosing lists t and the structs that contain it, to stop at recursive types.
 func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) error {
+	taken, err := m.addDirectFields(t, prefix, hidden, enclosing)
+	if err != nil {
+		return err
+	}
+	// A struct must have fields, unless it is embedded, or is a field that Scan can set through a method.
+	isRoot := len(enclosing) == 1
+	requiresFields := isRoot || (!m.isFlattened() && !scansWithoutFields(t))
+	if len(m.members) == 0 && requiresFields {
+		return fmt.Errorf("batch: %s has no exported fields", m.path)
+	}
+	return m.addNestedFields(prefix, taken, enclosing)
+}
+
+// addDirectFields is the first step of addFields. It adds one member for each usable field of t,
+// and returns the column names now in use: hidden, plus the names of these fields.
+func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) ([]string, error) {
 	taken := slices.Clone(hidden)
 	for f := range t.Fields() {
-		tag := cmp.Or(f.Tag.Get("json"), f.Tag.Get("parquet"), f.Tag.Get("csv"))
-		if m.inJSON {
-			tag = f.Tag.Get("json")
+		tag := f.Tag.Get("json")
+		if tag == "" && !m.inJSON {
+			tag = cmp.Or(f.Tag.Get("parquet"), f.Tag.Get("csv"))
 		}
 		isRecursive := slices.Contains(enclosing, indirect(f.Type))
-		embedded := f.Anonymous && hasFields(indirect(f.Type)) && !isRecursive
+		embedded := f.Anonymous && isPlainStruct(indirect(f.Type)) && !isRecursive
 		visible := f.IsExported() || embedded
 		if tag == "-" || !visible {
 			continue
 		}
 		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: m.inJSON}
-		field.readOptions()
+		field.readTagOptions()
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
-			return fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; "+
+			return nil, fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; "+
 				"export the struct type or embed it by value", field.path)
 		}
 		// An embedded struct has no column name of its own, unless its json tag sets one.
-		if name := nameIn(f.Tag, "json"); name != "" || !embedded {
-			field.column = prefix + cmp.Or(name, nameIn(f.Tag, "parquet"), nameIn(f.Tag, "csv"), f.Name)
+		if name := tagName(f.Tag, "json"); name != "" || !embedded {
+			field.column = prefix + cmp.Or(name, tagName(f.Tag, "parquet"), tagName(f.Tag, "csv"), f.Name)
 			taken = append(taken, field.column)
 		}
 		if !slices.Contains(hidden, field.column) {
 			m.members = append(m.members, field)
 		}
 	}
-	isRoot := len(enclosing) == 1
-	requiresFields := isRoot || (m.column != "" && !scansWithoutFields(t))
-	if len(m.members) == 0 && requiresFields {
-		return fmt.Errorf("batch: %s has no exported fields", m.path)
-	}
+	return taken, nil
+}
 
-	// Descend into the fields that are structs themselves.
+// addNestedFields is the second step of addFields. It descends into the members that are structs themselves.
+func (m *member) addNestedFields(prefix string, taken []string, enclosing []reflect.Type) error {
 	for i := range m.members {
 		field := &m.members[i]
 		inner := indirect(field.typ)
-		if inner.Kind() == reflect.Slice && !hasEncoding(inner) {
+		if inner.Kind() == reflect.Slice && !hasOwnEncoding(inner) {
 			inner = inner.Elem()
 		}
-		if m.inJSON && field.column != "" {
+		if m.inJSON && !field.isFlattened() {
 			continue // a nested JSON object gets its own tree when it is parsed
 		}
-		if !hasFields(inner) || slices.Contains(enclosing, inner) {
+		if !isPlainStruct(inner) || slices.Contains(enclosing, inner) {
 			continue
 		}
 		var err error
-		if field.column == "" {
+		if field.isFlattened() {
 			err = field.addFields(inner, prefix, taken, append(enclosing, inner))
 		} else {
 			err = field.addFields(inner, field.column+".", nil, append(enclosing, inner))
@@ -134,7 +157,7 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 		}
 	}
 	// Drop embedded structs that contribute no columns, such as sync.Mutex.
-	m.members = slices.DeleteFunc(m.members, func(f member) bool { return f.column == "" && len(f.members) == 0 })
+	m.members = slices.DeleteFunc(m.members, func(f member) bool { return f.isFlattened() && len(f.members) == 0 })
 	return nil
 }
 
@@ -146,7 +169,7 @@ func (m *member) addColumns(dst map[string]bool) {
 	}
 }
 
-// fail wraps err with the sample index and the member's path.
-func (m *member) fail(sample int, err error) error {
+// sampleError wraps err with the sample index and the member's path.
+func (m *member) sampleError(sample int, err error) error {
 	return &SampleError{sample, fmt.Errorf("batch: field %s: %w", m.path, err)}
 }

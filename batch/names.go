@@ -15,23 +15,25 @@ import (
 // tags lists the struct tags that can name a column, in order of precedence.
 var tags = []string{"json", "parquet", "csv"}
 
-// nameIn returns the name part of the given tag, or "".
-func nameIn(all reflect.StructTag, tag string) string {
+// tagName returns the name part of the given tag, or "".
+func tagName(all reflect.StructTag, tag string) string {
 	name, _, _ := strings.Cut(all.Get(tag), ",")
 	return name
 }
 
+// hasOption reports whether the given tag has an option after its name, as in `json:"id,omitempty"`.
 func hasOption(all reflect.StructTag, tag, option string) bool {
 	return strings.Contains(all.Get(tag)+",", ","+option+",")
 }
 
-// readOptions sets the member's options from its struct tags.
-func (m *member) readOptions() {
+// readTagOptions sets the member's options from its struct tags.
+func (m *member) readTagOptions() {
 	for _, tag := range tags {
 		m.omitsEmpty = m.omitsEmpty || hasOption(m.tag, tag, "omitempty") || hasOption(m.tag, tag, "omitzero")
 	}
 	kind := indirect(m.typ).Kind()
-	m.isQuoted = hasOption(m.tag, "json", "string") && (numberTypes[kind] != 0 || kind == reflect.String)
+	isScalar := numberTypes[kind] != 0 || kind == reflect.String // a number, a bool or a string
+	m.isQuoted = isScalar && hasOption(m.tag, "json", "string")
 	m.isJSONInParquet = hasOption(m.tag, "parquet", "json")
 
 	// parquet-go writes decimals as "name,decimal(scale:precision)", in any one of these tags.
@@ -43,27 +45,31 @@ func (m *member) readOptions() {
 
 // names yields the candidate names for the member's column, best first, and whether each is
 // case-sensitive. formatTag is the struct tag of the file's format, whose name takes precedence.
+//
+// For example, in a Parquet file, the field UserID `json:"user"` has the candidates "user", in any case,
+// and then exactly "UserID".
 func (m *member) names(formatTag string) iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
 		isTagged := false
 		for _, tag := range [...]string{formatTag, tags[0], tags[1], tags[2]} {
-			if name := nameIn(m.tag, tag); name != "" {
+			if name := tagName(m.tag, tag); name != "" {
 				isTagged = true
 				if !yield(name, false) {
 					return
 				}
 			}
 		}
-		// Without its own tag, the library that wrote the file uses the Go field name. If another tag
-		// names the field, accept only that exact spelling.
-		if nameIn(m.tag, formatTag) == "" {
-			yield(m.name, isTagged)
+		// If the field has no tag for this format, the library that wrote the file used the Go field name.
+		// If a different tag names the field, the Go name is only a fallback, and must match exactly.
+		if tagName(m.tag, formatTag) == "" {
+			caseSensitive := isTagged
+			yield(m.name, caseSensitive)
 		}
 	}
 }
 
 // jsonKey returns the name that encoding/json gives the field.
-func (m *member) jsonKey() string { return cmp.Or(nameIn(m.tag, "json"), m.name) }
+func (m *member) jsonKey() string { return cmp.Or(tagName(m.tag, "json"), m.name) }
 
 // acceptsNull reports whether the member can be left at its zero value when all its columns are null.
 func (m *member) acceptsNull() bool {
@@ -73,6 +79,7 @@ func (m *member) acceptsNull() bool {
 	if m.typ.Kind() == reflect.Struct && isSQLScanner(m.typ) {
 		return true
 	}
+	// Any other struct accepts null if all its fields do.
 	requiresValue := func(field member) bool { return !field.acceptsNull() }
 	return len(m.members) > 0 && !slices.ContainsFunc(m.members, requiresValue)
 }
@@ -93,7 +100,7 @@ func (m *member) keyFields(indices []int, optional bool) (fields []keyField) {
 		skippedByWriter := f.tag.Get("parquet") == "-" || f.tag.Get("csv") == "-"
 		nullable := f.omitsEmpty || canBeNil(f.typ)
 		isOptional := optional || nullable || skippedByWriter
-		if f.column == "" {
+		if f.isFlattened() { // an embedded struct
 			fields = append(fields, f.keyFields(at, isOptional)...)
 		} else {
 			fields = append(fields, keyField{f, f.jsonKey(), at, isOptional})
@@ -112,7 +119,7 @@ const (
 	sameKey              // exactly the field's JSON key
 )
 
-// fieldFor returns the index in m.keys of the field that best matches key.
+// fieldFor returns the index of the field that best matches key. m.keys holds the struct's keyFields.
 func (m *tree) fieldFor(key string) (index int, best keyMatch) {
 	for i := range m.keys {
 		if m.keys[i].key == key {
@@ -123,7 +130,7 @@ func (m *tree) fieldFor(key string) (index int, best keyMatch) {
 		switch f := &m.keys[i]; {
 		case strings.EqualFold(f.key, key):
 			return i, otherCase
-		case key == cmp.Or(nameIn(f.tag, "parquet"), f.name):
+		case key == cmp.Or(tagName(f.tag, "parquet"), f.name):
 			index, best = i, parquetName
 		}
 	}

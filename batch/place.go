@@ -27,8 +27,8 @@ func (b *Batch) Place(step Step) (ok bool) {
 	}
 	if b.Traits.Unnumbered {
 		if len(b.Samples) != len(step.Samples) {
-			paddingLost := step.Padded != 0 && b.Padded == 0
-			return !paddingLost
+			// The rows cannot be identified. That is harmless if the step has no padding, or user code marked it.
+			return step.Padded == 0 || b.Padded != 0
 		}
 		b.Samples = step.Samples
 		b.Traits.Unnumbered = false
@@ -40,12 +40,18 @@ func (b *Batch) Place(step Step) (ok bool) {
 		}
 		return true
 	}
+	// The samples have changed. A count equal to the step's may just have been copied with it, so recompute that.
 	setByUser := b.Padded != 0 && b.Padded != step.Padded
 	if step.Padded == 0 || setByUser {
 		return true
 	}
+	return b.recountPadding(step)
+}
 
-	// Find each of b's rows in the step. Indices from step.Rows() on are padding.
+// recountPadding sets b.Padded after user code has changed the step's samples. It returns false if
+// the padding rows are not all at the end.
+func (b *Batch) recountPadding(step Step) (ok bool) {
+	// rows holds the index in the step of each of b's rows, or -1. Indices from step.Rows() on are padding.
 	rows := match.Rows(b.Samples, step.Samples)
 	if slices.Contains(rows, -1) {
 		return true // b has samples from elsewhere, so the step's padding does not apply

@@ -19,6 +19,7 @@ import (
 // ReplaceBad may pick any of these samples. If the sampling order holds some out, as sampler.Subset,
 // sampler.Exclude and a weight of 0 do, use ReplaceBadFrom instead.
 func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, report func(*SampleError) error) func(context.Context, Step) (T, error) {
+	// others yields sample+1 to n-1, and then wraps around to 0.
 	others := func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) }
 	return replaceBad(read, n, others, report)
 }
@@ -41,7 +42,8 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 //
 // When trainer/loop evaluates a model, bad samples are dropped instead, so that no sample counts twice.
 func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
-	return replaceBad(read, skipping.None, others, report)
+	const noLimit = skipping.None // larger than any sample index
+	return replaceBad(read, noLimit, others, report)
 }
 
 // replaceBad is ReplaceBadFrom for samples below n.
@@ -90,7 +92,7 @@ func (r *replacer) add(e *SampleError, epoch int) error {
 	if r.bad[e.Sample] != nil { // another goroutine has found it
 		return nil
 	}
-	if _, err := r.replacement(e, epoch); err != nil {
+	if _, err := r.replacement(e, epoch); err != nil { // only checks that one exists; resolve applies it
 		return err
 	}
 	if err := r.report(e); err != nil {
@@ -129,11 +131,12 @@ func (r *replacer) resolve(ctx context.Context, step Step) (_ Step, err error) {
 	if r.bad == nil || !slices.ContainsFunc(step.Samples, r.isBad) {
 		return step, nil
 	}
-	if skipping.EachOnce(ctx) {
+	if evaluating := skipping.EachOnce(ctx); evaluating {
 		return r.withoutBad(step)
 	}
 	step.Samples = slices.Clone(step.Samples)
-	if limit := grouplimit.Of(ctx); limit != nil && step.Groups != nil {
+	limit := grouplimit.Of(ctx) // the length limit of packed rows or bucketed batches, if the caller set one
+	if limit != nil && step.Groups != nil {
 		return r.withinLimit(step, limit)
 	}
 	for i, sample := range step.Samples {
@@ -153,7 +156,7 @@ func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error)
 	isGood := func(sample int) bool { return !r.isBad(sample) }
 	for g, end := range step.Groups[1:] {
 		group := step.Samples[step.Groups[g]:end]
-		limit.Replace(group, r.isBad, candidates)
+		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
 			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is within the batch's "+
 				"length limit: %w", r.bad[group[0]])
@@ -175,11 +178,12 @@ func (r *replacer) withoutBad(step Step) (Step, error) {
 		}
 		before[i+1] = len(kept.Samples)
 	}
-	kept.Padded = len(kept.Samples) - before[step.Rows()]
+	keptRealRows := before[step.Rows()]
+	kept.Padded = len(kept.Samples) - keptRealRows
 	for _, first := range step.Groups {
 		kept.Groups = append(kept.Groups, before[first])
 	}
-	kept.Groups = slices.Compact(kept.Groups)
+	kept.Groups = slices.Compact(kept.Groups) // removes the groups that became empty
 	if len(kept.Samples) > 0 {
 		return kept, nil
 	}

@@ -113,7 +113,7 @@ func Scan[T any](b *Batch) ([]T, error) {
 
 // scanRows implements Scan. t is the type of the resulting slice.
 func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
-	tree, err := scanTreeOf(indirect(t.Elem()))
+	tree, err := scanTreeOf(indirect(t.Elem())) // describes the row struct and its fields
 	if err != nil {
 		return rows, err
 	}
@@ -134,8 +134,8 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 		if err != nil {
 			return rows, err
 		}
-		defer tree.finders.Put(f)
-		for _, s := range f.leaves {
+		defer tree.finders.Put(f)    // cache it for later batches
+		for _, s := range f.leaves { // point the scanners at this batch's columns
 			if err := s.bind(b); err != nil {
 				return rows, err
 			}
@@ -153,7 +153,7 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 		if len(finders) == 1 {
 			err = root.scan(dst, row)
 		} else {
-			err = scanMixed(finders, dst, row)
+			err = scanMixed(finders, dst, row) // tries every format, and checks that the results agree
 		}
 		if err != nil {
 			return rows, err
@@ -165,8 +165,8 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 // A scanner decodes one member (the row struct or one of its fields) from a batch. Scanners form a tree.
 // A leaf reads a single column. Any other scanner assembles a struct, list or map from its children.
 type scanner struct {
-	member
-	finder  *finder
+	member               // the field's Go type, index, column name and tag options
+	finder  *finder      // provides the current batch
 	fields  []*scanner   // the children; nil for a leaf
 	mapType reflect.Type // set if the children are the entries of a map
 	key     string       // this scanner's key in its parent map, or its quoted key in its parent JSON object
@@ -174,8 +174,11 @@ type scanner struct {
 	format   traits.Format // the file format, which decides which Unmarshal method is called
 	isObject bool          // the children are rebuilt into a JSON object for UnmarshalJSON
 
-	columnScanner
+	columnScanner // for a leaf: the column's values and nulls, and how to convert them
 }
+
+// isLeaf reports whether the scanner reads a single column.
+func (s *scanner) isLeaf() bool { return s.fields == nil }
 
 var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
@@ -184,29 +187,46 @@ func (s *scanner) rowError(row int, err error) error {
 	if err == nil {
 		return nil
 	}
-	return s.fail(s.finder.batch.Samples[row], err)
+	return s.sampleError(s.finder.batch.Samples[row], err)
 }
 
 // isNull reports whether all the scanner's columns are null in a row.
 func (s *scanner) isNull(row int) bool {
-	if s.fields == nil {
+	if s.isLeaf() {
 		return s.nulls != nil && s.nulls[row].Row
 	}
-	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isNull(row) })
+	for _, field := range s.fields {
+		if !field.isNull(row) {
+			return false
+		}
+	}
+	return true
 }
 
 // isAbsent is like isNull, but returns false if a fill value has replaced the null.
 func (s *scanner) isAbsent(row int) bool {
-	if s.fields == nil {
+	if s.isLeaf() {
 		return s.isNull(row) && !s.hasFill(row)
 	}
-	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isAbsent(row) })
+	for _, field := range s.fields {
+		if !field.isAbsent(row) {
+			return false
+		}
+	}
+	return true
 }
 
 // scan decodes the member's value in a row into dst, which must hold the zero value.
+//
+// A null is handled by the first rule that applies:
+//
+//  1. A pointer or an interface stays nil.
+//  2. A slice, a map or a field with omitempty receives the fill value, or else stays zero. This rule is
+//     skipped for a CSV field whose Unmarshal method expects to see empty cells (passesEmptyCell).
+//  3. setNull passes the null to one of the field's methods, or fails if there is none.
 func (s *scanner) scan(dst reflect.Value, row int) error {
-	if s.size > 0 && s.nulls == nil { // fast path for plain numbers
-		copy(unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.size), s.values.Data[row*s.size:])
+	if s.directCopySize > 0 && s.nulls == nil { // fast path for plain numbers
+		copy(unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize), s.values.Data[row*s.directCopySize:])
 		return nil
 	}
 	kind := dst.Kind()
@@ -221,13 +241,13 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 	if kind == reflect.Pointer {
 		dst = pointToNew(dst)
 	}
-	if s.fields == nil {
+	if s.isLeaf() {
 		if !mayBeZero && s.isNull(row) {
 			return s.rowError(row, s.setNull(dst, row))
 		}
 		return s.rowError(row, s.scanColumn(dst, row))
 	}
-	isNestedObject := s.isObject && s.column != ""
+	isNestedObject := s.isObject && !s.isFlattened() // a field, as opposed to the whole row
 	switch {
 	case isNestedObject && s.isAbsent(row):
 		return s.rowError(row, s.setNull(dst, row))
@@ -312,7 +332,8 @@ func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
 	return nil
 }
 
-// setFields sets the fields of struct dst. Nullable values arrive wrapped in a pointer; see listOf.
+// setFields sets the fields of struct dst. Each value has either the field's type or, so that it can
+// represent null, a pointer to that type.
 func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) error {
 	for k, field := range s.fields {
 		item := dst.Field(field.index)
@@ -324,6 +345,7 @@ func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) 
 			item.Set(value)
 		case !value.IsNil():
 			item.Set(value.Elem())
+		// The value is null. A field with omitempty simply stays zero, unless its column has a fill value.
 		case !field.omitsEmpty || field.filled:
 			if err := setNull(item); err != nil {
 				return field.rowError(row, err)

@@ -12,7 +12,8 @@ import (
 )
 
 // A columnScanner holds the state that Scan uses to decode one column into one struct field.
-// It is embedded in scanner, next to the member that describes the field.
+// It is embedded in scanner, next to the member that describes the field: its Go type (typ), its
+// name for error messages (path), and its tag options, such as omitsEmpty and isQuoted.
 //
 // Decoding has three phases: leafScanner chooses a conversion function (the setter) once, bind
 // attaches each new batch, and scanColumn calls the setter for each row.
@@ -23,12 +24,12 @@ type columnScanner struct {
 	columnKind string           // logical type from Batch.Kinds, such as "string" or "json"; "" if unknown
 	filled     bool             // Options.Fill or FillText has a replacement for the column's nulls
 	encodings  traits.Encodings // which values were decimals or binary in the file
-	numbers    numberFormat
+	numbers    numberFormat     // converts the column's numbers to Go numbers, times or decimals
 
 	passesEmptyCell bool // a null is passed to the field's Unmarshal method as an empty CSV cell
 
-	size int    // byte size of the field, if it is a number that can be copied without conversion; otherwise 0
-	set  setter // nil if the column's type is incompatible with the field
+	directCopySize int    // byte size of the field, if it is a number that can be copied without conversion; otherwise 0
+	set            setter // nil if the column's type is incompatible with the field
 }
 
 // A setter decodes one row of a column into dst.
@@ -52,7 +53,8 @@ func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	}
 	s.applyFormatRules(b.Traits.Tag)
 	s.chooseSetter()
-	if s.set == nil && s.wouldLoseText(&b.Traits) {
+	incompatible := s.set == nil
+	if incompatible && s.wouldLoseText(&b.Traits) { // bind reports all other incompatible columns
 		return nil, s.mismatch()
 	}
 	f.leaves = append(f.leaves, s)
@@ -64,7 +66,7 @@ func (s *scanner) isFillConfigured(t *traits.Traits) bool {
 	if name := s.values.Name; t.Filled[name] || t.FilledText[name] {
 		return true
 	}
-	if s.isBytes() {
+	if s.isByteStringColumn() {
 		return t.FilledText["*"]
 	}
 	return t.Filled["*"]
@@ -87,7 +89,7 @@ func (s *scanner) applyFormatRules(formatTag string) {
 		s.omitsEmpty = true
 	}
 	// In all three formats, a plain integer read into a time.Duration counts nanoseconds.
-	item, _ := itemOf(s.typ)
+	item, _ := innermostItem(s.typ)
 	isUnitlessDuration := item == durationType && s.numbers.unit == 0
 	if isUnitlessDuration && formatTag != "" {
 		s.numbers.unit = time.Nanosecond
@@ -99,8 +101,8 @@ func (s *scanner) applyFormatRules(formatTag string) {
 	}
 }
 
-// wouldLoseText reports whether the field is a string and its CSV column has non-empty cells. It is called
-// for columns that were not parsed as text, where a cell such as "NA" became null and would be read as "".
+// wouldLoseText reports whether reading a non-text CSV column into this field would silently lose text.
+// For example, if every cell is "NA", the column is all null, and a string field would receive "" instead.
 func (s *scanner) wouldLoseText(t *traits.Traits) bool {
 	field := indirect(s.typ)
 	if field.Kind() != reflect.String || isSQLScanner(field) {
@@ -125,14 +127,15 @@ func (s *scanner) bind(b *Batch) error {
 	return nil
 }
 
+// mismatch returns the error for a column whose type is incompatible with the field.
 func (s *scanner) mismatch() error {
 	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; "+
 		"change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
-// isBytes reports whether each row is a byte string (text, JSON or binary data). A variable-length uint8
+// isByteStringColumn reports whether each row is a byte string (text, JSON or binary data). A variable-length uint8
 // column counts as one unless it is known to be numeric, so that the text "12" is never read as []int{49, 50}.
-func (s *scanner) isBytes() bool {
+func (s *scanner) isByteStringColumn() bool {
 	if s.values.Type != Uint8 || len(s.values.Shape) != 1 {
 		return false
 	}
@@ -149,15 +152,15 @@ func (s *scanner) matchesDepth(depth int) bool {
 	return depth <= dimensions
 }
 
-// chooseSetter sets s.set and s.size from the types of the field and the column.
+// chooseSetter sets s.set and s.directCopySize from the types of the field and the column.
 func (s *scanner) chooseSetter() {
 	if s.set = s.formatSetter(); s.set != nil {
 		return // the field has Unmarshal methods, and the file format decides how to use them
 	}
-	if s.isBytes() {
+	if s.isByteStringColumn() {
 		s.set = s.bytesSetter()
 	} else {
-		s.set, s.size = s.numbersSetter()
+		s.set, s.directCopySize = s.numbersSetter()
 	}
 }
 
@@ -167,8 +170,8 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromJSON
 	}
 	t := indirect(s.typ)
-	item, depth := itemOf(t)
-	itemKind, _ := tensorOf(t)
+	item, depth := innermostItem(t) // for [][]int: int and 2
+	itemKind, _ := tensorOf(t)      // Invalid unless the items are numbers or bools
 	isText := s.columnKind == "string"
 
 	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
@@ -183,7 +186,7 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromText
 	}
 	// Interfaces and types with their own encoding accept either text or JSON, so the column decides.
-	acceptsEither := t.Kind() == reflect.Interface || hasEncoding(t)
+	acceptsEither := t.Kind() == reflect.Interface || hasOwnEncoding(t)
 	if acceptsEither && isText {
 		return s.setFromText
 	}
@@ -191,11 +194,12 @@ func (s *scanner) bytesSetter() setter {
 }
 
 // numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
-// It also returns the value for s.size.
+// It also returns the value for s.directCopySize.
 func (s *scanner) numbersSetter() (set setter, size int) {
-	item, depth := itemOf(indirect(s.typ))
+	item, depth := innermostItem(indirect(s.typ))
 	if item == timeType || item == durationType {
-		if s.numbers.unit > 0 && s.matchesDepth(depth) {
+		isTimeColumn := s.numbers.unit > 0
+		if isTimeColumn && s.matchesDepth(depth) {
 			return s.setFromNumbers, 0
 		}
 		return nil, 0
@@ -215,7 +219,7 @@ func (s *scanner) numbersSetter() (set setter, size int) {
 }
 
 // isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
-func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasEncoding(t) }
+func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasOwnEncoding(t) }
 
 // rowOf returns the part of the column that belongs to one row.
 func (s *scanner) rowOf(row int) Column {
@@ -240,7 +244,7 @@ func (s *scanner) hasValues(row int) bool {
 	if s.isNull(row) {
 		return false
 	}
-	if !s.isBytes() && len(s.rowOf(row).Data) == 0 {
+	if !s.isByteStringColumn() && len(s.rowOf(row).Data) == 0 {
 		return false // an empty list; an empty string does count as a value
 	}
 	nulls := s.nullsIn(row)
@@ -279,10 +283,12 @@ func (s *scanner) scanColumn(dst reflect.Value, row int) error {
 	return setSQLScanner(dst, value)
 }
 
+// setFromText is the setter that decodes a row as text.
 func (s *scanner) setFromText(dst reflect.Value, row int) error {
 	return setText(dst, string(s.rowOf(row).Data))
 }
 
+// setFromNumbers is the setter that copies a row's number or list of numbers.
 func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	if len(s.values.Shape) == 0 {
 		return s.numbers.set(dst, s.rowOf(row).Data)
@@ -290,9 +296,9 @@ func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	return s.numbers.setList(dst, s.rowOf(row), s.nullsIn(row))
 }
 
-// isConverted reports whether a row is a JSON array or object. In a binary file (Parquet or Arrow),
+// isJSONContainer reports whether a row is a JSON array or object. In a binary file (Parquet or Arrow),
 // such a row may be a native list, map or struct that was converted to JSON when the file was read.
-func (s *scanner) isConverted(row int) bool {
+func (s *scanner) isJSONContainer(row int) bool {
 	data := s.rowOf(row).Data
 	if s.columnKind != "json" || len(data) == 0 {
 		return false
@@ -300,11 +306,12 @@ func (s *scanner) isConverted(row int) bool {
 	return data[0] == '[' || data[0] == '{'
 }
 
+// setFromJSON is the setter that parses a row as JSON.
 func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
 	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
 	// JSON that the file's author embedded in a CSV cell or a binary file follows the rules of encoding/json.
-	embeddedInBinary := s.format == traits.Binary && !s.isConverted(row)
+	embeddedInBinary := s.format == traits.Binary && !s.isJSONContainer(row)
 	if s.format == traits.CSV || embeddedInBinary {
 		p.format = traits.JSON
 	}
@@ -327,11 +334,11 @@ func (s *scanner) setThroughJSON(dst reflect.Value, row int) error {
 
 // valueOf returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
 func (s *scanner) valueOf(row int) (any, error) {
-	t := reflect.TypeFor[int64]()
+	var t reflect.Type
 	switch {
 	case s.columnKind == "string":
 		return string(s.rowOf(row).Data), nil
-	case s.isBytes() || s.columnKind == "binary":
+	case s.isByteStringColumn() || s.columnKind == "binary":
 		return bytes.Clone(s.rowOf(row).Data), nil
 	case s.columnKind == "bool" || s.values.Bool:
 		t = reflect.TypeFor[bool]()
@@ -341,7 +348,10 @@ func (s *scanner) valueOf(row int) (any, error) {
 		t = reflect.TypeFor[uint64]()
 	case s.values.Type > Uint64: // the floating-point types
 		t = reflect.TypeFor[float64]()
+	default:
+		t = reflect.TypeFor[int64]()
 	}
+	// Use a pointer so that a value can be null, and add one slice level per dimension.
 	t = reflect.PointerTo(t)
 	for range s.values.Shape {
 		t = reflect.SliceOf(t)

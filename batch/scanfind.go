@@ -18,8 +18,8 @@ import (
 //
 // Matching takes longer than scanning a few rows, so finders are reused for later batches.
 type finder struct {
-	batch  *Batch // the batch being scanned
-	tree   *tree
+	batch  *Batch        // the batch being scanned
+	tree   *tree         // describes the row struct
 	format traits.Format // the file format to assume for a column that comes from files of several formats
 
 	// The schema that the scanners were built for.
@@ -49,9 +49,9 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	}
 	f.indexNames()
 	switch {
-	case decodingOf(t.typ, format) == byUnmarshalJSON:
+	case decodingOf(t.typ, format) == byUnmarshalJSON: // rebuild each row as JSON for the type's own method
 		f.root, err = f.objectScanner(t.member, "")
-	case t.fieldsErr != nil:
+	case t.fieldsErr != nil: // the struct cannot be read field by field
 		err = fmt.Errorf("%w; the type's UnmarshalJSON method is only used if all rows are known to come from JSON files", t.fieldsErr)
 	default:
 		f.root, err = f.structScanner(t.member, "")
@@ -124,14 +124,15 @@ func listOf(list, field reflect.Type, mayBeNull bool) reflect.Type {
 // fieldScanner returns the scanner for field m of a struct whose columns start with prefix.
 // It returns nil if the field has no column and is allowed to stay zero.
 func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
-	if m.column == "" { // an embedded struct
+	if m.isFlattened() { // an embedded struct
 		return f.structScanner(m, prefix)
 	}
-	formatTag := f.batch.Traits.Tag // "json", "parquet", "csv" or ""
-	tagged := nameIn(m.tag, formatTag)
+	formatTag := f.batch.Traits.Tag     // "json", "parquet", "csv" or ""
+	tagged := tagName(m.tag, formatTag) // the field's name in that tag; "-" means that the writer skipped it
 
 	// Try each candidate name, first as a single column and then as a group.
 	for name, caseSensitive := range m.names(formatTag) {
+		// f.matching ignores case. isRejected filters out the matches that this field must not use.
 		isRejected := func(match string) bool {
 			match = strings.TrimSuffix(match, ".")
 			if caseSensitive && match != prefix+name {
@@ -164,7 +165,7 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 // isAlwaysNull reports whether a field without a column should be treated as null instead of as an error.
 // This only applies to JSON files, where a key that is null or absent in every row gets no column.
 func (f *finder) isAlwaysNull(m member, prefix string) bool {
-	hasKey := f.batch.Traits.HasKey // nil if a missing column cannot be explained this way
+	hasKey := f.batch.Traits.HasKey // reports whether the first JSON rows contain a key; nil if this rule does not apply
 	if hasKey == nil || !m.acceptsNull() {
 		return false
 	}
@@ -183,7 +184,7 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	format := f.formatOf(f.fields[first].Name)
 	item, _ := copiedItemOf(t, format) // the innermost element type if t is a list, otherwise t
 	// isPlain reports whether a type is filled in directly, without calling an Unmarshal method.
-	isPlain := func(t reflect.Type) bool { return !hasEncoding(t) || decodingOf(t, format) == byCopy }
+	isPlain := func(t reflect.Type) bool { return !hasOwnEncoding(t) || decodingOf(t, format) == byCopy }
 	switch {
 	case decodingOf(t, format) == byUnmarshalJSON:
 		return f.objectScanner(m, prefix)
@@ -211,9 +212,9 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 // with the prefix "scores.", the column "scores.math" becomes the entry "math".
 func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, mapType: t}
-	item, _ := itemOf(t.Elem())
+	item, _ := innermostItem(t.Elem())
 	// If the map's values can have fields or keys themselves, one entry may span a group of columns.
-	mayNest := hasFields(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
+	mayNest := isPlainStruct(item) || canBeNil(item) || decodingOf(item, f.format) == byUnmarshalJSON
 	seen := map[string]bool{}
 	for _, field := range f.batch.Layout.fields {
 		key, ok := strings.CutPrefix(field.Name, prefix)
@@ -222,7 +223,8 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 		}
 		name := field.Name
 		newScanner := f.leafScanner
-		if mayNest && strings.Contains(key, ".") {
+		if isGroup := mayNest && strings.Contains(key, "."); isGroup {
+			// For example, "users.ann.age" and "users.ann.city" both belong to the entry "ann".
 			key = outerKey(key, item)
 			name = prefix + key + "."
 			newScanner = f.groupScanner
@@ -248,7 +250,7 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 // with a field Hits, the key in "example.com.hits" is "example.com". Otherwise it ends at the first dot.
 func outerKey(path string, value reflect.Type) string {
 	parts := strings.Split(path, ".")
-	fields, err := treeOf(value, true)
+	fields, err := treeOf(value, forJSONObjects)
 	if err != nil {
 		return parts[0] // value is not a struct with usable fields
 	}

@@ -18,7 +18,11 @@ import (
 // It also reads nested Arrow and Parquet values, which are converted to JSON when a file is read.
 // In that JSON, a map is a list of key-value pairs, and binary data is base64.
 type parser struct {
+	// Reader is the tokenizer. Peek returns the first byte of the next value. Raw consumes that value and
+	// returns its JSON text, and Unquote consumes a string. Enter consumes an opening bracket, and
+	// More(closer, n) reports whether an item follows the n already read. Syntax errors are stored in Err.
 	jsontext.Reader
+
 	encodings traits.Encodings // which values were binary or decimal before the conversion, by path
 	path      string           // the current value's key in encodings
 	scale     int              // number of decimal places, if the current field is tagged decimal
@@ -30,7 +34,7 @@ func (p *parser) parse(dst reflect.Value, text string) error {
 	p.Text = text
 	err := p.value(dst)
 	if err == nil {
-		p.End()
+		p.End() // sets p.Err if text remains
 	}
 	if p.Err != nil {
 		return fmt.Errorf("cannot decode the value as JSON into type %v: %w; use a string or []byte for plain text or bytes",
@@ -53,7 +57,7 @@ func (p *parser) value(dst reflect.Value) error {
 		return p.value(pointToNew(dst))
 	case first != '[' && first != '{':
 		return p.scalar(dst)
-	case hasEncoding(t) && !p.copiesItems(t, first):
+	case hasOwnEncoding(t) && !p.copiesItems(t, first):
 		return unmarshal(dst, p.Raw())
 	case first == '[' && isList(dst):
 		return p.list(dst)
@@ -74,12 +78,14 @@ func (p *parser) copiesItems(t reflect.Type, first byte) bool {
 		return false
 	}
 	if t.Kind() == reflect.Struct {
-		_, err := treeOf(t, true)
-		return first == '{' && err == nil
+		_, err := treeOf(t, forJSONObjects)
+		hasUsableFields := err == nil
+		return first == '{' && hasUsableFields
 	}
 	return !isByteList(t) // a byte list receives the JSON text itself, as json.RawMessage does
 }
 
+// unmarshal decodes text into dst with encoding/json, which calls dst's Unmarshal methods.
 func unmarshal(dst reflect.Value, text string) error {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber() // a float64 in an interface would round large integers
@@ -89,8 +95,9 @@ func unmarshal(dst reflect.Value, text string) error {
 // scalar decodes a string, a number or a bool.
 func (p *parser) scalar(dst reflect.Value) (err error) {
 	t := dst.Type()
-	encoding := p.encodings[p.path]
-	usesMethods := hasEncoding(t)
+	encoding := p.encodings[p.path] // "" unless the value was binary or decimal in the file
+	usesMethods := hasOwnEncoding(t)
+	// Some formats, such as Parquet, bypass a type's methods. Strings and bools are copied here, and numbers below.
 	if usesMethods && decodingOf(t, p.format) == byCopy {
 		if done, err := p.copyScalar(dst, encoding); done {
 			return err
@@ -267,6 +274,7 @@ func (p *parser) pairs(dst reflect.Value) error {
 	dst.Set(reflect.MakeMap(t))
 	p.Enter()
 	for n := 0; p.More(']', n); n++ {
+		// Each item must be an object with exactly the keys "key" and "value", in that order.
 		pair := []reflect.Value{reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()}
 		isPair := p.Peek() == '{'
 		p.Enter()
@@ -290,7 +298,7 @@ func (p *parser) pairs(dst reflect.Value) error {
 
 // object decodes a JSON object into a struct. A missing key is an error unless its field is optional.
 func (p *parser) object(dst reflect.Value) error {
-	tree, err := treeOf(dst.Type(), true)
+	tree, err := treeOf(dst.Type(), forJSONObjects)
 	if err != nil {
 		return err
 	}
@@ -300,7 +308,7 @@ func (p *parser) object(dst reflect.Value) error {
 		key := p.Key()
 		i, match := tree.fieldFor(key)
 		if match == noMatch || match < found[i] {
-			p.Raw()
+			p.Raw() // skip the value: the key is unknown, or a better match has already set the field
 			continue
 		}
 		found[i] = match
@@ -330,12 +338,13 @@ func (p *parser) field(key string, dst reflect.Value, f *keyField) error {
 		dst.SetZero() // the object may repeat a key
 	}
 	switch first := p.Peek(); {
-	case first == 'n' && f.omitsEmpty:
+	case first == 'n' && f.omitsEmpty: // null leaves the field zero
 		p.Raw()
 		return nil
-	case first == '"' && f.isQuoted:
+	case first == '"' && f.isQuoted: // with the tag option "string", the string contains the value's JSON
 		return new(parser).parse(dst, p.Unquote())
 	}
+	// parquet-go decodes a field that has its "json" option with encoding/json.
 	if p.format == traits.Binary && f.isJSONInParquet {
 		p.format = traits.JSON
 		defer func() { p.format = traits.Binary }()

@@ -16,7 +16,8 @@ import (
 
 // This file handles fields whose types have Unmarshal methods. Scan calls the same method that the
 // usual Go library for the file's format would call. A scanner decodes one field (see scan.go), and
-// a finder builds the scanners for one format (see scanfind.go).
+// a finder builds the scanners for one format (see scanfind.go). A setter is the function that a scanner
+// calls to decode one row of its column. The format traits.Binary stands for Parquet and Arrow.
 
 // A decoding is a strategy for setting a value whose type has Unmarshal methods.
 type decoding byte
@@ -51,12 +52,13 @@ func decodingOf(t reflect.Type, format traits.Format) decoding {
 	return byDefault
 }
 
-// copiedItemOf returns the innermost element type of t and the number of lists around it. Unlike itemOf,
-// it also unwraps list types with Unmarshal methods, if the format ignores those methods.
+// copiedItemOf returns the innermost element type of t and the number of lists around it: for [][]int, int and 2.
+// innermostItem does the same, but stops at a list type that has Unmarshal methods, such as net.IP.
+// copiedItemOf unwraps such a type too, if the format ignores its methods.
 func copiedItemOf(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
-	item, depth = itemOf(t)
+	item, depth = innermostItem(t)
 	for isListType(item) && decodingOf(item, format) == byCopy && depth < maxDimensions {
-		inner, innerDepth := itemOf(item.Elem())
+		inner, innerDepth := innermostItem(item.Elem())
 		item, depth = inner, depth+1+innerDepth
 	}
 	return item, depth
@@ -82,13 +84,14 @@ func (s *scanner) formatSetter() setter {
 // copyingSetter returns a setter that bypasses the methods of t or of its elements. It returns nil if there
 // are no methods to bypass, or if the value cannot be copied, as with a text column and an integer type.
 func (s *scanner) copyingSetter(t reflect.Type) setter {
+	// For []net.IP, outerItem is net.IP, which has the methods, and item is byte, which is copied.
 	item, depth := copiedItemOf(t, s.format)
-	outerItem, _ := itemOf(t)
+	outerItem, _ := innermostItem(t)
 	if decodingOf(outerItem, s.format) != byCopy {
 		return nil
 	}
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
-	if !s.isBytes() {
+	if isNumericColumn := !s.isByteStringColumn(); isNumericColumn {
 		if isNumber && s.matchesDepth(depth) {
 			return s.setFromNumbers
 		}
@@ -96,7 +99,7 @@ func (s *scanner) copyingSetter(t reflect.Type) setter {
 	}
 	switch {
 	case s.columnKind == "json":
-		return nil
+		return nil // the default JSON parser bypasses the methods itself
 	case t.Kind() == reflect.String:
 		return func(dst reflect.Value, row int) error {
 			dst.SetString(string(s.rowOf(row).Data))
@@ -110,7 +113,7 @@ func (s *scanner) copyingSetter(t reflect.Type) setter {
 			return setText(dst, string(s.rowOf(row).Data))
 		}
 	case isByteList(t) && s.columnKind != "string":
-		return s.setFromNumbers
+		return s.setFromNumbers // copies binary data as a list of uint8
 	}
 	return nil
 }
@@ -138,12 +141,12 @@ func (s *scanner) callWithCell(dst reflect.Value, row int) (err error) {
 	switch {
 	case s.isAbsent(row):
 		// A null is an empty cell.
-	case s.isBytes():
+	case s.isByteStringColumn():
 		cell = bytes.Clone(s.rowOf(row).Data)
-	case len(s.values.Shape) > 0 || s.numbers.unit > 0:
+	case len(s.values.Shape) > 0 || s.numbers.unit > 0: // a list or a time, whose text cannot be rebuilt
 		return fmt.Errorf("type %v can only be decoded from CSV text, but the column is %v; "+
 			"set the column's type to \"string\" in Options.Types", dst.Type(), s.values.Field)
-	default:
+	default: // a number or a bool, whose JSON form serves as the cell's text
 		if cell, err = s.appendJSON(nil, row); err != nil {
 			return err
 		}
@@ -153,7 +156,7 @@ func (s *scanner) callWithCell(dst reflect.Value, row int) (err error) {
 	} else {
 		err = dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
 	}
-	if err != nil && !s.isBytes() {
+	if err != nil && !s.isByteStringColumn() {
 		return fmt.Errorf("type %v failed to parse %q: %w; "+
 			"to preserve the original CSV text, set the column's type to \"string\" in Options.Types",
 			dst.Type(), cell, err)
@@ -171,6 +174,7 @@ func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 }
 
 // objectScanner returns a scanner that rebuilds a JSON object for m's UnmarshalJSON from the columns that start with prefix.
+// For example, with the prefix "a.", the columns "a.x" and "a.y.z" become {"x": ..., "y": {"z": ...}}.
 func (f *finder) objectScanner(m member, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, format: traits.JSON, isObject: true, fields: []*scanner{}}
 	seen := map[string]bool{}
@@ -220,9 +224,9 @@ func (s *scanner) appendJSON(text []byte, row int) (_ []byte, err error) {
 			}
 		}
 		return append(text, '}'), nil
-	case s.isBytes() && s.columnKind == "json":
+	case s.isByteStringColumn() && s.columnKind == "json":
 		return append(text, s.rowOf(row).Data...), nil
-	case s.isBytes():
+	case s.isByteStringColumn():
 		return appendQuoted(text, string(s.rowOf(row).Data)), nil
 	}
 	value, err := s.valueOf(row)
@@ -249,6 +253,7 @@ func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	return strconv.AppendFloat(text, x, 'g', -1, 64), nil
 }
 
+// appendQuoted appends s as a JSON string.
 func appendQuoted(text []byte, s string) []byte {
 	buffer := bytes.NewBuffer(text)
 	encoder := json.NewEncoder(buffer)
@@ -261,9 +266,9 @@ func appendQuoted(text []byte, s string) []byte {
 func formatsOf(b *Batch) []traits.Format {
 	var all []traits.Format
 	for _, column := range b.Layout.fields {
-		all = append(all, b.Traits.FormatOf(column.Name).Split()...)
+		all = append(all, b.Traits.FormatOf(column.Name).Split()...) // a column may come from several formats
 	}
-	if all == nil {
+	if all == nil { // the batch has no columns
 		return b.Traits.Format.Split()
 	}
 	slices.Sort(all)
@@ -292,7 +297,7 @@ func scanMixed(finders []*finder, dst reflect.Value, row int) (err error) {
 			first = f
 			dst.Set(value)
 		case !sameValue(dst, value, 0):
-			return f.tree.differingMember(dst, value).fail(f.batch.Samples[row], fmt.Errorf(
+			return f.tree.differingMember(dst, value).sampleError(f.batch.Samples[row], fmt.Errorf(
 				"the dataset mixes file formats, and this type decodes to different values for %s and %s data; "+
 					"scan each format separately, or use a type without unmarshal methods",
 				first.format, f.format))

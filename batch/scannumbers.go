@@ -33,7 +33,8 @@ func (f *numberFormat) isPlainFor(t reflect.Type) bool {
 		return true
 	}
 	// The field is an integer tagged decimal. Only a column of ordinary integers is left unscaled.
-	return f.typ <= Uint64 && f.encoding == ""
+	isIntegerColumn := f.typ <= Uint64 // the integer types are declared first
+	return isIntegerColumn && f.encoding == ""
 }
 
 // set stores one column value, given as raw bytes, in a number, a bool, a time or a pointer to one.
@@ -67,9 +68,11 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 		}
 		return nil
 	}
-	moment := time.Unix(count*int64(unit/time.Second), 0)
+	var moment time.Time
 	if perSecond := int64(time.Second / unit); perSecond > 1 {
 		moment = time.Unix(count/perSecond, count%perSecond*int64(unit))
+	} else { // the unit is a second or longer
+		moment = time.Unix(count*int64(unit/time.Second), 0)
 	}
 	*dst.Addr().Interface().(*time.Time) = moment.UTC()
 	return nil
@@ -112,7 +115,7 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 		dst = pointToNew(dst)
 	}
 	isNested := isListType(indirect(dst.Type().Elem()))
-	if !isNested {
+	if !isNested { // flatten c, so that each value is a row of its own
 		c.Rows *= c.Values()
 		c.Shape = nil
 	}
@@ -122,7 +125,8 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 	if dst.Len() != c.Rows {
 		return fmt.Errorf("cannot store %d items in type %v", c.Rows, dst.Type())
 	}
-	if memory := memoryOf(dst, c.Type); memory != nil && nulls == nil && f.isPlainFor(dst.Type().Elem()) {
+	memory := memoryOf(dst, c.Type) // dst's bytes; nil unless its elements have exactly the column's type
+	if memory != nil && nulls == nil && f.isPlainFor(dst.Type().Elem()) {
 		copy(memory, c.Data)
 		return nil
 	}
@@ -134,9 +138,9 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 		case isNested:
 			firstValue := min(i*c.Values(), len(nulls))
 			err = f.setList(item, c.Row(i), nulls[firstValue:])
-		case i >= len(nulls) || !nulls[i]:
+		case i >= len(nulls) || !nulls[i]: // the value is not null
 			err = f.set(item, c.Data[i*size:][:size])
-		case item.Kind() != reflect.Pointer:
+		case item.Kind() != reflect.Pointer: // only a pointer can store a null, by staying nil
 			err = errNull
 		}
 		if err != nil {
@@ -148,7 +152,7 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 
 // setNumber stores a value of type t, given as raw bytes, in a number or a bool.
 func setNumber(dst reflect.Value, t Type, data []byte) error {
-	if memory := memoryOf(dst, t); memory != nil {
+	if memory := memoryOf(dst, t); memory != nil { // dst has exactly type t
 		copy(memory, data)
 		return nil
 	}

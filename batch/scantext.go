@@ -11,7 +11,7 @@ import (
 
 // acceptsText reports whether t implements UnmarshalText or is a plain string type.
 func acceptsText(t reflect.Type) bool {
-	return parsesText(t) || (t.Kind() == reflect.String && !hasEncoding(t))
+	return hasUnmarshalText(t) || (t.Kind() == reflect.String && !hasOwnEncoding(t))
 }
 
 // timeLayouts lists the Arrow and SQL time layouts accepted in addition to RFC 3339. Fractional seconds are allowed.
@@ -27,12 +27,13 @@ func setText(dst reflect.Value, text string) error {
 		return setTime(dst.Addr().Interface().(*time.Time), text)
 	case t == durationType:
 		return setDuration(dst.Addr().Interface().(*time.Duration), text)
-	case parsesText(t):
+	case hasUnmarshalText(t):
 		return dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
-	case acceptsText(t):
+	case acceptsText(t): // a named string type without Unmarshal methods
 		dst.SetString(text)
 		return nil
 	}
+	// Let encoding/json handle the rest, such as interfaces and types with UnmarshalJSON.
 	quoted, _ := json.Marshal(text)
 	return json.Unmarshal(quoted, dst.Addr().Interface())
 }
@@ -61,7 +62,8 @@ func setDuration(dst *time.Duration, text string) (err error) {
 
 // setKey converts the key of a JSON object to the map key dst.
 func setKey(dst reflect.Value, key string) error {
-	isPlain := dst.Type() == stringType || !parsesText(dst.Type())
+	// A plain key has no UnmarshalText method. Checking for string first avoids the method lookup.
+	isPlain := dst.Type() == stringType || !hasUnmarshalText(dst.Type())
 	if isPlain && (dst.CanInt() || dst.CanUint()) {
 		return parseNumber(dst, key)
 	}

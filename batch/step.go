@@ -141,7 +141,7 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 		if skip > math.MaxInt/p.Size {
 			return // skip*Size overflows: the epoch is shorter
 		}
-		end := math.MaxInt
+		end := math.MaxInt // index of the first step that DropLast omits because of Leftover, if any
 		if p.DropLast && p.Leftover > 0 {
 			end = p.Steps()
 		}
@@ -162,7 +162,8 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 			samples = append(p.buffer(), samples[p.Size:]...)
 		}
 
-		// Yield the samples that were held back, which end with the padding.
+		// Yield the samples that were held back, which end with the padding. Fewer than p.Size of them
+		// are real, so everything after the first of these steps is padding.
 		for len(samples) > 0 {
 			n := min(p.Size, len(samples))
 			if n < p.Size && p.DropLast {

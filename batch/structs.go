@@ -27,7 +27,7 @@ import (
 //   - Any other value, such as a []string, a [][]int or a map, becomes JSON. If it cannot be encoded,
 //     the error is a *[SampleError].
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
-	tree, err := treeOf(reflect.TypeFor[T](), false)
+	tree, err := treeOf(reflect.TypeFor[T](), forBatchRows) // describes T, with one member per field
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	}
 	b.Nulls = e.draft.Nulls
 	b.Kinds = e.draft.Kinds
-	b.Traits.Unnumbered = unnumbered
+	b.Traits.Unnumbered = unnumbered // tells Place that the sample indices are placeholders
 	b.Traits.FromStructs = true
 	return b, nil
 }
@@ -73,7 +73,8 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 	for i := range values {
 		values[i] = reflect.Indirect(values[i])
 	}
-	if len(m.members) == 0 || indirect(m.typ).Kind() != reflect.Struct {
+	hasColumnPerField := len(m.members) > 0 && indirect(m.typ).Kind() == reflect.Struct
+	if !hasColumnPerField {
 		return e.addColumn(m, values)
 	}
 	first := len(e.columns)
@@ -91,11 +92,16 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 	if m.typ.Kind() != reflect.Pointer {
 		return nil
 	}
-	// Scan reads a struct whose columns are all null as a nil pointer, so a non-nil one must have some value.
+	return e.checkStructPointers(m, values, e.columns[first:])
+}
+
+// checkStructPointers fails if a row has a non-nil pointer to struct m, but only nulls in m's columns.
+// Scan would read that back as a nil pointer.
+func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns []Column) error {
 	for row, v := range values {
 		hasValue := func(c Column) bool { return e.draft.Nulls[c.Name] == nil || !e.draft.Nulls[c.Name][row].Row }
-		if v.IsValid() && !slices.ContainsFunc(e.columns[first:], hasValue) {
-			return m.fail(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, "+
+		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
+			return m.sampleError(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, "+
 				"because it would be read back as nil; use a nil pointer or a non-pointer struct"))
 		}
 	}
@@ -104,9 +110,11 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 
 // addColumn encodes the values of field m as a single column.
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	// Scan can set some structs without exported fields through their methods, but they cannot be written.
-	if item, _ := itemOf(m.typ); hasFields(item) && scansWithoutFields(item) {
-		if _, err := treeOf(item, true); err != nil {
+	// Reject a struct that has no exported fields. The type was accepted so far because Scan can set it
+	// through a method, such as sql.Scanner's, but there is no way to write it.
+	item, _ := innermostItem(m.typ)
+	if isPlainStruct(item) && scansWithoutFields(item) {
+		if _, err := treeOf(item, forJSONObjects); err != nil { // fails if there are no usable fields
 			return fmt.Errorf("batch: field %s: %w", m.path, err)
 		}
 	}
@@ -124,7 +132,7 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 		case kind == "string" || kind == "json":
 			text, err := textOf(v, kind)
 			if err != nil {
-				return m.fail(e.draft.Samples[row], err)
+				return m.sampleError(e.draft.Samples[row], err)
 			}
 			c.Data = append(c.Data, text...)
 		default:
@@ -150,7 +158,7 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 // columnOf returns an empty column for field m, and its kind: "string", "json", or "" for numbers.
 func columnOf(m member) (Column, string) {
 	t := indirect(m.typ)
-	number, shape := tensorOf(t)
+	number, shape := tensorOf(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers
 	c := Column{Field: Field{Name: m.column, Type: numberTypes[number], Shape: shape}, Bool: number == reflect.Bool}
 	if number != reflect.Invalid && !slices.Contains(c.Item().Shape, -1) { // only the first dimension may vary
 		return c, ""
@@ -169,13 +177,13 @@ func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 		v = v.Elem()
 	}
 	switch memory := memoryOf(v, c.Type); {
-	case memory != nil:
+	case memory != nil: // v's bytes are already in the column's format
 		c.Data = append(c.Data, memory...)
 	case isList(v):
 		for i := range v.Len() {
 			c.appendNumbers(v.Index(i), null)
 		}
-	case !v.IsValid() || v.IsZero():
+	case !v.IsValid() || v.IsZero(): // nil, false or 0
 		c.Data = append(c.Data, make([]byte, c.Type.Size())...)
 	case c.Bool:
 		c.Data = append(c.Data, 1)
@@ -191,12 +199,12 @@ func textOf(v reflect.Value, kind string) ([]byte, error) {
 		text, err := json.Marshal(pointer)
 		// Marshal silently replaces invalid UTF-8 with the escape \ufffd, and never writes that escape otherwise.
 		// Remove escaped backslashes before searching for it, to avoid false matches.
-		if !hasEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
+		if !hasOwnEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
 			return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 		}
 		return text, err
 	}
-	if marshaler, ok := pointer.(encoding.TextMarshaler); ok && parsesText(v.Type()) {
+	if marshaler, ok := pointer.(encoding.TextMarshaler); ok && hasUnmarshalText(v.Type()) {
 		return marshaler.MarshalText()
 	}
 	if v.Kind() != reflect.String {

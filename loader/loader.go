@@ -84,24 +84,26 @@ func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, err
 // When the loop ends, the context of running fetches is cancelled. The loop
 // waits for them to return and releases batches that it didn't use.
 func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[T, error] {
-	return l.loop(ctx, Error{Epoch: first, Step: skip}, func(ctx context.Context, r *run[T], at *Error) error {
-		return r.planEpochs(ctx, at, end)
-	})
+	plan := func(ctx context.Context, r *run[T], at *Error) error { return r.planEpochs(ctx, at, end) }
+	start := Error{Epoch: first, Step: skip} // not a failure: an Error without Err serves as a position
+	return l.loop(ctx, start, plan)
 }
 
 // A planner schedules the steps of one loop, by passing a task for each to r.send, in order.
-// It keeps at set to the epoch and index of the next step, so that a failure can be reported there.
+// r holds the loop's state and workers. at is the error to report if the planner fails: the planner
+// starts at its Epoch and Step, and keeps them pointing at the next step.
 type planner[T any] func(ctx context.Context, r *run[T], at *Error) error
 
 // loop runs a planner and yields the resulting batches. first holds the epoch and index of the first step.
 func (l *Loader[T]) loop(ctx context.Context, first Error, plan planner[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		workerCtx, cancel := context.WithCancel(ctx)
-		r := l.start(workerCtx)
-		r.wait.Go(func() { r.plan(workerCtx, first, plan) })
-		defer r.end()
+		r := l.start(workerCtx) // starts the workers
+		r.goroutines.Go(func() { r.plan(workerCtx, first, plan) })
+		defer r.end() // runs after cancel; waits for the goroutines and releases unused batches
 		defer cancel()
-		if err := r.deliver(ctx, workerCtx, yield); err != nil {
+		err := r.deliver(ctx, workerCtx, yield) // runs the loop body for each batch
+		if err != nil {
 			cancel() // stop fetching before the body handles the error
 			yield(*new(T), err)
 		}

@@ -44,12 +44,13 @@ type Mapper[T any] struct {
 
 // NewMapper returns a Mapper that calls prepare for each item of source. [Map] describes the arguments.
 func NewMapper[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) *Mapper[T] {
+	// The loader has no Plan or Fetch, because the planner supplies each item together with its fetch function.
 	return &Mapper[T]{loader: New[T](nil, nil, cfg), plan: planItems(source, prepare)}
 }
 
 // All yields the prepared items in the source's order, as [Map] does. Each loop calls the source again.
 func (m *Mapper[T]) All(ctx context.Context) iter.Seq2[T, error] {
-	return m.loader.loop(ctx, Error{}, m.plan)
+	return m.loader.loop(ctx, Error{}, m.plan) // the zero Error is the start position: epoch 0, step 0
 }
 
 // Stats returns the statistics of all loops so far. It may be called at any time. Wait includes
@@ -59,20 +60,22 @@ func (m *Mapper[T]) Stats() Stats { return m.loader.Stats() }
 // Pace returns the current prefetch settings and wait times, as [Loader.Pace] does.
 func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 
-// planItems returns a planner that reads the source and sends one task per item to the workers (see run).
+// planItems returns a planner, which reads the source and sends one task per item to the workers.
+//
+// A task carries an item through prepare to the loop, and is then reused, so the number of tasks limits
+// prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
+// It counts the items in at.Step, which is where a failure is reported.
 func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
 	return func(ctx context.Context, r *run[T], at *Error) error {
-		// Reserve a task before reading each item, because an item cannot be put back into the source.
-		//
-		// The size of an unprepared item is unknown, so this semaphore limits the number of items that are
-		// waiting for a worker to the initial prefetch depth, even if the depth grows later.
+		// waiting is a semaphore with one entry for each item that no worker has started on. The size of such
+		// items is unknown, so their number stays limited by the initial prefetch depth, even if the depth grows.
 		waiting := make(chan struct{}, r.pacer.Settings.Depth+1)
 		awaitTask := func() (*task[T], error) {
 			select {
 			case waiting <- struct{}{}:
 			case <-ctx.Done():
 			}
-			return r.awaitTask(ctx)
+			return r.awaitTask(ctx) // fails if ctx is done
 		}
 		t, err := awaitTask()
 		if err != nil {
@@ -87,7 +90,7 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 			current := t // t is reassigned below
 			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) {
 				current.fetch = nil // drop this closure, so that the item can be garbage collected
-				<-waiting
+				<-waiting           // a worker has started on the item
 				return prepare(ctx, item)
 			}
 			r.send(t)

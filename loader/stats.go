@@ -47,8 +47,8 @@ func (l *Loader[T]) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.stats
-	s.Ready /= float64(max(s.Steps, 1))
-	for _, waitStart := range l.blocked {
+	s.Ready /= float64(max(s.Steps, 1))   // l.stats.Ready is a sum over all steps
+	for _, waitStart := range l.blocked { // add the waits that are still in progress
 		s.Wait += time.Since(waitStart)
 	}
 	return s
@@ -65,14 +65,15 @@ type Pace = pace.Report
 // Pace returns the current prefetch settings and wait times. It may be called at any time, but is slower than Stats.
 func (l *Loader[T]) Pace() Pace { return l.cfg.pacer.Report() }
 
-func (l *Loader[T]) fetched(idle, fetch time.Duration) {
+// recordFetch records how long a worker waited for a step, and how long it then took to fetch it.
+func (l *Loader[T]) recordFetch(idle, fetch time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stats.Idle += idle
 	l.stats.Fetch += fetch
 }
 
-// beginWait makes Stats include the wait of a loop that is about to block.
+// beginWait makes Stats include the wait of loop r, which is about to block.
 func (l *Loader[T]) beginWait(r *run[T], waitStart time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,8 +98,9 @@ func (l *Loader[T]) endWaitWithoutBatch(r *run[T]) {
 	}
 }
 
-// delivered records the delivery of a batch, and returns how long the loop waited for it.
-func (l *Loader[T]) delivered(r *run[T], waitStart time.Time, rows int, value any, ready int64) time.Duration {
+// recordDelivery records the delivery of a batch, and returns how long the loop waited for it.
+// ready is the number of fetched batches that were waiting when the loop asked for this one.
+func (l *Loader[T]) recordDelivery(r *run[T], waitStart time.Time, rows int, value any, ready int64) time.Duration {
 	bytes := bytesOf(value)
 	if b, ok := value.(*batch.Batch); ok && b != nil && b.Samples != nil {
 		rows = b.Rows() // the fetch may have dropped bad samples
@@ -112,7 +114,8 @@ func (l *Loader[T]) delivered(r *run[T], waitStart time.Time, rows int, value an
 	return l.endWait(r, waitStart)
 }
 
-func (l *Loader[T]) worked(work time.Duration) {
+// recordWork records the duration of one loop body.
+func (l *Loader[T]) recordWork(work time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stats.Work += work

@@ -29,7 +29,7 @@ type Source func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Bat
 type Feeder struct {
 	source  Source
 	dev     Device
-	buffers []Mem // zero until the first use; nil after Close
+	buffers []Mem // each is allocated on first use, and has Len 0 until then; Close empties the slice
 
 	busy    atomic.Bool // a loop or Close is running
 	lateErr error       // device errors after the end of a loop, for Close to return
@@ -97,15 +97,15 @@ func (f *Feeder) Close() error {
 
 // awaitCompute waits for the compute queued so far.
 func (f *Feeder) awaitCompute() error {
-	i := slices.IndexFunc(f.buffers, func(m Mem) bool { return m.Len > 0 })
-	if i < 0 {
+	allocated := slices.IndexFunc(f.buffers, func(m Mem) bool { return m.Len > 0 })
+	if allocated < 0 {
 		return nil // nothing was copied yet
 	}
 	if err := f.dev.DelayCopies(); err != nil {
 		return fmt.Errorf("failed to make the copy stream wait for the compute stream: %w", err)
 	}
 	// Copies now wait for the compute stream, so an empty copy finishes when that stream does.
-	fence, err := f.dev.Copy(f.buffers[i], nil)
+	fence, err := f.dev.Copy(f.buffers[allocated], nil)
 	if err == nil {
 		err = fence.Wait(context.Background())
 	}
@@ -156,21 +156,23 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			return
 		}
 		defer f.busy.Store(false)
-		if len(f.buffers) == 0 {
+		if closed := len(f.buffers) == 0; closed {
 			yield(nil, errors.New("pinned: the feeder is closed"))
 			return
 		}
 		it := &iteration{Feeder: f, ctx: ctx, yield: yield, waitStart: time.Now()}
 		it.beginWait()
 		defer it.finish()
-		if err := f.dev.DelayCopies(); err != nil { // in case this call failed at the end of the previous loop
+		// Compute from the previous loop may still read the buffers, so new copies must wait for it.
+		// That loop normally arranged this already, but its call to DelayCopies may have failed.
+		if err := f.dev.DelayCopies(); err != nil {
 			it.fail(fmt.Errorf("pinned: epoch %d: failed to make the copy stream wait for the compute stream: %w", first, err))
 			return
 		}
-		err := it.drain(ctx, first, skip, end)
+		err := it.copyAndDeliver(ctx, first, skip, end)
 		// Deliver the batches that are still in flight, and only then any error.
 		for !it.done && len(it.pending) > 0 {
-			it.deliver(ctx)
+			it.deliverOldest(ctx)
 		}
 		if err != nil && !it.done {
 			it.unreported = nil // the loop receives the error, so Close must not report it again
@@ -180,6 +182,22 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 }
 
 // An iteration holds the state of one range loop over a Feeder.
+//
+// The device has two work queues: the copy stream and the compute stream. Each batch goes through these steps:
+//
+//  1. startCopy queues its copy to a free buffer.
+//  2. deliverOldest makes the compute stream wait for that copy (Fence.DelayCompute).
+//  3. yieldBatch runs the loop body, and then makes later copies wait for the compute that the body
+//     queued (Device.DelayCopies). That makes it safe to reuse the buffer.
+//  4. retireOldest waits for the copy to end, and releases the batch in host memory.
+//
+// The loop receives at most one error, as its last item:
+//
+//   - An error from the source or from step 1 is held back until the earlier batches are delivered.
+//   - An error from steps 2 to 4 is passed to the loop at once.
+//
+// If the loop has already ended, the error is saved in unreported, and Feeder.Close returns it. Source and
+// allocation errors that were held back are dropped instead: they concern a batch that the loop never asked for.
 type iteration struct {
 	*Feeder
 	yield      func(*batch.Batch, error) bool
@@ -197,14 +215,14 @@ type iteration struct {
 // pendingCopy is a batch that is being copied. The host's batch is retained until
 // the copy has ended.
 type pendingCopy struct {
-	*batch.Batch // the batch in device memory
-	host         *batch.Batch
-	fence        Fence
+	device *batch.Batch // the destination, in device memory
+	host   *batch.Batch // the original, in host memory
+	fence  Fence        // signals the end of the copy
 }
 
-// drain starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
+// copyAndDeliver starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
 // batch to the loop. It stops at the first error from the source or from starting a copy.
-func (it *iteration) drain(ctx context.Context, first, skip, end int) (err error) {
+func (it *iteration) copyAndDeliver(ctx context.Context, first, skip, end int) (err error) {
 	defer func() {
 		if it.inBody {
 			return // do not recover a panic from the loop body
@@ -220,11 +238,11 @@ func (it *iteration) drain(ctx context.Context, first, skip, end int) (err error
 		if err != nil {
 			return err
 		}
-		if err := it.start(host); err != nil {
+		if err := it.startCopy(host); err != nil {
 			return err
 		}
 		if len(it.pending) == len(it.buffers) {
-			it.deliver(ctx)
+			it.deliverOldest(ctx)
 			if it.done {
 				return nil
 			}
@@ -233,8 +251,8 @@ func (it *iteration) drain(ctx context.Context, first, skip, end int) (err error
 	return nil
 }
 
-// start begins copying a batch to the next buffer.
-func (it *iteration) start(host *batch.Batch) error {
+// startCopy begins copying a batch to the next buffer.
+func (it *iteration) startCopy(host *batch.Batch) error {
 	defer trace.StartRegion(it.ctx, copyRegion).End()
 	if err := it.grow(it.next, host.Bytes()); err != nil {
 		return stepError(host.Step, "failed to allocate device memory", err)
@@ -264,11 +282,11 @@ func (it *iteration) start(host *batch.Batch) error {
 	return nil
 }
 
-// grow makes a buffer large enough for a batch, since batches can vary in size. Reallocating has to
+// grow makes f.buffers[buffer] large enough for a batch, since batches can vary in size. Reallocating has to
 // wait for all compute work, so it adds headroom to make that rare.
 func (f *Feeder) grow(buffer, bytes int) error {
 	old := f.buffers[buffer]
-	if old.Len >= max(1, bytes) {
+	if old.Len >= max(1, bytes) { // even an empty batch gets 1 byte, because Len 0 means unallocated
 		return nil
 	}
 	if old.Len > 0 {
@@ -288,9 +306,9 @@ func (f *Feeder) grow(buffer, bytes int) error {
 	return err
 }
 
-// deliver runs the loop's body with the oldest batch.
-func (it *iteration) deliver(ctx context.Context) {
-	b := it.pending[0].Batch
+// deliverOldest runs the loop's body with the oldest pending batch (steps 2 to 4 above).
+func (it *iteration) deliverOldest(ctx context.Context) {
+	b := it.pending[0].device
 	if ctx.Err() != nil {
 		it.fail(stepError(b.Step, "failed to deliver the batch", context.Cause(ctx)))
 		return
@@ -303,7 +321,9 @@ func (it *iteration) deliver(ctx context.Context) {
 		it.fail(err)
 		return
 	}
-	if err := errors.Join(it.body(b), it.awaitCopy()); err != nil {
+	delayErr := it.yieldBatch(b)
+	copyErr := it.retireOldest()
+	if err := errors.Join(delayErr, copyErr); err != nil {
 		it.fail(err)
 	}
 }
@@ -314,42 +334,39 @@ func (it *iteration) deliver(ctx context.Context) {
 // This wait could deadlock: the copy waits for earlier compute work, and that work may be waiting for the
 // next loop body, for example to receive from a channel. So after a timeout, the body gets a heap copy of
 // the batch instead. From then on, every batch whose copy is not ready gets a heap copy without waiting.
-func (it *iteration) awaitReadable(ctx context.Context, f pendingCopy) error {
-	if f.Slab == nil {
+func (it *iteration) awaitReadable(ctx context.Context, pending pendingCopy) error {
+	b := pending.device
+	hostCanRead := b.Slab != nil // Slab is the batch's memory as a Go slice
+	if !hostCanRead {
 		return nil
 	}
 	defer trace.StartRegion(it.ctx, copyRegion).End()
-	wait, cancel := context.WithTimeout(ctx, it.copyTimeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, it.copyTimeout)
 	defer cancel()
-	err := f.fence.Wait(wait)
+	err := pending.fence.Wait(timeoutCtx)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return stepError(f.Step, "failed to deliver the batch", context.Cause(ctx))
-	case wait.Err() != nil && errors.Is(err, context.DeadlineExceeded):
+		return stepError(b.Step, "failed to deliver the batch", context.Cause(ctx))
+	case timeoutCtx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
+		// The wait timed out. Fall back to a heap copy, and do not wait for later batches.
 		it.copyTimeout = 0
-		f.Slab, err = batch.Heap.Get(len(f.host.Slab))
-		copy(f.Slab, f.host.Slab)
+		b.Slab, err = batch.Heap.Get(len(pending.host.Slab))
+		copy(b.Slab, pending.host.Slab)
 		return err
 	}
-	_ = it.awaitCopy() // releases the host batch; the error is the same as err
-	return stepError(f.Step, "failed to copy the batch", err)
+	// The copy itself failed. Retire it now, so that finish does not report the same error again.
+	_ = it.retireOldest()
+	return stepError(b.Step, "failed to copy the batch", err)
 }
 
-// body runs the loop's body. Then it delays copies until the compute that the
-// body queued has ended, even if the body panicked.
-func (it *iteration) body(b *batch.Batch) (err error) {
+// yieldBatch runs the loop's body with b. Afterward, even if the body panicked, it updates the statistics and
+// makes later copies wait for the compute that the body queued. It returns an error only if that last step fails.
+func (it *iteration) yieldBatch(b *batch.Batch) (err error) {
 	begin := time.Now()
 	defer func() {
-		wait := begin.Sub(it.waitStart)
-		it.waitStart = time.Now()
-		it.mu.Lock()
-		it.stats.Steps++
-		it.stats.Bytes += int64(b.Bytes())
-		it.stats.Wait += wait
-		it.stats.Work += it.waitStart.Sub(begin)
-		it.mu.Unlock()
+		it.recordStep(b, begin)
 		if err = it.dev.DelayCopies(); err != nil {
 			err = stepError(b.Step, "failed to make the copy stream wait for the compute stream", err)
 		}
@@ -361,9 +378,21 @@ func (it *iteration) body(b *batch.Batch) (err error) {
 	return nil
 }
 
-// callBody yields a batch or an error to the loop body.
+// recordStep adds a delivered batch to the statistics. Its loop body began at bodyStart and has just ended.
+func (it *iteration) recordStep(b *batch.Batch, bodyStart time.Time) {
+	bodyEnd := time.Now()
+	it.mu.Lock()
+	it.stats.Steps++
+	it.stats.Bytes += int64(b.Bytes())
+	it.stats.Wait += bodyStart.Sub(it.waitStart)
+	it.stats.Work += bodyEnd.Sub(bodyStart)
+	it.mu.Unlock()
+	it.waitStart = bodyEnd
+}
+
+// callBody yields a batch or an error to the loop body, and sets it.done if the loop must get no more items.
 func (it *iteration) callBody(b *batch.Batch, err error) {
-	if err != nil { // for a batch, iteration.body records the wait instead
+	if err != nil { // for a batch, recordStep records the wait instead
 		it.mu.Lock()
 		it.stats.Wait += time.Since(it.waitStart)
 		it.mu.Unlock()
@@ -372,7 +401,7 @@ func (it *iteration) callBody(b *batch.Batch, err error) {
 	defer it.beginWait()
 	it.inBody = true
 	more := it.yield(b, err)
-	it.inBody = false
+	it.inBody = false // not reached if the body panics, which is how deferred functions detect that
 	it.done = !more || err != nil
 }
 
@@ -388,29 +417,29 @@ func (it *iteration) fail(err error) {
 	}
 }
 
-// awaitCopy waits for the oldest copy and releases its host batch.
-func (it *iteration) awaitCopy() error {
+// retireOldest waits for the oldest copy and releases its host batch.
+func (it *iteration) retireOldest() error {
 	defer trace.StartRegion(it.ctx, copyRegion).End()
-	f := it.pending[0]
+	oldest := it.pending[0]
 	it.pending = slices.Delete(it.pending, 0, 1)
-	defer f.host.Release()
+	defer oldest.host.Release()
 	// The copy still reads the batch, so wait even if ctx is cancelled.
-	if err := f.fence.Wait(context.Background()); err != nil {
-		return stepError(f.Step, "failed to copy the batch", err)
+	if err := oldest.fence.Wait(context.Background()); err != nil {
+		return stepError(oldest.device.Step, "failed to copy the batch", err)
 	}
 	return nil
 }
 
-// finish waits for all copies.
+// finish waits for all copies, and hands the unreported errors to the Feeder, for Close to return.
 func (it *iteration) finish() {
 	defer it.waiting.End()
 	for len(it.pending) > 0 {
-		it.unreported = errors.Join(it.unreported, it.awaitCopy())
+		it.unreported = errors.Join(it.unreported, it.retireOldest())
 	}
 	it.lateErr = errors.Join(it.lateErr, it.unreported)
 }
 
 // stepError adds the step and the failed operation to an error.
-func stepError(step batch.Step, what string, err error) error {
-	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, what, err)
+func stepError(step batch.Step, failure string, err error) error {
+	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, failure, err)
 }

@@ -18,8 +18,8 @@ import (
 // and Run execute on the compute stream. These functions are synchronized with copies only as far as
 // [Device] guarantees, so go test -race reports any missing synchronization.
 type Host struct {
-	copies, compute *workQueue
-	lock            func([]byte) error // replaced in tests
+	copies, compute *workQueue         // the streams; their push method returns false after Close
+	lock            func([]byte) error // page-locks memory; replaced in tests
 
 	mu          sync.Mutex
 	closed      bool
@@ -71,6 +71,7 @@ func (h *Host) Locked() error {
 	return h.lockErr
 }
 
+// alloc allocates and records n bytes of the given kind. It tries to page-lock host memory.
 func (h *Host) alloc(n, kind int) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,6 +92,7 @@ func (h *Host) alloc(n, kind int) ([]byte, error) {
 	return b[:n:n], nil
 }
 
+// release frees an allocation of the given kind. method is the caller's name, for error messages.
 func (h *Host) release(method string, b []byte, kind int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -144,7 +146,7 @@ func (h *Host) allocated(m Mem) bool {
 // DelayCopies makes later copies wait for the compute queued so far. It returns
 // at once.
 func (h *Host) DelayCopies() error {
-	computed := h.compute.mark()
+	computed := h.compute.mark() // closed once the compute queued so far has run
 	if !h.copies.push(func() { <-computed }) {
 		return errClosed
 	}
@@ -183,6 +185,7 @@ func (h *Host) Run(f func()) {
 }
 
 // queue queues f. After f, it calls ended with the value of f's panic, or nil.
+// If f calls runtime.Goexit, the value is errGoexit.
 func (h *Host) queue(f func(), ended func(panicked any)) {
 	queued := h.compute.push(func() {
 		returned := false
@@ -238,6 +241,7 @@ func (h *Host) Close() error {
 	return errors.Join(h.panicErr, leak)
 }
 
+// A hostFence is the Fence for one copy. done is closed when the copy has ended.
 type hostFence struct {
 	host *Host
 	done chan struct{}

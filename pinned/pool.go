@@ -51,8 +51,11 @@ type PoolStats struct {
 // slab is a piece of host memory.
 type slab struct {
 	mem []byte
-	n   int // length passed to Get, or -1 if the slab is free
+	n   int // length passed to Get, or -1 after Put
 }
+
+// wasReturned reports whether the slab was returned with Put and has not been handed out since.
+func (s *slab) wasReturned() bool { return s.n < 0 }
 
 var _ batch.Allocator = (*Pool)(nil)
 
@@ -92,7 +95,7 @@ func (p *Pool) Get(n int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	wasPoisoned := p.cfg.Poison && s.n < 0 // a newly allocated slab has n == 0
+	wasPoisoned := p.cfg.Poison && s.wasReturned()
 	if wasPoisoned && bytes.Count(s.mem, []byte{poison}) != len(s.mem) {
 		panic(fmt.Sprintf("pinned: a buffer of %d bytes was modified after Put; do not use a batch after releasing it", len(s.mem)))
 	}
@@ -108,8 +111,10 @@ func (p *Pool) acquire(size int) (*slab, error) {
 	if s := p.take(size); s != nil {
 		return s, nil
 	}
-	if p.cfg.Limit == 0 {
-		if next := p.nextFreeSize(size); next/2 <= size || p.isOversized(size) {
+	if unlimited := p.cfg.Limit == 0; unlimited {
+		next := p.nextFreeSize(size) // 0 if there is no larger free slab, for which take returns nil
+		atMostDouble := next/2 <= size
+		if atMostDouble || p.isOversized(size) {
 			if s := p.take(next); s != nil {
 				return s, nil
 			}
@@ -144,7 +149,7 @@ func (p *Pool) Put(b []byte) {
 	switch {
 	case s == nil:
 		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that does not belong to this pool", len(b)))
-	case s.n < 0:
+	case s.wasReturned():
 		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that is already free", len(b)))
 	case s.n != len(b):
 		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer", len(b), s.n))
@@ -219,7 +224,8 @@ func (p *Pool) nextFreeSize(size int) (least int) {
 // isOversized reports whether a new slab of this size would take the pool beyond twice its peak use.
 func (p *Pool) isOversized(size int) bool {
 	peak := max(p.peak, p.stats.InUseBytes+size)
-	return p.stats.SlabBytes+size-peak > peak
+	newTotal := p.stats.SlabBytes + size
+	return newTotal-peak > peak // newTotal > 2*peak, without overflow
 }
 
 // freeOutgrown frees the smallest free slabs, until a new slab of this size keeps the pool within twice its peak use.
@@ -316,6 +322,7 @@ func (p *Pool) withoutLock(size int, call func()) {
 // sizeClass returns the size of the slab for n bytes. Few sizes exist, so that
 // slabs can be reused, and none is more than a quarter larger than n, apart
 // from alignment.
+// For example, the sizes above 1,024 are 1,280, 1,536, 1,792 and 2,048: four for each doubling.
 func sizeClass(n int) int {
 	n = max(n, 1)
 	powerOfTwo := uint(1) << bits.Len(uint(n-1)) // n, rounded up

@@ -12,9 +12,9 @@ import "sync"
 // channel also synchronizes receives with later sends, which would hide some missing waits in user code.
 // The list only synchronizes in one direction, from push to the goroutine, so all of them are reported.
 type workQueue struct {
-	mu   sync.Mutex // held by push
-	last *link      // the empty link that the next push fills; nil once the queue is stopped
-	done chan struct{}
+	mu   sync.Mutex    // held by push
+	last *link         // the empty link that the next push fills; nil once the queue is stopped
+	done chan struct{} // closed when the goroutine has reached the end of a stopped queue
 }
 
 // A link is a node of the list. The goroutine waits on an empty link until push fills it.
@@ -30,6 +30,7 @@ func newWorkQueue() *workQueue {
 	return s
 }
 
+// run calls the queued functions, starting at l, until the queue is stopped.
 func (s *workQueue) run(l *link) {
 	defer func() {
 		if l.do != nil {
@@ -55,8 +56,9 @@ func (s *workQueue) push(do func()) bool {
 	if l == nil {
 		return false
 	}
-	s.last = nil
-	if do != nil {
+	if do == nil {
+		s.last = nil
+	} else {
 		s.last = &link{set: make(chan struct{})}
 	}
 	l.do, l.next = do, s.last

@@ -32,16 +32,18 @@ func (d Distributed) Allowed() *Allowed {
 }
 
 // Has reports whether the order may read a sample in the epoch.
-func (a *Allowed) Has(epoch, sample int) bool { return sample >= 0 && a.from(epoch)(sample) == sample }
+func (a *Allowed) Has(epoch, sample int) bool {
+	return sample >= 0 && a.setFor(epoch)(sample) == sample
+}
 
 // After yields the epoch's other allowed samples in increasing order, starting after sample and
 // wrapping around at the end.
 func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
-	return a.from(epoch).After(max(-1, sample))
+	return a.setFor(epoch).After(max(-1, sample))
 }
 
-// from returns the set for an epoch, computing it if necessary.
-func (a *Allowed) from(epoch int) skipping.From {
+// setFor returns the set for an epoch, computing it if necessary.
+func (a *Allowed) setFor(epoch int) skipping.From {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.epochs[epoch] == nil {
@@ -59,30 +61,32 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 	}
 	switch o := order.(type) {
 	case sequential, shuffled, torch, *interleaved, *streaming:
-		return skipping.Below(o.Len())
+		return skipping.Below(o.Len()) // these orders read every sample
 	case *weighted:
 		return o.allowedFrom
 	case *exclusion:
 		return o.allowedFrom
 	case *groups:
-		return listed(slices.Clone(o.samples))
+		return setOf(slices.Clone(o.samples))
 	case *subset:
 		var samples []int
-		for i := range allowedBy(o.order, seed, epoch).After(-1) {
+		allowedIndices := allowedBy(o.order, seed, epoch) // indices into o.samples
+		for i := range allowedIndices.After(-1) {         // After(-1) yields the whole set
 			samples = append(samples, o.samples[i])
 		}
-		return listed(samples)
+		return setOf(samples)
 	}
+	// For any other order, list the whole epoch.
 	at := order.Epoch(seed, epoch)
 	samples := make([]int, order.Len())
 	for pos := range samples {
 		samples[pos] = at(pos)
 	}
-	return listed(samples)
+	return setOf(samples)
 }
 
-// listed returns the set of the given samples. It sorts the slice in place.
-func listed(samples []int) skipping.From {
+// setOf returns the set of the given samples. It sorts the slice in place.
+func setOf(samples []int) skipping.From {
 	slices.Sort(samples)
 	return func(sample int) int {
 		if i, _ := slices.BinarySearch(samples, sample); i < len(samples) {
@@ -94,6 +98,7 @@ func listed(samples []int) skipping.From {
 
 // allowedFrom returns the first sample at or after the given one that has a positive weight.
 func (o *weighted) allowedFrom(sample int) int {
+	// o.cumulative holds running totals of the weights, so look for the next sample at which the total grows.
 	n := len(o.cumulative)
 	before := 0.0
 	if sample > 0 {
@@ -120,8 +125,10 @@ func (o *mixture) allowed(seed uint64) skipping.From {
 	}
 	return func(sample int) int {
 		for i, p := range o.components {
-			if own := components[i](max(0, sample-p.offset)); own < p.Rows {
-				return p.offset + own
+			// Within the mixture, this dataset's samples are numbered from p.offset.
+			nextInDataset := components[i](max(0, sample-p.offset))
+			if nextInDataset < p.Rows { // false for skipping.None
+				return p.offset + nextInDataset
 			}
 		}
 		return skipping.None

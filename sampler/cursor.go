@@ -47,6 +47,7 @@ func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.
 
 // WithBookmarks returns a copy of c that also includes the Bookmarks of other ranks, without duplicates.
 func (c Cursor) WithBookmarks(others ...string) Cursor {
+	// Bookmarks is a set of words, separated by spaces.
 	words := strings.Fields(c.Bookmarks + " " + strings.Join(others, " "))
 	slices.Sort(words)
 	c.Bookmarks = strings.Join(slices.Compact(words), " ")
@@ -95,17 +96,19 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if changes := d.changesSince(c); changes != nil {
 		return Cursor{}, errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
 	}
-	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
+	// From here on, the names can only differ in the part that depends on the global batch size.
+	sameOrder := c.Order == d.name()
+	if n := d.Order.Len(); sameOrder && c.isPastEnd(n) {
 		return Cursor{}, fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
 			"but an epoch has only %d steps with global batch size %d; "+
 			"count steps from the start of each epoch and do not modify Plan.Size, "+
 			"or resume from Cursor(%d, 0) to start the next epoch", c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
 	}
-	end := min(d.total(), d.Order.Len()) // the length of the epoch without padding
-	if c.Step >= ceilDiv(end, c.Global) {
+	end := min(d.totalPositions(), d.Order.Len()) // the length of the epoch without padding
+	if epochFinished := c.Step >= ceilDiv(end, c.Global); epochFinished {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
-	if c.Step > 0 && c.Order != d.name() {
+	if c.Step > 0 && !sameOrder {
 		return Cursor{}, fault.OtherBatchf("sampler: the saved state is at step %d of epoch %d, "+
 			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
 			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
@@ -124,11 +127,12 @@ func (d Distributed) changesSince(c Cursor) []string {
 			changes = append(changes, fmt.Sprintf("%s changed from %v to %v", field, saved, current))
 		}
 	}
-	// Part of an order's name depends on the global batch size. Ignore that part at the start of an epoch,
-	// and if the size has changed, which Resume checks separately.
+	// The orders' names must match, apart from batchSizePart. That part must match too when resuming
+	// mid-epoch with the same global batch size. Resume itself handles a changed size.
 	otherPartsDiffer := batchSizePart().ReplaceAllString(c.Order, "") != batchSizePart().ReplaceAllString(d.name(), "")
 	mustMatchExactly := c.Global == d.Global && c.Step > 0
-	if savedRows, rows := rowCounts(c.Order, d.name()); savedRows != rows {
+	savedRows, rows := rowCounts(c.Order, d.name())
+	if savedRows != rows {
 		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
 			"use the same files and options as the original run, or start a new run", savedRows, rows))
 	} else if otherPartsDiffer || mustMatchExactly {
@@ -179,6 +183,7 @@ func ceilDiv(n, d int) int {
 func (d Distributed) misaligned(c Cursor, end int) error {
 	position, global := c.Step*c.Global, d.Global
 	// The old and new batch boundaries coincide once per period, measured in old steps.
+	// For example, from size 6 to size 4, they coincide every 2 old steps: at positions 0, 12, 24, ...
 	period := global / gcd(c.Global, global)
 	before := c.Step / period * period
 	after := "the end of the epoch"
@@ -186,10 +191,11 @@ func (d Distributed) misaligned(c Cursor, end int) error {
 		after = fmt.Sprintf("step %d (position %d)", before+period, (before+period)*c.Global)
 	}
 	var alternative string
-	if below, above := d.divisors(position); below > 0 && above > 0 {
+	below, above := d.divisors(position)
+	if below > 0 && above > 0 {
 		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d or %d", below, above)
-	} else if below+above > 0 {
-		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", below+above)
+	} else if only := max(below, above); only > 0 {
+		alternative = fmt.Sprintf(", or resume from this checkpoint with global batch size %d", only)
 	}
 	return fault.OtherBatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
 		"which is not a multiple of the new global batch size %d; resume from a checkpoint at step %d (position %d) or %s%s",

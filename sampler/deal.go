@@ -7,7 +7,7 @@ package sampler
 // For example, with 9 samples, a global batch size of 4 and 2 ranks, rank 0 reads positions 0 2 and 4 6
 // in the two full steps, and 8 in the short step. Rank 1 reads 1 3 and 5 7, and then 0 as padding.
 type rankPositions struct {
-	period      int // number of positions in a full step, over all ranks
+	stepSize    int // number of positions in a full step, over all ranks
 	stride      int // distance between the rank's positions within a step
 	first       int // offset of the rank's first position within a full step
 	batchSize   int // number of positions that the rank reads per full step
@@ -20,26 +20,29 @@ type rankPositions struct {
 
 // rankPositions returns the positions of this rank.
 func (d Distributed) rankPositions() rankPositions {
-	n, period, world := d.Order.Len(), d.period(), d.world()
-	short := n % period // size of the short step, over all ranks
+	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
+	short := n % stepSize // size of the short step, over all ranks
 
-	// By default, the positions of a step are assigned to the ranks round-robin.
-	own := rankPositions{period: period, stride: world, first: d.Rank, batchSize: PerRank(period, world, d.Rank)}
-	shortOffset := d.Rank
-	shortCount := PerRank(short, world, d.Rank)
-
-	// With a streaming order, each rank reads a contiguous range instead.
+	own := rankPositions{stepSize: stepSize, batchSize: PerRank(stepSize, world, d.Rank)}
+	var shortOffset, shortCount int // the rank's first offset in the short step, and its number of positions there
 	contiguous := d.Contiguous()
 	if contiguous {
+		// With a streaming order, each rank reads a contiguous range of a step.
 		own.stride = 1
-		own.first = d.firstRow(period, d.Rank)
+		own.first = d.firstRow(stepSize, d.Rank)
 		shortOffset = d.firstRow(short, d.Rank)
 		shortCount = d.firstRow(short, d.Rank+1) - shortOffset
+	} else {
+		// The positions of a step are assigned to the ranks round-robin.
+		own.stride = world
+		own.first = d.Rank
+		shortOffset = d.Rank
+		shortCount = PerRank(short, world, d.Rank)
 	}
 	if d.Tail == Drop {
-		shortCount = short / world
+		shortCount = short / world // every rank keeps only as many positions as the rank with the fewest
 	}
-	own.inFullSteps = n / period * own.batchSize
+	own.inFullSteps = n / stepSize * own.batchSize
 	own.shortStart = n - short + shortOffset
 	own.unpadded = own.inFullSteps + shortCount
 
@@ -60,7 +63,7 @@ func (d Distributed) rankPositions() rankPositions {
 func (d Distributed) firstRow(n, rank int) int {
 	world := d.world()
 	if d.Global%world == 0 {
-		return grid{n: n, slots: world}.inLowerSlots(rank) // spreads the remainder evenly over the ranks
+		return mulDivCeil(rank, n, world) // rank*n/world, rounded up, spreads the remainder evenly over the ranks
 	}
 	return n/world*rank + min(rank, n%world) // gives the remainder to the first ranks
 }
@@ -72,7 +75,7 @@ func (own *rankPositions) position(i int) int {
 	switch {
 	case i < own.inFullSteps:
 		step, row := i/own.batchSize, i%own.batchSize
-		return step*own.period + own.first + row*own.stride
+		return step*own.stepSize + own.first + row*own.stride
 	case i < own.unpadded:
 		return own.shortStart + (i-own.inFullSteps)*own.stride
 	}
@@ -81,7 +84,7 @@ func (own *rankPositions) position(i int) int {
 
 // positions fills dst with the rank's positions, starting at the i-th.
 func (own *rankPositions) positions(dst []int, i int) {
-	if len(dst) > own.inFullSteps-i {
+	if reachesShortStep := len(dst) > own.inFullSteps-i; reachesShortStep {
 		for k := range dst {
 			dst[k] = own.position(i + k)
 		}
@@ -89,12 +92,12 @@ func (own *rankPositions) positions(dst []int, i int) {
 	}
 	// All positions lie in full steps, so avoid a division for each one.
 	step, row := i/own.batchSize, i%own.batchSize
-	first := step*own.period + own.first
+	first := step*own.stepSize + own.first
 	for k := range dst {
 		dst[k] = first + row*own.stride
 		row++
 		if row == own.batchSize {
-			first += own.period
+			first += own.stepSize
 			row = 0
 		}
 	}

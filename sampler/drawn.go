@@ -19,6 +19,8 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 		if err != nil {
 			return nil, err
 		}
+		// mixture.n is the epoch length. Stages start and end at times, epoch*length + position,
+		// which must stay below maxTime to avoid overflow.
 		if given.Epoch < 0 || given.Epoch >= maxTime/mixture.n || given.Position < 0 {
 			return nil, fmt.Errorf("sampler: the start of mixture stage %d is out of range (position %d of epoch %d)",
 				i, given.Position, given.Epoch)
@@ -33,11 +35,12 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 			return nil, err
 		}
 		// Subtract each source's draws before the stage's start from its draws before the stage's end.
+		// The schedule decides which source each position reads. It counts draws per slot, so add those up.
 		schedule := o.schedule(s, seed)
-		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
+		atStart, atEnd := schedule.drawsBefore(s.start), schedule.drawsBefore(s.end)
 		drawn[i] = map[int]int{}
 		for component, p := range s.components {
-			drawn[i][int(p.index)] = total(atEnd(component)) - total(atStart(component))
+			drawn[i][int(p.sourceID)] = total(atEnd(component)) - total(atStart(component))
 		}
 	}
 	return drawn, nil

@@ -55,28 +55,30 @@ func (o *Endless) Len() int { return o.stage().Length }
 // String returns Name.
 func (o *Endless) String() string { return o.Name }
 
+// The next three methods implement slotted, so that Distributed treats Endless as a streaming order.
+
 func (o *Endless) slots() int { return o.Global }
 func (o *Endless) even() bool { return false }
 
-func (o *Endless) endless(uint64) func(slot, k int) int {
+func (o *Endless) slotSequences(uint64) func(slot, k int) int {
 	panic("sampler: an Endless order cannot be used in a mixture")
 }
 
 // Epoch returns the sample at each position.
 func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
-	d := o.Deal(seed, 0, 1, Uneven)
+	d := o.Deal(seed, 0, 1, Uneven) // a single rank that reads everything
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		at := [2]int{epoch, pos}
-		if o.stage().beginsAfter(at) {
+		if o.stage().beginsAfter([2]int{epoch, pos}) {
 			return -1
 		}
-		// Find the row within its step, move at back to the start of that step, and find the row's slot.
+		// Find the position's step, and its row in that step. Steps start at multiples of Global plus a shift.
 		row := (pos - o.stage().shift(epoch)) % o.Global
-		at[1] -= row
-		g := o.stage().grid(o.Global, o.Slots, at)
+		stepStart := [2]int{epoch, pos - row}
+		// A grid divides the step's rows evenly among the slots, in slot order.
+		g := o.stage().grid(o.Global, o.Slots, stepStart)
 		slot := g.slotOfRow(row)
-		return d.sample(at, slot, row-g.inLowerSlots(slot))
+		return d.sample(stepStart, slot, row-g.rowsBeforeSlot(slot))
 	}
 }
 
@@ -89,17 +91,18 @@ type EndlessRank struct {
 	rank, world int
 	tail        Tail
 
-	mixing  mixing      // the mixing of the current stage
-	mixed   []int       // for each slot, the rows that earlier stages already drew with this same mixing
-	sources []numbering // for each source, the mapping from slots to its samples
+	mixing    mixing      // the mixing of the current stage
+	rowsMixed []int       // for each slot, the rows that earlier stages already drew with this same mixing
+	sources   []numbering // for each source, the mapping from slots to its samples
 }
 
 // A mixing decides which source a slot reads next, for one set of weights.
 type mixing struct {
-	tree
+	tree          // a decision tree with one leaf for each source that has a positive weight
 	sources []int // the source of each leaf
 }
 
+// mixing builds the mixing for the stage's weights.
 func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
 	weights := slotMixture{mixture: new(mixture), global: slots}
 	for source, weight := range stage.Weights {
@@ -117,7 +120,7 @@ func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
 func (m mixing) add(counts func(source int) []int, rows []int) {
 	for leaf, source := range m.sources {
 		bySlot := slices.Clone(rows)
-		m.leaves[leaf].count(bySlot)
+		m.leaves[leaf].count(bySlot) // reduces each count to this source's share
 		sums := counts(source)
 		for slot, n := range bySlot {
 			sums[slot] += n
@@ -136,17 +139,21 @@ func (o *Endless) FirstSlots() int {
 
 // Deal returns the part of the order that one rank reads. It replays the earlier stages to find each source's position.
 func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
-	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, mixed: make([]int, o.FirstSlots())}
+	slots := o.FirstSlots() // number of slots in the stage being replayed
+	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, rowsMixed: make([]int, slots)}
 	d.sources = make([]numbering, len(o.Sources))
+	// restart divides a source among the current slots, starting from its first row.
 	restart := func(id int) {
-		d.sources[id].restart(o.Sources[id].samples(sourceSeed(uint64(id), seed), len(d.mixed)), len(d.mixed))
+		samples := o.Sources[id].samples(sourceSeed(uint64(id), seed), slots)
+		d.sources[id].restart(samples, slots)
 	}
 	for id := range o.Sources {
 		restart(id)
 	}
 	for i, stage := range o.Stages {
 		if stage.Split > 1 {
-			d.mixed = make([]int, len(d.mixed)*stage.Split)
+			slots *= stage.Split
+			d.rowsMixed = make([]int, slots)
 			for id := range d.sources {
 				d.sources[id].split(stage.Split)
 			}
@@ -157,13 +164,15 @@ func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 		if i == len(o.Stages)-1 {
 			break
 		}
-		for slot := range d.mixed {
-			d.mixed[slot] += stage.taken(len(d.mixed), slot, stage.To)
+		// This stage is over, so count all the rows that it read.
+		for slot := range d.rowsMixed {
+			d.rowsMixed[slot] += stage.rowsSupplied(slots, slot, stage.To)
 		}
 		// If the next stage starts a new mixing, credit the rows drawn with this one to their sources.
 		if !o.Stages[i+1].Continues(stage) {
-			stage.mixing(seed, len(d.mixed)).add(func(id int) []int { return d.sources[id].earlier }, d.mixed)
-			clear(d.mixed)
+			credited := func(id int) []int { return d.sources[id].priorRows }
+			stage.mixing(seed, slots).add(credited, d.rowsMixed)
+			clear(d.rowsMixed)
 		}
 	}
 	d.mixing = o.stage().mixing(seed, o.Slots)
@@ -173,16 +182,20 @@ func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 // samples returns a function that computes the k-th sample that a slot reads from this source.
 //
 // Slots that share a lane take its rows round-robin. If the slots do not divide evenly among the lanes,
-// the extra slots rotate with k, so that all lanes are read at the same rate.
+// the extra slots rotate with k, so that all lanes are read at the same rate. For example, three slots
+// read from lanes 0 0 1 when k is even, and from lanes 0 1 1 when k is odd.
 func (s EndlessSource) samples(seed uint64, slots int) func(slot, k int) int {
 	if s.Order != nil {
-		return endlessOf(s.Order, seed, slots)
+		return slotSequencesOf(s.Order, seed, slots)
 	}
 	return func(slot, k int) int {
-		g := grid{n: slots, slots: s.Lanes, turn: k} // here the grid divides slots among lanes
-		lane := g.slotOfRow(slot)
-		indexInLane := slot - g.inLowerSlots(lane)
-		return lane*LaneRows + g.inEarlierTurns(lane) + indexInLane
+		// In turn k, every slot requests one row. The grid divides those requests among the lanes,
+		// so what its methods call a slot is a lane here.
+		requests := grid{n: slots, slots: s.Lanes, turn: k}
+		lane := requests.slotOfRow(slot)
+		earlierInTurn := slot - requests.rowsBeforeSlot(lane)
+		rowInLane := requests.rowsInEarlierTurns(lane) + earlierInTurn
+		return lane*LaneRows + rowInLane
 	}
 }
 
@@ -192,11 +205,11 @@ func (d *EndlessRank) sample(at [2]int, slot, i int) int {
 	if o.stage().beginsAfter(at) {
 		return -1
 	}
-	rowInSlot := d.mixed[slot] + o.stage().taken(o.Slots, slot, at) + i
-	leaf, k := d.mixing.pick(slot, rowInSlot)
+	rowInSlot := d.rowsMixed[slot] + o.stage().rowsSupplied(o.Slots, slot, at) + i
+	leaf, k := d.mixing.pick(slot, rowInSlot) // the slot's k-th row from that source under this mixing
 	source := d.mixing.sources[leaf]
 	numbers := &d.sources[source]
-	return o.Sources[source].First + numbers.sample(slot, numbers.earlier[slot]+k)
+	return o.Sources[source].First + numbers.sample(slot, numbers.priorRows[slot]+k)
 }
 
 // firstRow returns the index of a rank's first row within a full global batch.
@@ -217,8 +230,8 @@ func (d *EndlessRank) ownSlots() (first, end int) {
 func (d *EndlessRank) rowsBefore(g grid, rank int) int {
 	o := d.order
 	row := d.firstRow(rank)
-	if o.stage().Global > 0 {
-		// The rank starts at slot row*Slots/Global, which may be fractional. Evaluate g.inLowerSlots for that
+	if slotSharesRotate := o.stage().Global > 0; slotSharesRotate {
+		// The rank starts at slot row*Slots/Global, which may be fractional. Evaluate g.rowsBeforeSlot for that
 		// slot, with both terms multiplied by Slots to stay in integers.
 		scaled := mulDivCeil(row*o.Slots, g.n, o.Global) + g.turn*g.n
 		return ceilDiv(scaled, o.Slots) - g.edge(g.turn)
@@ -226,7 +239,7 @@ func (d *EndlessRank) rowsBefore(g grid, rank int) int {
 	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
 	rowsPerSlot := o.Global / o.Slots
 	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
-	return g.inLowerSlots(slot) + ceilDiv(rowInSlot*g.size(slot), rowsPerSlot)
+	return g.rowsBeforeSlot(slot) + ceilDiv(rowInSlot*g.size(slot), rowsPerSlot)
 }
 
 // Steps returns the number of steps in an epoch, which is the same on all ranks.
@@ -247,9 +260,9 @@ func (d *EndlessRank) Step(epoch, index int) batch.Step {
 	g := o.stage().grid(o.Global, o.Slots, at)
 	for row, end := d.rowsBefore(g, d.rank), d.rowsBefore(g, d.rank+1); row < end; row++ {
 		slot := g.slotOfRow(row)
-		step.Samples = append(step.Samples, d.sample(at, slot, row-g.inLowerSlots(slot)))
+		step.Samples = append(step.Samples, d.sample(at, slot, row-g.rowsBeforeSlot(slot)))
 	}
-	if g.n == o.Global {
+	if isFullStep := g.n == o.Global; isFullStep {
 		return step
 	}
 	size := d.shortSize(g)
@@ -307,13 +320,13 @@ func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 func (d *EndlessRank) counts(epoch, step int) [][]int {
 	o := d.order
 	at := o.stage().Position(o.Global, epoch, step)
-	rows := slices.Clone(d.mixed)
+	rows := slices.Clone(d.rowsMixed)
 	for slot := range rows {
-		rows[slot] += o.stage().taken(o.Slots, slot, at)
+		rows[slot] += o.stage().rowsSupplied(o.Slots, slot, at)
 	}
 	counts := make([][]int, len(o.Sources))
 	for source := range counts {
-		counts[source] = slices.Clone(d.sources[source].earlier)
+		counts[source] = slices.Clone(d.sources[source].priorRows)
 	}
 	d.mixing.add(func(source int) []int { return counts[source] }, rows)
 	return counts
@@ -323,7 +336,7 @@ func (d *EndlessRank) counts(epoch, step int) [][]int {
 func (s EndlessSource) laneRows(slots, turns int) []int {
 	rows := make([]int, s.Lanes)
 	for lane := range rows {
-		rows[lane] = grid{n: slots, slots: s.Lanes, turn: turns}.inEarlierTurns(lane)
+		rows[lane] = grid{n: slots, slots: s.Lanes, turn: turns}.rowsInEarlierTurns(lane)
 	}
 	return rows
 }
@@ -345,7 +358,8 @@ func (d *EndlessRank) passed(id int, bySlot []int, ahead func(lane, row int)) []
 	if ahead != nil && source.Lanes > 0 {
 		visit = func(sample int) { ahead(sample/LaneRows, sample%LaneRows) }
 	}
-	return source.laneRows(d.sources[id].originalSlots(), d.sources[id].turns(bySlot, visit))
+	completedTurns := d.sources[id].turns(bySlot, visit) // rows that even the slowest slot has read
+	return source.laneRows(d.sources[id].originalSlots(), completedTurns)
 }
 
 // Reached returns a high-water mark for each lane of each stream: one more than the highest row that any

@@ -11,7 +11,7 @@ import "slices"
 // A split therefore never repeats or loses a sample.
 type numbering struct {
 	sample      func(slot, k int) int // returns the k-th sample of a current slot
-	earlier     []int                 // rows that each current slot read before the current weights took effect
+	priorRows   []int                 // rows that each current slot read before the current weights took effect
 	splits      []slotSplit           // the splits since the source started or restarted, oldest first
 	retiredRows int                   // total rows read before the last split or restart
 }
@@ -25,15 +25,15 @@ type slotSplit struct {
 
 // restart starts over with a new assignment of samples, keeping only the total number of rows read.
 func (n *numbering) restart(sample func(slot, k int) int, slots int) {
-	*n = numbering{sample: sample, earlier: make([]int, slots), retiredRows: n.retiredRows + total(n.earlier)}
+	*n = numbering{sample: sample, priorRows: make([]int, slots), retiredRows: n.retiredRows + total(n.priorRows)}
 }
 
 // split divides each slot into parts.
 func (n *numbering) split(parts int) {
-	old := slotSplit{parts: parts, counts: n.earlier, sample: n.sample}
+	old := slotSplit{parts: parts, counts: n.priorRows, sample: n.sample}
 	n.splits = append(n.splits, old)
 	n.retiredRows += total(old.counts)
-	n.earlier = make([]int, len(old.counts)*parts)
+	n.priorRows = make([]int, len(old.counts)*parts)
 	n.sample = func(slot, k int) int {
 		parent, part := slot/parts, slot%parts
 		return old.sample(parent, old.counts[parent]+k*parts+part)
@@ -43,13 +43,14 @@ func (n *numbering) split(parts int) {
 // originalSlots returns the number of original slots.
 func (n *numbering) originalSlots() int {
 	if len(n.splits) == 0 {
-		return len(n.earlier)
+		return len(n.priorRows)
 	}
 	return len(n.splits[0].counts)
 }
 
 // turns returns a row count t such that every original slot has read its first t samples. counts holds
-// the rows read by each current slot. If ahead is not nil, it is called for every other sample already read.
+// the rows read by each current slot. If ahead is not nil, it is called for each sample read beyond those.
+// For example, without splits, counts of 5 and 7 give t = 5, and ahead gets samples 5 and 6 of the second slot.
 func (n *numbering) turns(counts []int, ahead func(sample int)) int {
 	sample := n.sample
 	// Undo the splits one at a time, newest first.

@@ -32,13 +32,16 @@ type EndlessStage struct {
 	Restarts []int `json:"restarts,omitempty"`
 }
 
+// rotates reports whether the stage uses the second mode above, with a fixed Global and rotating extra rows.
+func (s EndlessStage) rotates() bool { return s.Global != 0 }
+
 // Renumbers reports whether the stage has a Split or Restarts.
 func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
 // Continues reports whether s keeps alternating between the sources where the previous stage left off.
 // Otherwise the pattern restarts, which adds a rounding error to each source's share.
 func (s EndlessStage) Continues(before EndlessStage) bool {
-	if s.Global == 0 && before.Global == 0 {
+	if !s.rotates() && !before.rotates() {
 		return false
 	}
 	return slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
@@ -60,8 +63,11 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 
 // shift returns the offset of each step's start from step*Global, which may be negative. It is nonzero
 // only in the stage's first epoch, where the steps are aligned to From.
+//
+// For example, with Length 20 and Global 6, steps 0 to 3 normally start at 0, 6, 12 and 18. A stage that
+// begins at position 10 has two steps left, at 10 and 16. They are numbered 2 and 3, so the shift is -2.
 func (s EndlessStage) shift(epoch int) int {
-	if s.Global == 0 || epoch != s.From[0] {
+	if !s.rotates() || epoch != s.From[0] {
 		return 0
 	}
 	remainingSteps := ceilDiv(s.Length-s.From[1], s.Global)
@@ -69,6 +75,7 @@ func (s EndlessStage) shift(epoch int) int {
 	return s.From[1] - firstStep*s.Global
 }
 
+// beginsAfter reports whether the stage starts later than the given {epoch, position}.
 func (s EndlessStage) beginsAfter(at [2]int) bool { return slices.Compare(at[:], s.From[:]) < 0 }
 
 // turn returns how far the extra rows have rotated by the given {epoch, position}. It increases by one
@@ -88,30 +95,34 @@ func (s EndlessStage) turn(at [2]int) int {
 }
 
 // grid returns how the rows of the step at the given {epoch, position} are divided among the slots.
+// A grid divides n rows evenly, and its turn says how far the extra rows have rotated.
 func (s EndlessStage) grid(global, slots int, at [2]int) grid {
 	epoch, pos := at[0], at[1]
 	if rest := s.Length - pos; rest < global {
 		// The short last steps have a separate rotation, which advances once per epoch.
 		return grid{n: rest, slots: slots, turn: epoch % slots}
 	}
-	if s.Global == 0 {
+	if !s.rotates() {
 		return grid{n: global, slots: slots}
 	}
 	return grid{n: global, slots: slots, turn: s.turn(at) % slots}
 }
 
-// taken returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
-func (s EndlessStage) taken(slots, slot int, at [2]int) int {
+// rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
+func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
 	// inTurns returns the slot's total share if n rows are divided in each of the turns [first, end).
 	inTurns := func(n, first, end int) int {
-		return grid{n, slots, end}.inEarlierTurns(slot) - grid{n, slots, first}.inEarlierTurns(slot)
+		atFirst := grid{n: n, slots: slots, turn: first}
+		atEnd := grid{n: n, slots: slots, turn: end}
+		return atEnd.rowsInEarlierTurns(slot) - atFirst.rowsInEarlierTurns(slot)
 	}
 	epoch, pos := at[0], at[1]
 	firstEpoch, firstPos := s.From[0], s.From[1]
-	if s.Global == 0 {
+	if !s.rotates() {
+		// Count whole epochs, one turn each, and then adjust for the positions within the first and last.
 		return inTurns(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
 	}
 	rows := inTurns(s.Global, s.turn(s.From), s.turn(at)) // the full steps
@@ -125,7 +136,7 @@ func (s EndlessStage) taken(slots, slot int, at [2]int) int {
 
 // supports reports whether the stage can be read with the given global batch size.
 func (s EndlessStage) supports(global, slots int) bool {
-	if s.Global == 0 {
+	if !s.rotates() {
 		return global%slots == 0
 	}
 	return s.Global == global
@@ -150,7 +161,7 @@ func (s EndlessStage) valid(slots, sources int) bool {
 		if !inRange(epoch, 0, LaneRows/s.Length) || !inRange(pos, 0, s.Length) {
 			return false
 		}
-		if s.Global == 0 && pos%slots != 0 {
+		if !s.rotates() && pos%slots != 0 {
 			return false
 		}
 	}

@@ -40,20 +40,21 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	batchesPerBucket := max(1, int(math.Sqrt(total/float64(tokens))))
 
 	// Cut the sorted samples into buckets. A bucket's first sample is its longest, and sets its batch size.
-	o.classes = nil
+	o.classEnds = nil // will hold the end of each bucket
 	n := len(o.samples)
-	for at := 0; at < n; {
-		batchSize := tokens / max(1, lengths[o.samples[at]])
-		end := n
-		if batchSize <= (n-at)/batchesPerBucket {
-			end = at + batchSize*batchesPerBucket
+	for next := 0; next < n; {
+		batchSize := tokens / max(1, lengths[o.samples[next]])
+		bucketEnd := n
+		if fillsBucket := batchSize <= (n-next)/batchesPerBucket; fillsBucket {
+			bucketEnd = next + batchSize*batchesPerBucket
 		}
-		for ; at < end; at += min(batchSize, end-at) {
-			o.first = append(o.first, at)
+		for next < bucketEnd { // cut the bucket into batches
+			o.groupStarts = append(o.groupStarts, next)
+			next += min(batchSize, bucketEnd-next)
 		}
-		o.classes = append(o.classes, end)
+		o.classEnds = append(o.classEnds, bucketEnd)
 	}
-	o.first = append(o.first, len(o.samples))
+	o.groupStarts = append(o.groupStarts, len(o.samples))
 	return o, nil
 }
 
@@ -79,7 +80,7 @@ func Packed(lengths []int, tokens int) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.row = tokens
+	o.rowLength = tokens
 	o.pack(lengths)
 	return o, nil
 }
@@ -91,23 +92,29 @@ func Packed(lengths []int, tokens int) (Order, error) {
 // Bucketed, and all samples of one length for Packed. A group is a fixed list of indices into the sorted
 // samples, and each epoch shuffles the samples within their classes. So every epoch has the same number of
 // groups, and any group can be computed independently.
+//
+// For example, the sorted lengths 5 5 3 3 form two classes, which end at 2 and 4. Packed into rows of
+// 8 tokens, each group has one index from each class, such as {0, 2} and {1, 3}.
 type groups struct {
-	name    string
-	digest  uint64 // hash of the sample lengths
-	row     int    // length of a packed row; 0 for Bucketed
-	samples []int  // all samples, longest first
-	classes []int  // end of each class in samples
-	indices []int  // indices into samples, group after group; nil means 0, 1, 2, ...
-	first   []int  // group g consists of indices[first[g]:first[g+1]]
+	name        string
+	digest      uint64 // hash of the sample lengths
+	rowLength   int    // length of a packed row; 0 for Bucketed
+	samples     []int  // all samples, longest first
+	classEnds   []int  // end of each class in samples
+	indices     []int  // indices into samples, group after group; nil for Bucketed, where they are 0, 1, 2, ...
+	groupStarts []int  // group g consists of indices[groupStarts[g]:groupStarts[g+1]]
 
 	tokens  int     // maximum number of tokens in a group
 	lengths []int32 // length of each sample
 }
 
+// packed reports whether the order was created by Packed.
+func (o *groups) packed() bool { return o.rowLength > 0 }
+
 // Limit returns the length limit that a pipeline must respect when it replaces a bad sample in a group.
 func (o *groups) Limit() *grouplimit.Limit {
 	return &grouplimit.Limit{
-		Packed: o.row > 0,
+		Packed: o.packed(),
 		Size:   func(int) float64 { return float64(o.tokens) },
 		Length: func(sample int) float64 { return float64(o.lengths[sample]) },
 	}
@@ -131,8 +138,14 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 		o.lengths[sample] = int32(n)
 		longest = max(longest, n)
 	}
+	o.sortByLength(lengths, longest)
+	return o, nil
+}
 
-	// Counting sort, longest first. next[longest-n] becomes the index in o.samples for the next sample of length n.
+// sortByLength sets o.samples and o.classEnds with a counting sort, longest first. It omits negative lengths.
+func (o *groups) sortByLength(lengths []int, longest int) {
+	// Count the samples of each length, and take running totals. After that, next[longest-n] is the
+	// index in o.samples for the next sample of length n.
 	next := make([]int, longest+2)
 	for _, n := range lengths {
 		if n >= 0 {
@@ -152,31 +165,32 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 		}
 	}
 	if len(o.samples) > 0 {
-		o.classes = slices.Compact(next[:longest+1]) // each entry now points to the end of its length
+		// Each entry now points to the end of its length. Lengths without samples are duplicates, so drop them.
+		o.classEnds = slices.Compact(next[:longest+1])
 	}
-	return o, nil
 }
 
-// pack assigns the samples to rows by best-fit decreasing, and sets o.first and o.indices.
+// pack assigns the samples to rows by best-fit decreasing, and sets o.groupStarts and o.indices.
 func (o *groups) pack(lengths []int) {
 	rowOf := make([]int, len(o.samples))
-	rows := bestfit.NewRows(o.row)
+	rows := bestfit.NewRows(o.rowLength)
 	index := 0
-	for _, end := range o.classes {
-		for n := max(1, lengths[o.samples[index]]); index < end; index++ {
-			rowOf[index] = rows.Add(n)
+	for _, end := range o.classEnds {
+		length := max(1, lengths[o.samples[index]]) // the same for the whole class
+		for ; index < end; index++ {
+			rowOf[index] = rows.Add(length) // Add chooses a row and returns its index
 		}
 	}
 
 	// Sort the indices by row, with a counting sort.
 	next := make([]int, rows.Len())
-	o.first = make([]int, len(next)+1)
+	o.groupStarts = make([]int, len(next)+1)
 	for _, row := range rowOf {
-		o.first[row+1]++
+		o.groupStarts[row+1]++
 	}
 	for row := range next {
-		o.first[row+1] += o.first[row]
-		next[row] = o.first[row] // the index for the row's next sample
+		o.groupStarts[row+1] += o.groupStarts[row]
+		next[row] = o.groupStarts[row] // the index for the row's next sample
 	}
 	o.indices = make([]int, len(rowOf))
 	for index, row := range rowOf {
@@ -185,7 +199,7 @@ func (o *groups) pack(lengths []int) {
 	}
 }
 
-func (o *groups) Len() int       { return len(o.first) - 1 }
+func (o *groups) Len() int       { return len(o.groupStarts) - 1 }
 func (o *groups) String() string { return o.name }
 
 // Epoch returns the group at each position.
@@ -199,23 +213,24 @@ func (o *groups) members(seed uint64, epoch int) func(group int) []int {
 	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newRowKeys(&random)
 	return func(group int) []int {
-		samples := make([]int, o.first[group+1]-o.first[group])
-		var begin, end int // range of the current class in o.samples
-		var w network      // permutes the current class
+		samples := make([]int, o.groupStarts[group+1]-o.groupStarts[group])
+		var begin, end int  // range of the current class in o.samples
+		var shuffle network // permutes the current class
 		for i := range samples {
-			index := o.first[group] + i
+			index := o.groupStarts[group] + i
 			if o.indices != nil {
 				index = o.indices[index]
 			}
-			if index < begin || index >= end {
-				class, _ := slices.BinarySearch(o.classes, index+1)
-				begin, end = 0, o.classes[class]
+			if index < begin || index >= end { // switch to the class that contains index
+				class, _ := slices.BinarySearch(o.classEnds, index+1)
+				begin, end = 0, o.classEnds[class]
 				if class > 0 {
-					begin = o.classes[class-1]
+					begin = o.classEnds[class-1]
 				}
-				w = newNetwork(end - begin)
+				shuffle = newNetwork(end - begin)
 			}
-			shuffledIndex := begin + w.forward(&keys.keys, keys.tweak(begin), index-begin)
+			classTweak := keys.tweak(begin) // gives each class a different permutation
+			shuffledIndex := begin + shuffle.forward(&keys.keys, classTweak, index-begin)
 			samples[i] = o.samples[shuffledIndex]
 		}
 		return samples
@@ -231,7 +246,7 @@ func (d Distributed) grouped() bool {
 // steps returns the steps of this rank. If Global is 0, a step has one sample or
 // group for each rank.
 func (d Distributed) steps(epoch, skip int) iter.Seq[batch.Step] {
-	d.Global = d.period()
+	d.Global = d.stepSize()
 	return d.Batches().Epoch(epoch, skip)
 }
 
@@ -245,20 +260,20 @@ func (d Distributed) Waste(epoch int, lengths []int) float64 {
 		for _, sample := range step.Samples[:step.Rows()] {
 			used += lengths[sample]
 		}
-		ends := step.Groups
-		if ends == nil {
-			ends = []int{0, len(step.Samples)}
+		bounds := step.Groups
+		if bounds == nil {
+			bounds = []int{0, len(step.Samples)}
 		}
-		if o, ok := d.Order.(*groups); ok && o.row > 0 {
-			size += o.row * (len(ends) - 1)
+		if o, ok := d.Order.(*groups); ok && o.packed() {
+			size += o.rowLength * (len(bounds) - 1)
 			continue
 		}
-		for g, end := range ends[1:] {
+		for g, end := range bounds[1:] {
 			longest := 0
-			for _, sample := range step.Samples[ends[g]:end] {
+			for _, sample := range step.Samples[bounds[g]:end] {
 				longest = max(longest, lengths[sample])
 			}
-			size += longest * (end - ends[g])
+			size += longest * (end - bounds[g])
 		}
 	}
 	return 1 - float64(used)/float64(max(1, size))

@@ -36,7 +36,8 @@ func Interleaved(rows []int, lanes int) Order {
 	if lanes == 0 {
 		lanes = 128
 	}
-	if lanes = min(lanes, o.shards()); lanes > 0 {
+	lanes = min(lanes, o.shards())
+	if lanes > 0 {
 		o.laneLen, o.longer = o.Len()/lanes, o.Len()%lanes
 		o.start = o.laneStarts(lanes)
 	}
@@ -45,11 +46,14 @@ func Interleaved(rows []int, lanes int) Order {
 
 // interleaved implements Interleaved. In this file, an offset is a row index into the concatenation
 // of the shuffled shards.
+//
+// For example, 10 rows in 3 lanes have the offsets 0-3, 4-6 and 7-9. If the lanes start at offsets 0, 5 and 9,
+// the epoch reads 0 5 9, 1 6 7, 2 4 8, 3: each lane wraps around to the rows that it skipped.
 type interleaved struct {
-	shardList
-	laneLen int   // number of rows per lane, rounded down
-	longer  int   // number of lanes, at the front, that have one extra row
-	start   []int // offset at which each lane starts
+	shardList       // the shards' boundaries in the dataset
+	laneLen   int   // number of rows per lane, rounded down
+	longer    int   // number of lanes, at the front, that have one extra row
+	start     []int // offset that each lane reads first; its length is the number of lanes
 }
 
 // lane returns the range [first, end) of a lane's offsets.
@@ -68,7 +72,7 @@ func (o *interleaved) lane(lane int) (first, end int) {
 func (o *interleaved) laneStarts(lanes int) []int {
 	size := 0 // rows in the largest shard
 	for shard := range o.shards() {
-		size = max(size, o.first[shard+1]-o.first[shard])
+		size = max(size, o.shardSize(shard))
 	}
 
 	// Sort the lanes by how far into a shard their range begins.
@@ -83,16 +87,17 @@ func (o *interleaved) laneStarts(lanes int) []int {
 	slices.SortStableFunc(sorted, func(a, b int) int { return rowInShard(a) - rowInShard(b) })
 
 	// The i-th of these should start i/lanes of the way through a shard. Compute the rows to skip for that.
-	start := make([]int, lanes)
+	skips := make([]int, lanes)
 	shift := 0 // added to every skip, so that none is negative
 	for i, lane := range sorted {
 		target := i*(size/lanes) + i*(size%lanes)/lanes // i*size/lanes, without overflow
-		start[lane] = target - rowInShard(lane)
-		shift = max(shift, -start[lane])
+		skips[lane] = target - rowInShard(lane)
+		shift = max(shift, -skips[lane])
 	}
 
 	// Convert the skips to offsets, wrapping around within each lane.
-	for lane, skip := range start {
+	start := make([]int, lanes)
+	for lane, skip := range skips {
 		first, end := o.lane(lane)
 		start[lane] = first + int(uint(skip+shift)%uint(end-first))
 	}
@@ -114,14 +119,13 @@ func (o *interleaved) Inverse(seed uint64, epoch int) func(sample int) int {
 // interleavedEpoch is the order of one epoch.
 type interleavedEpoch struct {
 	*interleaved
-	rows       rowKeys
+	rows       rowKeys      // random keys for shuffling the rows within shards
 	order      *permutation // order of the shards
 	boundaries []boundary   // start of each shard in this order, then the end of the last
-	// lookup[i] is the index in boundaries of the shard that contains offset
-	// i<<step. It has about as many entries as there are shards, so a search
-	// from there is short.
-	lookup []int32
-	step   int
+	// lookup narrows the search for an offset's shard. The offsets are cut into blocks of 1<<blockBits rows,
+	// about the size of a shard. lookup[b] is the index in boundaries of the shard in which block b starts.
+	lookup    []int32
+	blockBits int
 }
 
 // boundary is the first offset and the first sample of a shard.
@@ -138,17 +142,18 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	}
 	for i := range o.shards() {
 		shard := s.order.at(i)
-		s.boundaries[i].sample = o.first[shard]
-		s.boundaries[i+1].offset = s.boundaries[i].offset + o.first[shard+1] - o.first[shard]
+		s.boundaries[i].sample = o.firstSample(shard)
+		s.boundaries[i+1].offset = s.boundaries[i].offset + o.shardSize(shard)
 	}
-	s.step = bits.Len(uint(o.Len() / max(1, o.shards())))
-	s.lookup = make([]int32, o.Len()>>s.step+2)
+	s.blockBits = bits.Len(uint(o.Len() / max(1, o.shards())))
+	s.lookup = make([]int32, o.Len()>>s.blockBits+2)
 	i := 0
-	for k := range s.lookup {
-		for i+1 < o.shards() && uint(s.boundaries[i+1].offset) <= uint(k)<<s.step {
+	for block := range s.lookup {
+		blockStart := uint(block) << s.blockBits
+		for i+1 < o.shards() && uint(s.boundaries[i+1].offset) <= blockStart {
 			i++
 		}
-		s.lookup[k] = int32(i)
+		s.lookup[block] = int32(i)
 	}
 	return s
 }
@@ -163,7 +168,8 @@ func (s *interleavedEpoch) at(pos int) int {
 		offset -= end - first
 	}
 	// Binary search for the shard that contains the offset.
-	i, last := s.lookup[offset>>s.step], s.lookup[offset>>s.step+1]
+	block := offset >> s.blockBits
+	i, last := s.lookup[block], s.lookup[block+1]
 	for i < last {
 		if middle := (i + last + 1) / 2; s.boundaries[middle].offset <= offset {
 			i = middle
@@ -171,19 +177,19 @@ func (s *interleavedEpoch) at(pos int) int {
 			last = middle - 1
 		}
 	}
-	// Shuffle the row within that shard.
+	// Shuffle the row within that shard. A network is a keyed permutation of the given number of rows.
 	begin := s.boundaries[i]
-	w := newNetwork(s.boundaries[i+1].offset - begin.offset)
-	return begin.sample + w.forward(&s.rows.keys, s.rows.tweak(begin.sample), offset-begin.offset)
+	shuffle := newNetwork(s.boundaries[i+1].offset - begin.offset)
+	return begin.sample + shuffle.forward(&s.rows.keys, s.rows.tweak(begin.sample), offset-begin.offset)
 }
 
 // inverse returns the position of a sample, by undoing the steps of at.
 func (s *interleavedEpoch) inverse(sample int) int {
 	checkSample(sample, s.Len())
-	shard := interval(s.first, sample)
-	begin := s.first[shard]
-	w := newNetwork(s.first[shard+1] - begin)
-	row := w.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
+	shard := s.shardOf(sample)
+	begin := s.firstSample(shard)
+	shuffle := newNetwork(s.shardSize(shard))
+	row := shuffle.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
 	offset := s.boundaries[s.order.inverse(shard)].offset + row
 
 	// Find the lane that contains the offset. The first s.longer lanes have one extra row.
@@ -191,11 +197,12 @@ func (s *interleavedEpoch) inverse(sample int) int {
 	if lane < s.longer {
 		lane = offset / (s.laneLen + 1)
 	}
-	if offset < s.start[lane] {
+	if offset < s.start[lane] { // the lane reads this row after wrapping around
 		first, end := s.lane(lane)
 		offset += end - first
 	}
-	return (offset-s.start[lane])*len(s.start) + lane
+	indexInLane := offset - s.start[lane]
+	return indexInLane*len(s.start) + lane
 }
 
 // rowKeys holds the keys of the Feistel network (see Shuffled) that shuffles the rows within each shard.

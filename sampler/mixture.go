@@ -73,25 +73,27 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 		case d.Weight > 0 && d.Order.Len() == 0:
 			return nil, fmt.Errorf("sampler: dataset %d of the mixture has no samples; set its weight to 0", i)
 		case d.Weight > 0:
-			o.components = append(o.components, &component{Dataset: d, offset: offset, index: uint64(s.ID)})
+			o.components = append(o.components, &component{Dataset: d, offset: offset, sourceID: uint64(s.ID)})
 			o.n += d.Order.Len()
 			names = append(names, fmt.Sprintf("%d×%v at %d", d.Weight, d.Order, offset))
 		}
-		if offset += d.Rows; offset < 0 || o.n < 0 {
+		offset += d.Rows
+		if offset < 0 || o.n < 0 {
 			return nil, errors.New("sampler: the total number of samples in the mixture overflows int")
 		}
 	}
-	if checkLength(n) > 0 {
+	checkLength(n) // panics if n is negative
+	if n > 0 {
 		o.n = n
 		names = append(names, fmt.Sprintf("%d samples", n))
 	}
 	o.name = fmt.Sprintf("mixture/1(%s)", strings.Join(names, ", "))
-	return o, o.divide()
+	return o, o.divideIntoRounds()
 }
 
-// divide reduces the weights to lowest terms, and divides the epoch into rounds: equally long stretches
+// divideIntoRounds reduces the weights to lowest terms, and divides the epoch into rounds: equally long stretches
 // that contain each dataset in exact proportion to its weight.
-func (o *mixture) divide() error {
+func (o *mixture) divideIntoRounds() error {
 	divisor := 0
 	for _, c := range o.components {
 		divisor = gcd(divisor, c.Weight)
@@ -107,49 +109,54 @@ func (o *mixture) divide() error {
 		o.sum += c.Weight
 	}
 	const minRound = 4096 // long enough that the pattern does not repeat soon
-	o.round = ceilDiv(minRound, o.sum) * o.sum
+	o.roundLen = ceilDiv(minRound, o.sum) * o.sum
 	for _, c := range o.components {
-		c.round = o.round / o.sum * c.Weight
+		c.perRound = o.roundLen / o.sum * c.Weight
 	}
 	// Count each dataset's samples in the incomplete last round.
-	for _, pick := range o.deal(o.n%o.round, func(c *component) int { return c.round }, nil) {
-		o.components[pick.component].rest++
+	lastRound := o.scheduleRound(o.n%o.roundLen, func(c *component) int { return c.perRound }, nil)
+	for _, pick := range lastRound {
+		o.components[pick.component].inLastRound++
 	}
 	return nil
 }
 
 // mixture implements Mixture. An epoch consists of full rounds, which all visit the datasets in the
 // same pattern, followed by one incomplete round.
+//
+// For example, with weights 3 and 1, a round has 4,096 positions: 3,072 for the first dataset and 1,024 for
+// the second. An epoch of 10,000 samples has two full rounds, and an incomplete one of 1,808 positions.
 type mixture struct {
 	components []*component
 	sum        int // sum of the weights
 	n          int // number of samples in an epoch
 	name       string
-	round      int // number of samples in a round: a multiple of sum
+	roundLen   int // number of samples in a round: a multiple of sum
 }
 
 // component is a dataset of a mixture whose weight is above 0.
 type component struct {
 	Dataset
-	offset int    // index of the dataset's first sample in the mixture
-	index  uint64 // Source.ID
-	round  int    // number of its samples in a round
-	rest   int    // number of its samples in the last, incomplete round
+	offset      int    // index of the dataset's first sample in the mixture
+	sourceID    uint64 // Source.ID
+	perRound    int    // number of its samples in a round
+	inLastRound int    // number of its samples in the last, incomplete round
 }
 
 // seed returns the seed of the dataset's own order.
-func (c *component) seed(mixtureSeed uint64) uint64 { return sourceSeed(c.index, mixtureSeed) }
+func (c *component) seed(mixtureSeed uint64) uint64 { return sourceSeed(c.sourceID, mixtureSeed) }
 
+// sourceSeed derives an independent seed for the source with the given ID.
 func sourceSeed(id, mixtureSeed uint64) uint64 {
 	own := newGenerator("mixture/1 part", id, mixtureSeed, 0)
 	return own.Uint64()
 }
 
-// inMixture converts a sample index of the dataset to a sample index of the mixture.
-func (c *component) inMixture(sample int) int {
+// toMixtureIndex converts a sample index of the dataset to a sample index of the mixture.
+func (c *component) toMixtureIndex(sample int) int {
 	if uint(sample) >= uint(c.Rows) {
 		panic(fmt.Sprintf("sampler: dataset %d of the mixture: sample %d is out of range for %d rows; "+
-			"Dataset.Order must only return indices below Dataset.Rows", c.index, sample, c.Rows))
+			"Dataset.Order must only return indices below Dataset.Rows", c.sourceID, sample, c.Rows))
 	}
 	return c.offset + sample
 }
@@ -161,18 +168,18 @@ func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	picks := o.picks(seed, epoch)
 	readers := make([]reader, len(o.components))
 	for i, c := range o.components {
-		readers[i] = reader{order: c.Order, seed: c.seed(seed), first: uint64(epoch) * uint64(o.inEpoch(c))}
+		readers[i] = reader{order: c.Order, seed: c.seed(seed), first: uint64(epoch) * uint64(o.samplesPerEpoch(c))}
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
 		component, k := picks.at(pos)
 		r := &readers[component]
-		return o.components[component].inMixture(r.sample(r.first + uint64(k)))
+		return o.components[component].toMixtureIndex(r.sample(r.first + uint64(k)))
 	}
 }
 
-// inEpoch returns the number of a component's samples in each epoch.
-func (o *mixture) inEpoch(c *component) int { return o.n/o.round*c.round + c.rest }
+// samplesPerEpoch returns the number of a component's samples in each epoch.
+func (o *mixture) samplesPerEpoch(c *component) int { return o.n/o.roundLen*c.perRound + c.inLastRound }
 
 // epochPicks records which dataset each position of an epoch reads.
 type epochPicks struct {
@@ -181,20 +188,21 @@ type epochPicks struct {
 	rest  []pick // the pattern of the incomplete last round
 }
 
+// picks chooses the random patterns of an epoch's rounds.
 func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
 	pcg := newGenerator("mixture/1", uint64(o.n), seed, uint64(epoch))
 	random := rand.New(&pcg)
 	e := &epochPicks{mixture: o}
-	if o.n >= o.round {
-		e.whole = o.deal(o.round, func(c *component) int { return c.round }, random)
+	if o.n >= o.roundLen {
+		e.whole = o.scheduleRound(o.roundLen, func(c *component) int { return c.perRound }, random)
 	}
-	e.rest = o.deal(o.n%o.round, func(c *component) int { return c.rest }, random)
+	e.rest = o.scheduleRound(o.n%o.roundLen, func(c *component) int { return c.inLastRound }, random)
 	return e
 }
 
 // ofRound returns the picks of a round.
 func (e *epochPicks) ofRound(round int) []pick {
-	if round == e.n/e.round {
+	if round == e.n/e.roundLen {
 		return e.rest
 	}
 	return e.whole
@@ -202,9 +210,9 @@ func (e *epochPicks) ofRound(round int) []pick {
 
 // at returns the component that a position reads, and the number k of its samples that come earlier in the epoch.
 func (e *epochPicks) at(pos int) (component, k int) {
-	round := pos / e.round
-	next := e.ofRound(round)[pos%e.round]
-	return int(next.component), round*e.components[next.component].round + int(next.item)
+	round := pos / e.roundLen
+	next := e.ofRound(round)[pos%e.roundLen]
+	return int(next.component), round*e.components[next.component].perRound + int(next.item)
 }
 
 // reader reads a dataset epoch after epoch.
@@ -223,33 +231,36 @@ type cachedEpoch struct {
 // sample returns the dataset's k-th sample since the start of training.
 func (r *reader) sample(k uint64) int {
 	n := uint64(r.order.Len())
-	recent := &r.recent[k/n%uint64(len(r.recent))]
-	epoch := recent.Load()
-	if epoch == nil || epoch.epoch != k/n {
-		epoch = &cachedEpoch{k / n, r.order.Epoch(r.seed, int(k/n))}
-		recent.Store(epoch)
+	epoch, pos := k/n, k%n
+	entry := &r.recent[epoch%uint64(len(r.recent))]
+	cached := entry.Load()
+	if cached == nil || cached.epoch != epoch {
+		cached = &cachedEpoch{epoch, r.order.Epoch(r.seed, int(epoch))}
+		entry.Store(cached)
 	}
-	return epoch.at(int(k % n))
+	return cached.at(int(pos))
 }
 
 // A pick says that a position reads the item-th sample of a component, counted from the start of the round.
 type pick struct{ component, item int32 }
 
-// deal schedules the first n positions of a round in which each component c has count(c) samples.
+// scheduleRound schedules the first n positions of a round in which each component c has count(c) samples.
 //
 // This is a scheduling problem with deadlines. To keep a component with share w within rounding of its
 // exact share, its j-th sample must be placed in the window [floor(j/w), ceil((j+1)/w)). Always choosing
 // the earliest deadline satisfies all windows (Baruah et al., Proportionate Progress, 1996), and that is
-// what deal does if random is nil.
+// what scheduleRound does if random is nil.
+// For example, with share 1/3, sample 0 must be at positions 0 to 2, and sample 1 at positions 3 to 5.
 //
 // Otherwise each sample gets a random target within its window, and the earliest target goes first, as long
 // as no other sample would miss its deadline. To check that, slack[d] counts the free positions before d
 // that are not needed by samples due by d.
-func (o *mixture) deal(n int, count func(c *component) int, random *rand.Rand) []pick {
+func (o *mixture) scheduleRound(n int, count func(c *component) int, random *rand.Rand) []pick {
 	end := 0
 	for _, c := range o.components {
 		end += count(c)
 	}
+	// Set slack[d] to d minus the number of samples due by d: subtract each deadline, then take running totals.
 	pending := make([]pendingSample, len(o.components))
 	slack := make([]int32, end+1)
 	for i, c := range o.components {
@@ -265,12 +276,13 @@ func (o *mixture) deal(n int, count func(c *component) int, random *rand.Rand) [
 	}
 	picks := make([]pick, n)
 	for pos := range picks {
-		t, i := chooseNext(pending, slack, pos)
-		picks[pos] = pick{int32(i), int32(t.item)}
-		for d := pos + 1; d < t.due; d++ {
+		sample, i := chooseNext(pending, slack, pos)
+		picks[pos] = pick{int32(i), int32(sample.item)}
+		// This position is no longer available to samples with earlier deadlines.
+		for d := pos + 1; d < sample.due; d++ {
 			slack[d]--
 		}
-		t.set(t.item+1, random)
+		sample.set(sample.item+1, random)
 	}
 	return picks
 }
@@ -280,12 +292,12 @@ func chooseNext(pending []pendingSample, slack []int32, pos int) (best *pendingS
 	for {
 		best = nil
 		for i := range pending {
-			t := &pending[i]
-			if t.from > pos {
+			sample := &pending[i]
+			if sample.from > pos {
 				continue
 			}
-			if best == nil || t.target < best.target {
-				best, component = t, i
+			if best == nil || sample.target < best.target {
+				best, component = sample, i
 			}
 		}
 		// Placing best here uses up one position of slack for every earlier deadline.
@@ -300,7 +312,7 @@ func chooseNext(pending []pendingSample, slack []int32, pos int) (best *pendingS
 	}
 }
 
-// A pendingSample is the next sample of a component that deal has yet to place.
+// A pendingSample is the next sample of a component that scheduleRound has yet to place.
 type pendingSample struct {
 	sum, weight int     // the component's share is weight/sum
 	count       int     // number of the component's samples in the round
@@ -310,20 +322,21 @@ type pendingSample struct {
 	target      float64 // preferred position
 }
 
-func (t *pendingSample) allowedPositions(item int) (from, due int) {
-	return item * t.sum / t.weight, min(((item+1)*t.sum+t.weight-1)/t.weight, t.end)
+// allowedPositions returns the window [from, due) in which the component's item-th sample must be placed.
+func (sample *pendingSample) allowedPositions(item int) (from, due int) {
+	return item * sample.sum / sample.weight, min(((item+1)*sample.sum+sample.weight-1)/sample.weight, sample.end)
 }
 
 // set advances to the given item, and chooses its window and target.
-func (t *pendingSample) set(item int, random *rand.Rand) {
-	t.item = item
-	t.from, t.due = t.allowedPositions(item)
-	if item == t.count {
-		t.from = t.end // the component has no samples left, so it is never eligible
+func (sample *pendingSample) set(item int, random *rand.Rand) {
+	sample.item = item
+	sample.from, sample.due = sample.allowedPositions(item)
+	if item == sample.count {
+		sample.from = sample.end // the component has no samples left, so it is never eligible
 	}
-	t.target = float64(t.due)
+	sample.target = float64(sample.due)
 	if random != nil {
 		// The explicit conversion prevents a fused multiply-add, so that all processors get the same result.
-		t.target = float64(t.from) + float64(random.Float64()*float64(t.due-t.from))
+		sample.target = float64(sample.from) + float64(random.Float64()*float64(sample.due-sample.from))
 	}
 }

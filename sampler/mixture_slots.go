@@ -22,12 +22,13 @@ type slotMixture struct {
 func (o *mixture) globalBatch() (int, error) {
 	global := 0
 	for _, p := range o.components {
-		if slots := slotsOf(p.Order); global == 0 {
+		slots := slotsOf(p.Order) // 0 if the order is not slotted
+		if global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {
 			return 0, fmt.Errorf("sampler: dataset %d of the mixture uses global batch size %d, "+
 				"but an earlier dataset uses %d; create all streaming orders with the same global batch size",
-				p.index, slots, global)
+				p.sourceID, slots, global)
 		}
 	}
 	return global, nil
@@ -37,43 +38,47 @@ func (o slotMixture) even() bool { return false }
 func (o slotMixture) slots() int { return o.global }
 
 func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
-	at := o.endless(seed)
+	at := o.slotSequences(seed)
+	// The grid divides each epoch's o.n positions among the slots. It counts epochs as turns.
 	g := grid{n: o.n, slots: o.global, turn: epoch}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
-		slot := g.slot(pos)
+		slot := g.slotOfPosition(pos)
 		step := pos / g.slots
-		return at(slot, g.inEarlierTurns(slot)+step)
+		return at(slot, g.rowsInEarlierTurns(slot)+step)
 	}
 }
 
-func (o slotMixture) endless(seed uint64) func(slot, k int) int {
+// slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
+func (o slotMixture) slotSequences(seed uint64) func(slot, k int) int {
 	tree := o.tree(seed, false)
 	samples := make([]func(slot, k int) int, len(o.components))
 	for i, p := range o.components {
-		samples[i] = endlessOf(p.Order, p.seed(seed), o.global)
+		samples[i] = slotSequencesOf(p.Order, p.seed(seed), o.global)
 	}
 	return func(slot, k int) int {
-		component, k := tree.pick(slot, k)
-		return o.components[component].inMixture(samples[component](slot, k))
+		component, kInComponent := tree.pick(slot, k)
+		sample := samples[component](slot, kInComponent)
+		return o.components[component].toMixtureIndex(sample)
 	}
 }
 
-// endlessOf returns a function that computes the k-th sample of a slot, with k counted across epochs.
+// slotSequencesOf returns a function that computes the k-th sample of a slot, with k counted across epochs.
 // If the order is not slotted, its positions are assigned to the slots round-robin.
-func endlessOf(order Order, seed uint64, slots int) func(slot, k int) int {
+func slotSequencesOf(order Order, seed uint64, slots int) func(slot, k int) int {
 	if slotsOf(order) > 0 {
-		return order.(slotted).endless(seed)
+		return order.(slotted).slotSequences(seed)
 	}
-	r := &reader{order: order, seed: seed}
+	r := &reader{order: order, seed: seed} // reads the order's epochs as one long sequence
 	return func(slot, k int) int { return r.sample(uint64(k*slots + slot)) }
 }
 
-// startOf returns the index k of a slot's first sample in an epoch, for use with endlessOf.
-func startOf(order Order, slots, slot, epoch int) int {
+// epochStartInSlot returns the index k of a slot's first sample in an epoch, for use with slotSequencesOf.
+func epochStartInSlot(order Order, slots, slot, epoch int) int {
 	if slotsOf(order) > 0 {
-		return grid{order.Len(), slots, epoch}.inEarlierTurns(slot)
+		return grid{n: order.Len(), slots: slots, turn: epoch}.rowsInEarlierTurns(slot)
 	}
+	// Find the smallest k for which k*slots + slot reaches the start of the epoch.
 	return (epoch*order.Len() + slots - 1 - slot) / slots
 }
 
@@ -82,6 +87,7 @@ func startOf(order Order, slots, slot, epoch int) int {
 //
 // The phase, from 0 to weight-1, decides when that division rounds up. The slots have evenly spread phases,
 // so their rounding errors cancel out over a global batch, and mostly within each rank's batch too.
+// For example, if the children have weights 1 and 2, phase 0 gives the pattern R R L, and phase 2 gives L R R.
 type branch struct {
 	weight      int // total weight of the leaves below
 	height      int // 0 for a leaf
@@ -113,11 +119,14 @@ func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	branches := slices.Clone(leaves)
 	for len(branches) > 1 {
 		slices.SortStableFunc(branches, func(a, b *branch) int { return a.weight - b.weight })
-		stride := len(branches) - 2
+		left, right := branches[0], branches[1]
+		var strideIndex int
 		if byHeight {
-			stride = max(branches[0].height, branches[1].height)
+			strideIndex = max(left.height, right.height)
+		} else {
+			strideIndex = len(branches) - 2 // the number of joins after this one
 		}
-		joined := o.join(branches[0], branches[1], strides[stride%len(strides)], &random)
+		joined := o.join(left, right, strides[strideIndex%len(strides)], &random)
 		branches = append(branches[2:], joined)
 	}
 	return tree{branches[0], leaves}
@@ -162,7 +171,9 @@ func (t tree) pick(slot, k int) (component, earlier int) {
 	b := t.root
 	for b.left != nil {
 		phase := b.phase(slot)
-		if taken := b.fromLeft(phase, k); b.fromLeft(phase, k+1) > taken {
+		// Sample k comes from the left if including it raises the left's count.
+		taken := b.fromLeft(phase, k)
+		if b.fromLeft(phase, k+1) > taken {
 			b, k = b.left, taken
 		} else {
 			b, k = b.right, k-taken

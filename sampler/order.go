@@ -47,9 +47,10 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 // lanes is the number of shards that [Interleaved] and [Streaming] read at a time, and must be 0 for
 // other orders. It can also be specified in the name, as in "streaming:64".
 func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
-	if before, after, _ := strings.Cut(name, ":"); lanes == 0 {
-		if n, err := strconv.Atoi(after); err == nil {
-			name, lanes = before, n
+	if lanes == 0 { // take the number of lanes from a name such as "streaming:64"
+		baseName, suffix, _ := strings.Cut(name, ":")
+		if n, err := strconv.Atoi(suffix); err == nil {
+			name, lanes = baseName, n
 		}
 	}
 	if name == "streaming:auto" {
@@ -58,11 +59,13 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	}
 	n := 0
 	for shard, r := range rows {
-		if n += r; r < 0 || n < 0 {
+		n += r
+		if r < 0 || n < 0 {
 			return nil, fmt.Errorf("sampler: shard %d has an invalid row count %d: must not be negative, "+
 				"and the total must not overflow int", shard, r)
 		}
 	}
+	// Two orders have two names each. Continue with the one that Order.String uses.
 	switch name {
 	case "shuffled":
 		name = "keyed"

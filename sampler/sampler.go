@@ -62,9 +62,9 @@ func (d Distributed) Validate() error {
 		add("Order is nil; set it to a sampling order such as Shuffled(n)")
 	case d.Order.Len() < 0:
 		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
-	case slotsOf(d.Order) > 0 && slotsOf(d.Order) != d.Global:
+	case d.Contiguous() && slotsOf(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
 		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, slotsOf(d.Order))
-	case problems == nil && d.total() < 0: // the sum has overflowed
+	case problems == nil && d.totalPositions() < 0: // the sum has overflowed
 		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
 	if problems != nil {
@@ -73,12 +73,14 @@ func (d Distributed) Validate() error {
 	return nil
 }
 
+// check panics if a field is invalid.
 func (d Distributed) check() {
 	if err := d.Validate(); err != nil {
 		panic(err)
 	}
 }
 
+// checkGlobal is like check, but also requires Global to be set.
 func (d Distributed) checkGlobal() {
 	d.check()
 	if d.Global == 0 {
@@ -111,6 +113,7 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	if !d.grouped() {
 		return d.deal(epoch, skip)
 	}
+	// Bucketed and Packed have groups of varying size, so go through the steps to count the skipped samples.
 	return func(yield func(int) bool) {
 		remaining := skip
 		for step := range d.steps(epoch, 0) {
@@ -134,10 +137,12 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 		}
 		toSamples := samplesOf(d.Order, d.Seed, epoch)
 		// Converting 32 positions at a time is faster than converting them one by one.
-		for next := make([]int, min(remaining, 32)); remaining > 0; remaining -= len(next) {
+		next := make([]int, min(remaining, 32))
+		for remaining > 0 {
 			next = next[:min(remaining, len(next))]
-			own.positions(next, own.len()-remaining)
-			toSamples(next)
+			own.positions(next, own.len()-remaining) // fills next with the rank's next positions
+			toSamples(next)                          // replaces each position with its sample
+			remaining -= len(next)
 			for _, sample := range next {
 				if !yield(sample) {
 					return
@@ -153,7 +158,9 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 func (d Distributed) Batches() batch.Plan {
 	d.checkGlobal()
 	p := batch.Plan{Samples: d.deal, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
-	if d.World > 1 { // with a single rank, leave Leftover at 0 so that the caller can change Size
+	// Leftover tells the plan how many samples DropLast omits, so that all ranks stop at the same step.
+	// A single rank does not need it, and leaving it at 0 lets the caller change Size.
+	if d.World > 1 {
 		p.Leftover = p.Len - d.fullSteps()*p.Size
 	}
 	if o, ok := d.Order.(*groups); ok {
@@ -171,7 +178,7 @@ func (d Distributed) fullSteps() int {
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
 func (d Distributed) Steps() int {
 	d.checkGlobal()
-	return ceilDiv(d.total(), d.Global)
+	return ceilDiv(d.totalPositions(), d.Global)
 }
 
 // PerRank returns the number of samples of a global batch that a rank gets. If
@@ -187,23 +194,24 @@ func PerRank(global, world, rank int) int {
 
 func (d Distributed) world() int { return max(1, d.World) }
 
-// period returns the number of positions after which the round-robin assignment restarts at
+// stepSize returns the number of positions in a full step, after which the round-robin assignment restarts at
 // rank 0.
-func (d Distributed) period() int {
+func (d Distributed) stepSize() int {
 	if d.Global > 0 {
 		return d.Global
 	}
 	return d.world()
 }
 
-// total returns the number of positions that all ranks read in an epoch, including padding.
+// totalPositions returns the number of positions that all ranks read in an epoch, including padding.
 // The result is negative if it overflows.
 //
 // Positions are assigned in rounds of one per rank. If the last round is incomplete, Drop removes it,
 // and Pad completes it without exceeding the global batch size.
-func (d Distributed) total() int {
+// For example, 10 samples on 4 ranks with Global 8 give 12 with Pad, 8 with Drop, and 10 with Uneven.
+func (d Distributed) totalPositions() int {
 	n := d.Order.Len()
-	rest := n % d.period()
+	rest := n % d.stepSize()
 	extra := rest % d.world() // positions in the incomplete round
 	switch {
 	case extra == 0 || d.Tail == Uneven:
@@ -211,5 +219,5 @@ func (d Distributed) total() int {
 	case d.Tail == Drop:
 		return n - extra
 	}
-	return n + min(d.world()-extra, d.period()-rest)
+	return n + min(d.world()-extra, d.stepSize()-rest)
 }

@@ -13,6 +13,8 @@ type shardList struct {
 	digest uint64 // hash of the shards' row counts
 }
 
+// newShardList returns the boundaries of shards with the given row counts. It panics if a count is
+// negative, or if their sum overflows.
 func newShardList(rows []int) shardList {
 	l := shardList{first: make([]int, 1, len(rows)+1)}
 	digest := sha256.New()
@@ -29,5 +31,14 @@ func newShardList(rows []int) shardList {
 	return l
 }
 
+// shardSize returns the number of rows in a shard.
+func (l *shardList) shardSize(shard int) int { return l.first[shard+1] - l.first[shard] }
+
 func (l *shardList) shards() int { return len(l.first) - 1 }
 func (l *shardList) Len() int    { return l.first[len(l.first)-1] }
+
+// firstSample returns the sample index of a shard's first row.
+func (l *shardList) firstSample(shard int) int { return l.first[shard] }
+
+// shardOf returns the index of the shard that contains a sample.
+func (l *shardList) shardOf(sample int) int { return findInterval(l.first, sample) }

@@ -65,11 +65,13 @@ func newPermutation(n int, random *rand.PCG) *permutation {
 	return p
 }
 
+// at returns the sample at a position.
 func (p *permutation) at(pos int) int {
 	checkPosition(pos, int(p.n))
 	return p.forward(&p.keys, 0, pos)
 }
 
+// inverse returns the position of a sample.
 func (p *permutation) inverse(sample int) int {
 	checkSample(sample, int(p.n))
 	return p.backward(&p.keys, 0, sample)
@@ -83,7 +85,7 @@ func (p *permutation) samples(positions []int) {
 	mask := uint64(1)<<low - 1
 	for i := range p.keys[:p.pairs] {
 		a, b := p.keys[i][0], p.keys[i][1]
-		rest := p.roundVectors(positions, a, b) // uses SIMD where possible
+		rest := p.roundVectors(positions, a, b) // uses SIMD where possible, and returns the part that it left undone
 		for k, x := range rest {
 			l, r := p.round(a, b, uint64(x)>>low, uint64(x)&mask, high, mask)
 			rest[k] = int(l<<low | r)
@@ -98,6 +100,8 @@ func (p *permutation) samples(positions []int) {
 }
 
 // A network is a Feistel network that permutes the numbers below n. See Shuffled for the halves l and r.
+// For example, for n = 100, r has 3 bits and the radix is 13. That covers 0 to 103, so results of 100 to 103
+// go through the network again.
 type network struct {
 	n     uint64
 	radix uint64 // exclusive upper bound of l
@@ -109,14 +113,16 @@ type network struct {
 // l.
 type keys [maxPairs][2]uint64
 
+// draw fills in random keys for the given number of pairs of rounds.
 func (k *keys) draw(pairs int, random *rand.PCG) {
 	for i := range k[:pairs] {
 		k[i] = [2]uint64{random.Uint64(), random.Uint64()}
 	}
 }
 
+// newNetwork returns a network that permutes the numbers below n.
 func newNetwork(n int) network {
-	width := bits.Len64(max(uint64(n), 1) - 1)
+	width := bits.Len64(max(uint64(n), 1) - 1) // bits in the largest number, n-1
 	low := uint(width) / 2
 	radix := (uint64(n) + 1<<low - 1) >> low // n / 2^low, rounded up
 	return network{uint64(n), radix, low, int(pairsByWidth[width])}
@@ -161,6 +167,7 @@ func (w *network) forward(keys *keys, tweak uint64, from int) int {
 }
 
 // round applies a pair of rounds: it updates r with key a, and then l with key b.
+// Shifting a hash right by high leaves as many bits as r has, and mask wraps r around to that width.
 func (w *network) round(a, b, l, r uint64, high uint, mask uint64) (uint64, uint64) {
 	r = (r + hash(l^a)>>(high&63)) & mask
 	add, _ := bits.Mul64(hash(r^b), w.radix) // scales the hash to [0, radix)

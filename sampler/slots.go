@@ -8,8 +8,8 @@ import "math/bits"
 type slotted interface {
 	// slots returns the global batch size, or 0 for a subset or mixture that contains no streaming order.
 	slots() int
-	// endless returns a function that computes the k-th sample of a slot, with k counted across epochs.
-	endless(seed uint64) func(slot, k int) int
+	// slotSequences returns a function that computes the k-th sample of a slot, with k counted across epochs.
+	slotSequences(seed uint64) func(slot, k int) int
 	// even reports whether the order is, or contains, a StreamingEvenly order.
 	even() bool
 }
@@ -22,8 +22,8 @@ func slotsOf(o Order) int {
 	return 0
 }
 
-// isEven reports whether an order is, or contains, a StreamingEvenly order.
-func isEven(o Order) bool { return slotsOf(o) > 0 && o.(slotted).even() }
+// streamsEvenly reports whether an order is, or contains, a StreamingEvenly order.
+func streamsEvenly(o Order) bool { return slotsOf(o) > 0 && o.(slotted).even() }
 
 // Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
 func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
@@ -40,44 +40,48 @@ func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
 type grid struct{ n, slots, turn int }
 
 // edge returns the sum of the first i shares of the infinite sequence, which is i*n/slots rounded up.
+// For the shares 2 1 2 1, edge(0) to edge(4) are 0 2 3 5 6.
 func (g grid) edge(i int) int { return mulAddDiv(i, g.n, g.slots-1, g.slots) }
 
-// inLowerSlots returns the total number of samples that slots 0 to slot-1 get in this turn.
-func (g grid) inLowerSlots(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
+// rowsBeforeSlot returns the total number of samples that slots 0 to slot-1 get in this turn.
+func (g grid) rowsBeforeSlot(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
 
-// inEarlierTurns returns the total number of samples that a slot got in turns 0 to g.turn-1.
-func (g grid) inEarlierTurns(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
+// rowsInEarlierTurns returns the total number of samples that a slot got in turns 0 to g.turn-1.
+func (g grid) rowsInEarlierTurns(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
 
 // slotOfRow returns the slot that gets the i-th sample, if the samples are listed slot by slot.
 // With the shares 2 1 2 1, samples 0 to 5 belong to slots 0 0 1 2 2 3.
 func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.n) - g.turn }
 
-// last returns the grid of the extra samples alone. They form the epoch's short last step.
-func (g grid) last() grid { return grid{g.n % g.slots, g.slots, g.turn} }
+// shortStep returns the grid of the extra samples alone. They form the epoch's short last step.
+func (g grid) shortStep() grid { return grid{g.n % g.slots, g.slots, g.turn} }
 
-// slot returns the slot of a position in the epoch. Positions go step by step: each full step has one
+// slotOfPosition returns the slot of a position in the epoch. Positions go step by step: each full step has one
 // sample from every slot, and the last step has the extra samples.
-func (g grid) slot(pos int) int {
+// With the shares 2 1 2 1, positions 0 to 5 belong to slots 0 1 2 3 (a full step) and 0 2 (the short step).
+func (g grid) slotOfPosition(pos int) int {
 	i := pos % g.slots
 	stepStart := pos - i
 	if g.n-stepStart >= g.slots { // a full step
 		return i
 	}
-	return g.last().slotOfRow(i)
+	return g.shortStep().slotOfRow(i)
 }
 
-// position returns the position that a slot has in a step. It is the inverse of slot.
+// position returns the position that a slot has in a step. It is the inverse of slotOfPosition.
 func (g grid) position(slot, step int) int {
 	if step < g.n/g.slots {
 		return step*g.slots + slot
 	}
-	return step*g.slots + g.last().inLowerSlots(slot)
+	return step*g.slots + g.shortStep().rowsBeforeSlot(slot)
 }
 
-// count returns how many of the positions before pos belong to a slot.
-func (g grid) count(slot, pos int) int {
+// countBefore returns how many of the positions before pos belong to a slot.
+func (g grid) countBefore(slot, pos int) int {
 	steps := pos / g.slots
-	if steps < g.size(slot) && g.position(slot, steps) < pos {
+	// The slot has one position in each completed step, and possibly one in the current step.
+	hasCurrentStep := steps < g.size(slot)
+	if hasCurrentStep && g.position(slot, steps) < pos {
 		return steps + 1
 	}
 	return steps
@@ -86,10 +90,12 @@ func (g grid) count(slot, pos int) int {
 // size returns the number of samples in a slot.
 func (g grid) size(slot int) int { return g.edge(slot+g.turn+1) - g.edge(slot+g.turn) }
 
-// after locates a slot's k-th sample, counted across turns. It returns the grid of that turn and the step within it.
-func (g grid) after(slot, k int) (_ grid, step int) {
-	g.turn = mulDiv(g.edge(slot)+k, g.slots, g.n) - slot
-	return g, k - g.inEarlierTurns(slot)
+// locate finds a slot's k-th sample, counted across turns. It returns the grid of that turn and the step within it.
+func (g grid) locate(slot, k int) (_ grid, step int) {
+	// Over the turns, the slot gets the consecutive shares slot, slot+1, ... Find the one that contains sample k.
+	share := mulDiv(g.edge(slot)+k, g.slots, g.n)
+	g.turn = share - slot
+	return g, k - g.rowsInEarlierTurns(slot)
 }
 
 // mulDivCeil returns a·b/d, rounded up.

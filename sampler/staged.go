@@ -50,17 +50,22 @@ func Staged(stages ...Stage) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	global, err := current.globalBatch()
+	global, err := current.globalBatch() // 0 unless a source has a streaming order
 	if err != nil {
 		return nil, err
 	}
-	even := slices.ContainsFunc(current.components, func(p *component) bool { return isEven(p.Order) })
+	even := slices.ContainsFunc(current.components, func(p *component) bool { return streamsEvenly(p.Order) })
 	// fresh is the order of a run that consists of the last stage only.
-	var fresh Order = current
-	if even {
-		fresh = &staged{stages: []stage{{mixture: current, sources: last.Sources}}, global: global, evenly: true, name: current.name}
-	} else if global > 0 {
-		fresh = slotMixture{current, global}
+	var fresh Order
+	switch {
+	case even:
+		// StreamingEvenly must not repeat a sample before all are read, which only staged guarantees.
+		onlyStage := stage{mixture: current, sources: last.Sources}
+		fresh = &staged{stages: []stage{onlyStage}, global: global, evenly: true, name: current.name}
+	case global > 0:
+		fresh = slotMixture{current, global} // mixes each row of the global batch independently
+	default:
+		fresh = current
 	}
 	if len(stages) == 1 {
 		return fresh, nil
@@ -100,10 +105,10 @@ type staged struct {
 // A stage is a mixture that applies during the times [start, end). A time is a position counted across
 // epochs: epoch*length + position. The components of a past stage may have a nil Order.
 type stage struct {
-	*mixture
+	*mixture            // n is its epoch length, and components are its sources with a positive weight
 	sources    []Source // only the sources that are still part of the last stage
 	start, end int
-	alone      bool
+	alone      bool // Stage.Alone
 }
 
 // maxTime limits times, so that arithmetic on them cannot overflow an int.
@@ -115,7 +120,7 @@ func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
 	for _, s := range stages[len(stages)-1].Sources {
 		rows[s.ID] = 0
 	}
-	digest := sha256.New()
+	digest := sha256.New() // hashes the history, so that different histories get different names
 	for i, given := range stages {
 		next := stage{mixture: current, alone: given.Alone && i == 0}
 		if i < len(stages)-1 {
@@ -128,7 +133,7 @@ func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
 			fmt.Fprintln(digest, s.ID, s.Weight)
 			before, present := rows[s.ID]
 			if !present {
-				continue
+				continue // the source is not in the last stage, so only its weight matters
 			}
 			if s.Rows < before {
 				return fmt.Errorf("sampler: source %d has %d rows in mixture stage %d, but previously had %d; "+
@@ -166,10 +171,10 @@ func pastMixture(s Stage) (*mixture, error) {
 	o := &mixture{n: s.Length}
 	for _, source := range s.Sources {
 		if source.Weight > 0 {
-			o.components = append(o.components, &component{Dataset: source.Dataset, index: uint64(source.ID)})
+			o.components = append(o.components, &component{Dataset: source.Dataset, sourceID: uint64(source.ID)})
 		}
 	}
-	return o, o.divide()
+	return o, o.divideIntoRounds()
 }
 
 // endAt ends the stage at the epoch and position at which next begins.
@@ -209,16 +214,17 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// endless implements slotted. It converts a slot's k-th sample to a time, and then proceeds like Epoch.
-func (o *staged) endless(seed uint64) func(slot, k int) int {
+// slotSequences implements slotted. It converts a slot's k-th sample to a time, and then proceeds like Epoch.
+func (o *staged) slotSequences(seed uint64) func(slot, k int) int {
 	last := o.last()
 	var before func(slot, k int) int
 	if last.start > 0 {
-		before = endlessOf(o.fresh, seed, o.global)
+		before = slotSequencesOf(o.fresh, seed, o.global)
 	}
 	schedule, sample := o.read(seed)
 	return func(slot, k int) int {
-		g, step := grid{n: last.n, slots: o.global}.after(slot, k)
+		// Find the epoch and step of the slot's k-th sample. A grid divides an epoch's positions among the slots.
+		g, step := grid{n: last.n, slots: o.global}.locate(slot, k)
 		time := g.turn*g.n + g.position(slot, step) // g.turn is the epoch
 		if time < last.start {
 			return before(slot, k)
@@ -239,6 +245,6 @@ func (o *staged) read(seed uint64) (schedule, func(draw) int) {
 	for i, dealer := range replayed.byComponent {
 		readers[i] = newDealerReader(dealer)
 	}
-	sample := func(d draw) int { return components[d.component].inMixture(readers[d.component].sample(d)) }
+	sample := func(d draw) int { return components[d.component].toMixtureIndex(readers[d.component].sample(d)) }
 	return replayed.byComponent[0].schedule, sample // all dealers share one schedule
 }

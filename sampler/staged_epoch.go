@@ -23,7 +23,7 @@ func newUnreadEpoch(slots int, open func() func(slot, k int) int, span func(slot
 	for slot := range slots {
 		if first, end := span(slot); first < end {
 			runs[slot] = run{slot, first, end - first}
-			e.slots[slot] = runs[slot : slot+1 : slot+1]
+			e.slots[slot] = runs[slot : slot+1 : slot+1] // just this run; all slots share one allocation
 			e.n += end - first
 		}
 	}
@@ -33,22 +33,22 @@ func newUnreadEpoch(slots int, open func() func(slot, k int) int, span func(slot
 // wholeEpoch returns a completely unread epoch of an order. offset is added to every sample index.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	open := func() func(slot, k int) int {
-		at := endlessOf(order, seed, slots)
+		at := slotSequencesOf(order, seed, slots)
 		return func(slot, k int) int { return offset + at(slot, k) }
 	}
 	return newUnreadEpoch(slots, open, func(slot int) (first, end int) {
-		return startOf(order, slots, slot, epoch), startOf(order, slots, slot, epoch+1)
+		return epochStartInSlot(order, slots, slot, epoch), epochStartInSlot(order, slots, slot, epoch+1)
 	})
 }
 
 // restOfEpoch returns the part of an epoch from pos on, for an order that was read directly, outside a mixture.
 func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
-	g := grid{n: order.Len(), slots: slots}
+	g := grid{n: order.Len(), slots: slots} // divides the epoch's positions among the slots
 	open := func() func(slot, k int) int {
 		at := order.Epoch(seed, epoch)
 		return func(slot, k int) int { return at(g.position(slot, k)) }
 	}
-	return newUnreadEpoch(slots, open, func(slot int) (first, end int) { return g.count(slot, pos), g.size(slot) })
+	return newUnreadEpoch(slots, open, func(slot int) (first, end int) { return g.countBefore(slot, pos), g.size(slot) })
 }
 
 // without returns a copy of the epoch with the first read(slot) samples of each slot removed.
@@ -63,7 +63,7 @@ func (e unreadEpoch) without(read func(slot int) int) unreadEpoch {
 
 // rebalance returns a copy of the epoch with size(slot) samples in each slot. The sizes must add up to e.n.
 // Slots with a surplus pass their last samples to slots with a deficit, in slot order, so that
-// samples move to nearby slots.
+// samples move to nearby slots. For example, from sizes 5 1 3 to 3 3 3, slot 0 passes its last two to slot 1.
 func (e unreadEpoch) rebalance(size func(slot int) int) unreadEpoch {
 	dealt := unreadEpoch{open: e.open, slots: make([][]run, len(e.slots)), n: e.n}
 	var spare []run
@@ -108,6 +108,7 @@ func splitRuns(runs []run, n int) (head, tail []run) {
 	return head, tail
 }
 
+// length returns the total number of samples in runs.
 func length(runs []run) (n int) {
 	for _, r := range runs {
 		n += r.n

@@ -14,7 +14,7 @@ import (
 // A sourceQueue is the infinite sequence of a source's unread samples: first the remainders of partly read
 // epochs, and then whole epochs. Its methods identify an epoch by its index in the queue, starting at 0.
 type sourceQueue struct {
-	partlyRead []unreadEpoch // the partly read epochs
+	partlyRead []unreadEpoch // the remainders of epochs; each lists its n unread samples by slot
 	order      Order
 	seed       uint64
 	epoch      int // the order's epoch number for the first whole epoch
@@ -33,9 +33,10 @@ func (q sourceQueue) unreadEpoch(index int) unreadEpoch {
 // find returns the index of the epoch that contains the queue's i-th sample.
 func (q sourceQueue) find(i int) (index int) {
 	for index, e := range q.partlyRead {
-		if i -= e.n; i < 0 {
+		if i < e.n {
 			return index
 		}
+		i -= e.n
 	}
 	return len(q.partlyRead) + i/q.order.Len()
 }
@@ -59,7 +60,7 @@ func (q sourceQueue) from(index int) sourceQueue {
 // independently, as in a slotMixture. The slots may be in different epochs, so several can be partly read.
 func (q sourceQueue) afterSlots(read []int) sourceQueue {
 	// ahead returns how far a slot has read past the start of an epoch. It is negative if the slot is not there yet.
-	ahead := func(slot, epoch int) int { return read[slot] - startOf(q.order, q.slots, slot, epoch) }
+	ahead := func(slot, epoch int) int { return read[slot] - epochStartInSlot(q.order, q.slots, slot, epoch) }
 	anySlot := func(test func(slot int) bool) bool {
 		for slot := range q.slots {
 			if test(slot) {
@@ -74,11 +75,14 @@ func (q sourceQueue) afterSlots(read []int) sourceQueue {
 		q.epoch--
 	}
 	// From there, keep the unread part of every epoch that some slot has started.
-	for ; anySlot(func(slot int) bool { return ahead(slot, q.epoch) > 0 }); q.epoch++ {
-		rest := wholeEpoch(q.order, q.seed, q.epoch, q.slots, 0).without(func(slot int) int { return ahead(slot, q.epoch) })
+	hasStarted := func(slot int) bool { return ahead(slot, q.epoch) > 0 }
+	for anySlot(hasStarted) {
+		whole := wholeEpoch(q.order, q.seed, q.epoch, q.slots, 0)
+		rest := whole.without(func(slot int) int { return ahead(slot, q.epoch) })
 		if rest.n > 0 {
 			q.partlyRead = append(q.partlyRead, rest)
 		}
+		q.epoch++
 	}
 	return q
 }
@@ -86,10 +90,10 @@ func (q sourceQueue) afterSlots(read []int) sourceQueue {
 // A dealer assigns the samples in a source's queue to the schedule's draws from that source.
 type dealer struct {
 	sourceQueue
-	schedule  schedule
-	component int   // index of the source in the schedule's mixture
-	bySlot    []int // for each slot, the number of draws that precede the start of the queue
-	before    int   // sum of bySlot
+	schedule    schedule
+	component   int   // index of the source in the schedule's mixture
+	priorBySlot []int // for each slot, the number of draws that precede the start of the queue
+	priorDraws  int   // sum of priorBySlot
 }
 
 func newDealer(q sourceQueue, schedule schedule, component int, before []int) dealer {
@@ -107,20 +111,21 @@ type dealtEpoch struct {
 // deal assigns the epoch at the given index to draws. If the epoch holds samples a to b of the queue, it serves
 // draws a to b, whichever slots make them. So all slots finish an epoch before any slot starts the next.
 func (dl dealer) deal(index int) *dealtEpoch {
-	e := &dealtEpoch{index: index, first: dl.bySlot}
+	e := &dealtEpoch{index: index, first: dl.priorBySlot}
 	if index > 0 {
-		e.first = dl.schedule.first(dl.component, dl.before+dl.start(index))
+		e.first = dl.schedule.firstDrawsBySlot(dl.component, dl.priorDraws+dl.start(index))
 	}
-	e.end = dl.schedule.first(dl.component, dl.before+dl.start(index+1))
+	e.end = dl.schedule.firstDrawsBySlot(dl.component, dl.priorDraws+dl.start(index+1))
+	// Move samples between slots, so that each has exactly as many samples as draws.
 	e.unreadEpoch = dl.unreadEpoch(index).rebalance(func(slot int) int { return e.end[slot] - e.first[slot] })
 	return e
 }
 
 // rest returns what remains of the queue once each slot has made draws[slot] draws in total.
 func (dl dealer) rest(draws []int) sourceQueue {
-	consumed := total(draws) - dl.before
+	consumed := total(draws) - dl.priorDraws
 	index := dl.find(consumed)
-	if consumed == dl.start(index) {
+	if atEpochBoundary := consumed == dl.start(index); atEpochBoundary {
 		return dl.from(index)
 	}
 	e := dl.deal(index)
@@ -142,8 +147,9 @@ func newDealerReader(dl dealer) *dealerReader {
 }
 
 // sample returns the sample for a draw. It estimates the epoch, and then moves to the one that serves the draw.
+// The draw is identified by its slot, and by the number of earlier draws that this slot made from the source.
 func (r *dealerReader) sample(d draw) int {
-	index := r.find(max(0, d.estimatedTotal-r.before))
+	index := r.find(max(0, d.estimatedTotal-r.priorDraws))
 	for {
 		switch e := r.dealt(index); {
 		case d.earlier < e.first[d.slot]:
@@ -151,7 +157,9 @@ func (r *dealerReader) sample(d draw) int {
 		case d.earlier >= e.end[d.slot]:
 			index++
 		default:
-			return e.samples(e.find(d.slot, d.earlier-e.first[d.slot]))
+			// The sample may have been moved here from a different slot.
+			originalSlot, k := e.find(d.slot, d.earlier-e.first[d.slot])
+			return e.samples(originalSlot, k)
 		}
 	}
 }

@@ -22,30 +22,34 @@ func (o *staged) replay(seed uint64) *dealers {
 	for i, s := range o.stages[:len(o.stages)-1] {
 		o.updateQueues(queues, s, seed)
 		schedule := o.schedule(s, seed)
-		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
+		// atStart and atEnd return a source's draw counts so far, one per slot.
+		atStart, atEnd := schedule.drawsBefore(s.start), schedule.drawsBefore(s.end)
 		for component, p := range s.components {
-			queue, present := queues[p.index]
+			queue, present := queues[p.sourceID]
 			switch {
 			case !present:
 				continue // the source is no longer in the mixture
-			case s.alone:
+			case s.alone: // the source was read directly, outside a mixture
 				queue = queue.afterAlone(seed, s.end)
 			case i == 0 && !o.evenly:
-				// The first stage ran as a plain Mixture, which does not use a dealer.
+				// Without StreamingEvenly, the first stage ran without a dealer: each slot read on independently.
 				queue = queue.afterSlots(atEnd(component))
 			default:
-				queue = newDealer(queue, schedule, component, atStart(component)).rest(atEnd(component))
+				stageDealer := newDealer(queue, schedule, component, atStart(component))
+				queue = stageDealer.rest(atEnd(component)) // the samples that it had not yet assigned
 			}
-			queues[p.index] = queue
+			queues[p.sourceID] = queue
 		}
 	}
+
+	// The last stage continues with what is left in the queues.
 	last := o.last()
 	o.updateQueues(queues, last, seed)
 	schedule := o.schedule(last, seed)
-	atStart := schedule.before(last.start)
+	atStart := schedule.drawsBefore(last.start)
 	result := &dealers{seed: seed}
 	for component, p := range last.components {
-		result.byComponent = append(result.byComponent, newDealer(queues[p.index], schedule, component, atStart(component)))
+		result.byComponent = append(result.byComponent, newDealer(queues[p.sourceID], schedule, component, atStart(component)))
 	}
 	return result
 }
@@ -56,10 +60,14 @@ func (o *staged) updateQueues(queues map[uint64]sourceQueue, s stage, seed uint6
 		id := uint64(source.ID)
 		queue := queues[id]
 		queue.seed = sourceSeed(id, seed)
-		queue.slots = max(1, o.global)
+		queue.slots = max(1, o.global) // without streaming orders, global is 0 and there is a single slot
 		// If the source grew in the middle of an epoch, read the new rows before starting the next epoch.
-		if added := source.Rows - queue.rows; added > 0 && len(queue.partlyRead) > 0 {
-			appended := wholeEpoch(cmp.Or(source.Added, Shuffled(added)), queue.seed, queue.epoch, queue.slots, queue.rows)
+		added := source.Rows - queue.rows
+		midEpoch := len(queue.partlyRead) > 0
+		if added > 0 && midEpoch {
+			addedOrder := cmp.Or(source.Added, Shuffled(added))
+			firstNewRow := queue.rows
+			appended := wholeEpoch(addedOrder, queue.seed, queue.epoch, queue.slots, firstNewRow)
 			queue.partlyRead = append(slices.Clip(queue.partlyRead), appended)
 		}
 		queue.rows = source.Rows
@@ -72,7 +80,7 @@ func (o *staged) updateQueues(queues map[uint64]sourceQueue, s stage, seed uint6
 // up to the given time. Such a source used the run's seed instead of its own.
 func (q sourceQueue) afterAlone(seed uint64, time int) sourceQueue {
 	n := q.order.Len()
-	q.epoch = ceilDiv(time, n)
+	q.epoch = ceilDiv(time, n) // the first epoch that is completely unread
 	if time%n > 0 {
 		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, seed, time/n, q.slots, time%n)}
 	}

@@ -11,10 +11,10 @@ import "slices"
 type schedule interface {
 	// epoch returns a function that computes the draw at each position of an epoch.
 	epoch(epoch int) func(pos int) draw
-	// before returns a function that counts how often each slot drew from a component before the given time.
-	before(time int) func(component int) []int
-	// first returns how many of the first n draws from a component were made by each slot.
-	first(component, n int) []int
+	// drawsBefore returns a function that counts how often each slot drew from a component before the given time.
+	drawsBefore(time int) func(component int) []int
+	// firstDrawsBySlot returns how many of the first n draws from a component were made by each slot.
+	firstDrawsBySlot(component, n int) []int
 }
 
 // A draw is the event of one slot taking one sample from a component.
@@ -26,7 +26,7 @@ type draw struct {
 
 // schedule returns the schedule of a stage.
 func (o *staged) schedule(s stage, seed uint64) schedule {
-	if o.global == 0 {
+	if o.global == 0 { // no source has a streaming order
 		return roundSchedule{s.mixture, seed}
 	}
 	inSlots := slotMixture{s.mixture, o.global}
@@ -36,26 +36,26 @@ func (o *staged) schedule(s stage, seed uint64) schedule {
 // roundSchedule is the schedule of a mixture without streaming orders. Each epoch repeats a fixed
 // pattern of picks, called a round.
 type roundSchedule struct {
-	*mixture
-	seed uint64
+	*mixture // n is its epoch length
+	seed     uint64
 }
 
 func (s roundSchedule) epoch(epoch int) func(pos int) draw {
 	picks := s.picks(s.seed, epoch)
 	return func(pos int) draw {
-		component, k := picks.at(pos)
-		k += epoch * s.inEpoch(s.components[component])
-		return draw{component: component, earlier: k, estimatedTotal: k}
+		component, earlierInEpoch := picks.at(pos)
+		earlier := epoch*s.samplesPerEpoch(s.components[component]) + earlierInEpoch
+		return draw{component: component, earlier: earlier, estimatedTotal: earlier}
 	}
 }
 
-func (s roundSchedule) before(time int) func(component int) []int {
+func (s roundSchedule) drawsBefore(time int) func(component int) []int {
 	epoch, pos := time/s.n, time%s.n
-	round, posInRound := pos/s.round, pos%s.round
+	round, posInRound := pos/s.roundLen, pos%s.roundLen
 	// Count the completed epochs and rounds, and then the picks so far in the current round.
 	counts := make([]int, len(s.components))
 	for i, p := range s.components {
-		counts[i] = epoch*s.inEpoch(p) + round*p.round
+		counts[i] = epoch*s.samplesPerEpoch(p) + round*p.perRound
 	}
 	for _, pick := range s.picks(s.seed, epoch).ofRound(round)[:posInRound] {
 		counts[pick.component]++
@@ -63,12 +63,12 @@ func (s roundSchedule) before(time int) func(component int) []int {
 	return func(component int) []int { return []int{counts[component]} }
 }
 
-func (s roundSchedule) first(_, n int) []int { return []int{n} }
+func (s roundSchedule) firstDrawsBySlot(_, n int) []int { return []int{n} }
 
 // slotSchedule is the schedule of a mixture with streaming orders. The tree picks each slot's next component.
 type slotSchedule struct {
-	slotMixture
-	tree tree
+	slotMixture // n is its epoch length, and global is its number of slots
+	tree        tree
 }
 
 func (s slotSchedule) epoch(epoch int) func(pos int) draw {
@@ -78,14 +78,15 @@ func (s slotSchedule) epoch(epoch int) func(pos int) draw {
 // at returns the draw at the given time.
 func (s slotSchedule) at(time int) draw {
 	epoch, pos := time/s.n, time%s.n
+	// The grid divides each epoch's positions among the slots. It counts epochs as turns.
 	g := grid{n: s.n, slots: s.global, turn: epoch}
-	slot, step := g.slot(pos), pos/g.slots
-	component, k := s.tree.pick(slot, g.inEarlierTurns(slot)+step)
-	estimate := mulDiv(time, s.components[component].Weight, s.sum)
+	slot, step := g.slotOfPosition(pos), pos/g.slots
+	component, k := s.tree.pick(slot, g.rowsInEarlierTurns(slot)+step)
+	estimate := mulDiv(time, s.components[component].Weight, s.sum) // time * weight / sum of weights
 	return draw{component: component, slot: slot, earlier: k, estimatedTotal: estimate}
 }
 
-func (s slotSchedule) before(time int) func(component int) []int {
+func (s slotSchedule) drawsBefore(time int) func(component int) []int {
 	if time == 0 { // fast path for the common case of a single stage
 		return func(int) []int { return make([]int, s.global) }
 	}
@@ -93,7 +94,7 @@ func (s slotSchedule) before(time int) func(component int) []int {
 	g := grid{n: s.n, slots: s.global, turn: epoch}
 	allDraws := make([]int, s.global) // each slot's draws from all components
 	for slot := range allDraws {
-		allDraws[slot] = g.inEarlierTurns(slot) + g.count(slot, pos)
+		allDraws[slot] = g.rowsInEarlierTurns(slot) + g.countBefore(slot, pos)
 	}
 	return func(component int) []int {
 		counts := slices.Clone(allDraws)
@@ -102,10 +103,11 @@ func (s slotSchedule) before(time int) func(component int) []int {
 	}
 }
 
-// first estimates the time of the n-th draw from the component's weight, and then walks until the count is exact.
-func (s slotSchedule) first(component, n int) []int {
+// firstDrawsBySlot estimates the time of the n-th draw from the component's weight, and then walks
+// forward or backward until the count is exact.
+func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 	time := mulDiv(n, s.sum, s.components[component].Weight)
-	counts := s.before(time)(component)
+	counts := s.drawsBefore(time)(component)
 	missing := n - total(counts)
 	for ; missing > 0; time++ {
 		if d := s.at(time); d.component == component {

@@ -15,7 +15,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	if d.grouped() {
 		return nil
 	}
-	own := d.rankPositions()
+	own := d.rankPositions() // this rank's positions in the order; all after the first own.unpadded are padding
 	toSamples := samplesOf(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
 		if n := ceilDiv(own.len(), own.batchSize); index < 0 || index >= n {
@@ -23,7 +23,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 		}
 		first := index * own.batchSize
 		all := make([]int, min(own.batchSize, own.len()-first))
-		own.positions(all, first)
+		own.positions(all, first) // fills all, starting at the rank's position number first
 		// Convert the positions to samples in place, in chunks that fit in the L1 cache.
 		for chunk := range slices.Chunk(all, 1024) {
 			toSamples(chunk)

@@ -26,7 +26,8 @@ import (
 func Streaming(rows []int, global, lanes int) Order {
 	checkLanes(global, lanes)
 	o := &streaming{shardList: newShardList(rows), global: global, width: 1}
-	for ceilDiv(global, o.width) > cmp.Or(lanes, 1024) {
+	maxLanes := cmp.Or(lanes, 1024)
+	for ceilDiv(global, o.width) > maxLanes {
 		o.width *= 2 // most batch sizes are multiples of a power of 2
 	}
 	o.lanes = ceilDiv(global, o.width)
@@ -42,9 +43,11 @@ func Streaming(rows []int, global, lanes int) Order {
 // last few samples of its epoch may move to an adjacent rank.
 func StreamingEvenly(rows []int, global, lanes int) Order {
 	checkLanes(global, lanes)
-	return &streaming{shardList: newShardList(rows), global: global, lanes: max(1, min(lanes, global))}
+	lanes = max(1, min(lanes, global))
+	return &streaming{shardList: newShardList(rows), global: global, lanes: lanes, evenly: true}
 }
 
+// checkLanes panics if the global batch size or the number of lanes is invalid.
 func checkLanes(global, lanes int) {
 	if global < 1 || lanes < 0 {
 		panic(fmt.Sprintf("sampler: invalid global batch size %d or number of lanes %d: "+
@@ -52,17 +55,33 @@ func checkLanes(global, lanes int) {
 	}
 }
 
-// streaming implements Streaming and StreamingEvenly. In this file, an offset is a row index into the
-// concatenation of the shuffled shards. A grid divides the offsets among the slots.
+// streaming implements Streaming and StreamingEvenly. It numbers rows in three ways:
+//
+//   - A sample is a row's index in the dataset.
+//   - An offset is its index after shuffling the shards, and the rows within each shard.
+//   - A position is its index in the order in which the epoch reads the rows.
+//
+// For example, take shards A, B and C of 4 rows each, shuffled to C A B, and two lanes of one slot each:
+//
+//	offset   0 1 2 3 4 5 | 6 7 8 9 10 11
+//	shard    C C C C A A | A A B B B  B
+//	         lane 0      | lane 1
+//
+// Lane 0 has two spans: all of C, and half of A. It reads them in random order, and so fills
+// positions 0, 2, 4, ... Lane 1 fills positions 1, 3, 5, ...
 type streaming struct {
-	shardList
-	global int
-	lanes  int
-	width  int // slots per lane (the last lane may have fewer); 0 for StreamingEvenly
+	shardList      // the shards' boundaries in the dataset
+	global    int  // global batch size, which is the number of slots
+	lanes     int  // number of lanes
+	evenly    bool // created by StreamingEvenly
+	width     int  // slots per lane (the last lane may have fewer); unused if evenly is set
 }
 
 func (o *streaming) slots() int { return o.global }
-func (o *streaming) even() bool { return o.width == 0 }
+func (o *streaming) even() bool { return o.evenly }
+
+// grid returns the division of an epoch's n rows among the slots. Every slot gets one row per full step,
+// and the remaining rows form a short last step, in which only some slots have a row.
 func (o *streaming) grid() grid { return grid{n: o.Len(), slots: o.global} }
 
 func (o *streaming) String() string {
@@ -76,7 +95,7 @@ func (o *streaming) String() string {
 // laneOf returns the index of the lane that supplies a slot.
 func (o *streaming) laneOf(slot int) int {
 	if o.even() {
-		return mulDiv(slot, o.lanes, o.global)
+		return mulDiv(slot, o.lanes, o.global) // slot*lanes/global, without overflow
 	}
 	return slot / o.width
 }
@@ -84,140 +103,184 @@ func (o *streaming) laneOf(slot int) int {
 // firstSlot returns the first slot of a lane. For lane == o.lanes, it returns the number of slots.
 func (o *streaming) firstSlot(lane int) int {
 	if o.even() {
-		return grid{n: o.global, slots: o.lanes}.inLowerSlots(lane)
+		return mulDivCeil(lane, o.global, o.lanes) // lane*global/lanes, rounded up
 	}
 	return min(lane*o.width, o.global)
 }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
-	sh, g := o.shuffledShards(seed), o.grid()
+	sh := o.shuffleShards(seed)
+	g := o.grid()
 	return func(pos int) int {
 		checkPosition(pos, g.n)
-		return sh.sample(epoch, g, g.slot(pos), pos/g.slots)
+		slot, step := g.slotOfPosition(pos), pos/g.slots
+		return sh.sample(epoch, g, slot, step)
 	}
 }
 
 func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
-	sh, g := o.shuffledShards(seed), o.grid()
+	sh := o.shuffleShards(seed)
+	g := o.grid()
 	return func(sample int) int {
 		checkSample(sample, g.n)
-		// Undo the shuffle within the shard, and find the lane that contains the row.
-		shard := interval(o.first, sample)
-		w := newNetwork(o.first[shard+1] - o.first[shard])
-		row := w.backward(&sh.rows.keys, sh.tweak(epoch, shard), sample-o.first[shard])
-		offset := sh.offsets[sh.order.inverse(shard)] + row
-		ln := sh.lane(epoch, g, mulDiv(offset, g.slots, g.n))
-
-		// The row is the lane's k-th sample. The lane supplies ln.width samples to each full step.
-		i := slices.IndexFunc(ln.spans, func(s span) bool { return s.shard == shard })
-		k := ln.starts[i] + row - ln.spans[i].row
-		fullSteps := g.n / g.slots
-		if k < fullSteps*ln.width {
-			step, slot := k/ln.width, ln.slot+k%ln.width
-			return step*g.slots + slot
-		}
-		// The sample is in the short last step.
-		laneStart := fullSteps*g.slots + g.last().inLowerSlots(ln.slot)
-		return laneStart + k - fullSteps*ln.width
+		return sh.position(epoch, g, sample)
 	}
 }
 
-func (o *streaming) endless(seed uint64) func(slot, k int) int {
-	sh := o.shuffledShards(seed)
+// slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
+// Mixtures read the order this way.
+func (o *streaming) slotSequences(seed uint64) func(slot, k int) int {
+	sh := o.shuffleShards(seed)
 	return func(slot, k int) int {
-		g, step := o.grid().after(slot, k)
-		return sh.sample(g.turn, g, slot, step) // g.turn is the epoch
+		epochGrid, step := o.grid().locate(slot, k)
+		epoch := epochGrid.turn // a grid counts epochs as turns
+		return sh.sample(epoch, epochGrid, slot, step)
 	}
-}
-
-// shuffledShards holds the order of the shards for one seed.
-type shuffledShards struct {
-	*streaming
-	rows    rowKeys
-	order   *permutation
-	offsets []int                  // first offset of each shard in this order, followed by the total number of rows
-	recent  []atomic.Pointer[lane] // cache of each lane's most recently used epoch
-}
-
-func (o *streaming) shuffledShards(seed uint64) *shuffledShards {
-	random := newGenerator("streaming/1", o.digest, seed, 0)
-	sh := &shuffledShards{streaming: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random)}
-	sh.offsets = make([]int, o.shards()+1)
-	sh.recent = make([]atomic.Pointer[lane], o.lanes)
-	for i := range o.shards() {
-		shard := sh.order.at(i)
-		sh.offsets[i+1] = sh.offsets[i] + o.first[shard+1] - o.first[shard]
-	}
-	return sh
-}
-
-// tweak returns a hash of epoch and i that selects a permutation. i is a shard index for shuffling
-// that shard's rows, or the complement of a lane index for shuffling that lane's shards.
-func (sh *shuffledShards) tweak(epoch, i int) uint64 {
-	return sh.rows.tweak(int(sh.rows.tweak(epoch)) + i)
-}
-
-// sample returns what a slot reads in a step.
-func (sh *shuffledShards) sample(epoch int, g grid, slot, step int) int {
-	ln := sh.lane(epoch, g, slot)
-	k := step*ln.width + slot - ln.slot // index among the lane's samples
-	if g.n-step*g.slots < g.slots {
-		// In the short last step, only some slots have a sample.
-		k = step*ln.width + g.last().inLowerSlots(slot) - g.last().inLowerSlots(ln.slot)
-	}
-	i := interval(ln.starts, k)
-	s := &ln.spans[i]
-	return sh.first[s.shard] + s.forward(&sh.rows.keys, s.tweak, s.row+k-ln.starts[i])
 }
 
 // A lane lists the rows that a range of adjacent slots reads in one epoch.
 type lane struct {
-	epoch       int
-	slot, width int // the first slot and the number of slots
-	spans       []span
-	starts      []int // the number of samples before each span
+	epoch      int
+	firstSlot  int
+	width      int    // number of slots, and so of rows per full step
+	spans      []span // in reading order
+	spanStarts []int  // number of rows that the lane reads before each span
 }
 
 // A span is the part of one shard that belongs to a lane.
 type span struct {
-	shard   int
-	row     int // start of the span among the shard's shuffled rows
-	network     // shuffles the shard's rows
-	tweak   uint64
+	shard    int
+	firstRow int     // start of the span among the shard's shuffled rows
+	shuffle  network // a keyed permutation; forward maps a shuffled row to its row in the shard
+	tweak    uint64  // varies that permutation by shard and epoch
 }
 
-// lane returns the lane that supplies a slot in an epoch. The slot must have at least one sample.
-func (sh *shuffledShards) lane(epoch int, g grid, slot int) *lane {
-	number := sh.laneOf(slot)
-	if ln := sh.recent[number].Load(); ln != nil && ln.epoch == epoch {
-		return ln
+// shuffledShards holds the order of the shards for one seed. A shard's place is its index in that order.
+type shuffledShards struct {
+	*streaming
+	rowKeys     rowKeys                // random keys for shuffling the rows within shards
+	shardOrder  *permutation           // maps a place to its shard
+	offsets     []int                  // first offset of each place, followed by the total number of rows
+	cachedLanes []atomic.Pointer[lane] // each lane, for the epoch in which it was last used
+}
+
+// shuffleShards shuffles the shards for a seed.
+func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
+	random := newGenerator("streaming/1", o.digest, seed, 0)
+	sh := &shuffledShards{
+		streaming:   o,
+		rowKeys:     newRowKeys(&random),
+		shardOrder:  newPermutation(o.shards(), &random),
+		offsets:     make([]int, o.shards()+1),
+		cachedLanes: make([]atomic.Pointer[lane], o.lanes),
 	}
-	ln := &lane{epoch: epoch, slot: sh.firstSlot(number), width: sh.firstSlot(number+1) - sh.firstSlot(number)}
-	// The lane covers the offsets [begin, end), which overlap n shards. Visit those in random order.
-	begin, end := g.inLowerSlots(ln.slot), g.inLowerSlots(ln.slot+ln.width)
-	first := interval(sh.offsets, begin)
-	n := interval(sh.offsets, end-1) + 1 - first
-	order := newPermutation(n, rand.NewPCG(sh.tweak(epoch, ^number), sh.digest))
-	start := 0
-	for k := range n {
-		i := first + order.at(k)
-		shard := sh.order.at(i)
-		from := max(begin, sh.offsets[i])
-		ln.spans = append(ln.spans, span{
-			shard:   shard,
-			row:     from - sh.offsets[i],
-			network: newNetwork(sh.offsets[i+1] - sh.offsets[i]),
-			tweak:   sh.tweak(epoch, shard),
-		})
-		ln.starts = append(ln.starts, start)
-		start += min(end, sh.offsets[i+1]) - from
+	for place := range o.shards() {
+		shard := sh.shardOrder.at(place)
+		sh.offsets[place+1] = sh.offsets[place] + o.shardSize(shard)
 	}
-	sh.recent[number].Store(ln)
+	return sh
+}
+
+// tweak hashes an epoch and the ID of a shard or lane, to give each its own shuffle in every epoch.
+// Shards use their index as the ID. Lanes use -1, -2, ..., so that the two never collide.
+func (sh *shuffledShards) tweak(epoch, id int) uint64 {
+	epochHash := sh.rowKeys.tweak(epoch)
+	return sh.rowKeys.tweak(int(epochHash) + id)
+}
+
+// sample returns the sample that a slot reads in a step. g is the epoch's grid.
+func (sh *shuffledShards) sample(epoch int, g grid, slot, step int) int {
+	// Count the rows that the lane reads first: in earlier steps, and for its lower slots in this step.
+	ln := sh.laneForSlot(epoch, g, slot)
+	var earlierInStep int
+	if isFullStep := g.n-step*g.slots >= g.slots; isFullStep {
+		earlierInStep = slot - ln.firstSlot
+	} else {
+		earlierInStep = g.shortStep().rowsBeforeSlot(slot) - g.shortStep().rowsBeforeSlot(ln.firstSlot)
+	}
+	indexInLane := step*ln.width + earlierInStep
+
+	// Find the span that contains this row, and map the row through its shard's shuffle.
+	spanIndex := findInterval(ln.spanStarts, indexInLane)
+	s := &ln.spans[spanIndex]
+	shuffledRow := s.firstRow + indexInLane - ln.spanStarts[spanIndex]
+	rowInShard := s.shuffle.forward(&sh.rowKeys.keys, s.tweak, shuffledRow)
+	return sh.firstSample(s.shard) + rowInShard
+}
+
+// position returns the position at which an epoch reads a sample. It runs the sample method in reverse.
+func (sh *shuffledShards) position(epoch int, g grid, sample int) int {
+	// Find the sample's offset.
+	shard := sh.shardOf(sample)
+	rowInShard := sample - sh.firstSample(shard)
+	shuffle := newNetwork(sh.shardSize(shard))
+	shuffledRow := shuffle.backward(&sh.rowKeys.keys, sh.tweak(epoch, shard), rowInShard)
+	place := sh.shardOrder.inverse(shard)
+	offset := sh.offsets[place] + shuffledRow
+
+	// Find the lane that covers the offset, and count the rows that it reads first.
+	slotOfOffset := mulDiv(offset, g.slots, g.n) // the offsets are divided evenly among the slots
+	ln := sh.laneForSlot(epoch, g, slotOfOffset)
+	spanIndex := slices.IndexFunc(ln.spans, func(s span) bool { return s.shard == shard })
+	indexInLane := ln.spanStarts[spanIndex] + shuffledRow - ln.spans[spanIndex].firstRow
+
+	// Convert that count to a position.
+	fullSteps := g.n / g.slots
+	laneRowsInFullSteps := fullSteps * ln.width
+	if indexInLane < laneRowsInFullSteps {
+		step := indexInLane / ln.width
+		slot := ln.firstSlot + indexInLane%ln.width
+		return step*g.slots + slot
+	}
+	// The sample is in the short last step, after the rows of the lower lanes.
+	laneStart := fullSteps*g.slots + g.shortStep().rowsBeforeSlot(ln.firstSlot)
+	return laneStart + indexInLane - laneRowsInFullSteps
+}
+
+// laneForSlot returns the lane that supplies a slot in an epoch. The slot must have at least one sample.
+func (sh *shuffledShards) laneForSlot(epoch int, g grid, slot int) *lane {
+	laneIndex := sh.laneOf(slot)
+	ln := sh.cachedLanes[laneIndex].Load()
+	if ln == nil || ln.epoch != epoch {
+		ln = sh.buildLane(epoch, g, laneIndex)
+		sh.cachedLanes[laneIndex].Store(ln)
+	}
 	return ln
 }
 
-// interval returns the index of the last start that is at most x.
-func interval(starts []int, x int) int {
+// buildLane lists the spans that a lane reads in an epoch.
+func (sh *shuffledShards) buildLane(epoch int, g grid, laneIndex int) *lane {
+	firstSlot, endSlot := sh.firstSlot(laneIndex), sh.firstSlot(laneIndex+1)
+	ln := &lane{epoch: epoch, firstSlot: firstSlot, width: endSlot - firstSlot}
+
+	// The lane covers the offsets [begin, end). It has one span for each shard that they overlap.
+	begin, end := g.rowsBeforeSlot(firstSlot), g.rowsBeforeSlot(endSlot)
+	firstPlace, lastPlace := findInterval(sh.offsets, begin), findInterval(sh.offsets, end-1)
+	numSpans := lastPlace - firstPlace + 1
+
+	// Add the spans in random order.
+	laneID := -1 - laneIndex
+	spanOrder := newPermutation(numSpans, rand.NewPCG(sh.tweak(epoch, laneID), sh.digest))
+	rowsSoFar := 0
+	for i := range numSpans {
+		place := firstPlace + spanOrder.at(i)
+		shard := sh.shardOrder.at(place)
+		shardBegin, shardEnd := sh.offsets[place], sh.offsets[place+1]
+		spanBegin, spanEnd := max(begin, shardBegin), min(end, shardEnd)
+		ln.spans = append(ln.spans, span{
+			shard:    shard,
+			firstRow: spanBegin - shardBegin,
+			shuffle:  newNetwork(shardEnd - shardBegin),
+			tweak:    sh.tweak(epoch, shard),
+		})
+		ln.spanStarts = append(ln.spanStarts, rowsSoFar)
+		rowsSoFar += spanEnd - spanBegin
+	}
+	return ln
+}
+
+// findInterval returns the index of the interval that contains x, given the sorted starts of adjacent intervals.
+func findInterval(starts []int, x int) int {
 	next, _ := slices.BinarySearch(starts, x+1)
 	return next - 1
 }

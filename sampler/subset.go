@@ -45,10 +45,10 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 // The next three methods implement slotted, so that a subset of a streaming order is a streaming order too.
 
 func (o *subset) slots() int { return slotsOf(o.order) }
-func (o *subset) even() bool { return isEven(o.order) }
+func (o *subset) even() bool { return streamsEvenly(o.order) }
 
-func (o *subset) endless(seed uint64) func(slot, k int) int {
-	at := o.order.(slotted).endless(seed)
+func (o *subset) slotSequences(seed uint64) func(slot, k int) int {
+	at := o.order.(slotted).slotSequences(seed)
 	return func(slot, k int) int { return o.samples[at(slot, k)] }
 }
 

@@ -22,7 +22,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	d.check()
 	var samples []int
 	if step >= 0 {
-		for s := range d.steps(epoch, step) {
+		for s := range d.steps(epoch, step) { // starts at the requested step; take only that one
 			samples = s.Samples
 			break
 		}
@@ -30,7 +30,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	if row < 0 || row >= len(samples) {
 		return 0, fmt.Errorf("sampler: row index %d is out of range: "+
 			"rank %d has %d rows in step %d (the epoch has %d steps, numbered from 0)",
-			row, d.Rank, len(samples), step, ceilDiv(d.total(), d.period()))
+			row, d.Rank, len(samples), step, ceilDiv(d.totalPositions(), d.stepSize()))
 	}
 	return samples[row], nil
 }
@@ -44,7 +44,9 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	if d.grouped() {
 		return d.search(epoch, sample)
 	}
-	n, total, period := d.Order.Len(), d.total(), d.period()
+	n := d.Order.Len()
+	total := d.totalPositions() // positions that all ranks read, after padding or dropping
+	stepSize := d.stepSize()    // positions in a full step
 	// visit records where position pos of the order is read.
 	visit := func(pos int) {
 		if d.Contiguous() {
@@ -52,8 +54,8 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 			return
 		}
 		for pos < total {
-			inStep := pos % period
-			visits = append(visits, Visit{Step: pos / period, Rank: inStep % d.world(), Row: inStep / d.world()})
+			inStep := pos % stepSize
+			visits = append(visits, Visit{Step: pos / stepSize, Rank: inStep % d.world(), Row: inStep / d.world()})
 			if total-pos <= n {
 				break
 			}
@@ -80,8 +82,10 @@ func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var asPadding []Visit
 	for rank := range d.world() {
 		d.Rank = rank
+		// The rank reads own.unpadded positions in increasing order, and then at most one as padding.
 		own := d.rankPositions()
-		if i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) }); found {
+		i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) })
+		if found {
 			visits = append(visits, Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize})
 		}
 		if own.padded > 0 && own.padding == pos {

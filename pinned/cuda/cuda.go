@@ -40,7 +40,7 @@ func Count() (int, error) {
 	if err == nil && n == 0 {
 		return 0, driver.NoDeviceError()
 	}
-	return n, driver.Failed("cuDeviceGetCount", err)
+	return n, driver.Failed("cuDeviceGetCount", err) // Failed returns nil if err is nil
 }
 
 // Info describes a GPU.
@@ -82,6 +82,9 @@ func Describe(ordinal int) (Info, error) {
 // function to Do. The Device uses the GPU's primary context, as NCCL and cuBLAS
 // do.
 type Device struct {
+	// A Device shuts down in two phases. Close sets closed, after which only cleanup requests are accepted.
+	// Once all memory is freed, which may be after Close, finishClose stops the device thread, closing ended.
+
 	info     Info
 	gpu      cu.Device
 	requests chan func()   // functions for the device thread to run
@@ -99,7 +102,7 @@ type Device struct {
 	allocations     allocations  // what the caller must free
 	params          launchParams // scratch memory of Launch
 
-	waits sync.WaitGroup // counts the goroutines started by runOffThread
+	waits sync.WaitGroup // counts the goroutines that make blocking driver calls outside the device thread
 
 	idleMu sync.Mutex
 	idle   []*Event // released events, to be recorded again
@@ -149,6 +152,7 @@ func (d *Device) open(ordinal int) (err error) {
 	return nil
 }
 
+// inspect queries the driver for the properties of a GPU.
 func inspect(ordinal int) (Info, error) {
 	i := Info{Ordinal: ordinal, Driver: cu.Version()}
 	gpu, err := cu.GetDevice(ordinal)
@@ -277,7 +281,7 @@ func (d *Device) Close() error {
 	d.waits.Wait()
 	var err error
 	if first {
-		err = d.do(true, (*Thread).drain)
+		err = d.do(true, (*Thread).drain) // waits for both streams
 	}
 	return errors.Join(err, d.finishClose())
 }
@@ -302,13 +306,19 @@ func (d *Device) finishClose() error {
 	if leakErr != nil {
 		leakErr = fmt.Errorf("cuda: resources were still in use when GPU %d was closed: %w", d.info.Ordinal, leakErr)
 	}
+	return d.stopIfUnused(leakErr)
+}
+
+// stopIfUnused releases the GPU and stops the device thread, unless memory or a copy's event is still in use.
+// It returns leakErr, joined with any error from releasing the GPU.
+func (d *Device) stopIfUnused(leakErr error) error {
 	d.gate.Lock()
 	defer d.gate.Unlock()
 	released := make(chan error, 1)
 	gpuReleased := false
 	releaseIfUnused := func() {
 		var err error
-		// A remaining fence has a waiter, which still uses its event.
+		// A fence only remains at this point if a goroutine is still waiting on its event.
 		inUse := len(d.allocations.host) + len(d.allocations.memory) + len(d.fences)
 		if inUse == 0 {
 			err = d.release()
@@ -350,4 +360,5 @@ func (d *Device) release() error {
 	return driver.Failed("cuDevicePrimaryCtxRelease", d.gpu.ReleasePrimaryCtx())
 }
 
+// version formats a CUDA version number: 12040 becomes "12.4".
 func version(v int) string { return fmt.Sprintf("%d.%d", v/1000, v%1000/10) }

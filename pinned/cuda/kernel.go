@@ -27,7 +27,8 @@ type Dim struct{ X, Y, Z int }
 func (t *Thread) Load(ptx []byte) (*Module, error) {
 	m, err := cu.LoadData(string(ptx))
 	if err != nil {
-		if err = driver.Failed("cuModuleLoadData", err); errors.Is(err, driver.NewerPTX) {
+		err = driver.Failed("cuModuleLoadData", err)
+		if errors.Is(err, driver.NewerPTX) {
 			err = fmt.Errorf("cuda: the driver (CUDA %s) is too old for these kernels: %w; update the NVIDIA driver",
 				version(t.d.info.Driver), err)
 		}
@@ -69,7 +70,9 @@ func (t *Thread) Launch(s Stream, k *Kernel, grid, block Dim, args ...uint64) er
 	for i := range p.values {
 		p.pointers = append(p.pointers, unsafe.Pointer(&p.values[i]))
 	}
-	err := k.f.Launch(grid.X, max(grid.Y, 1), max(grid.Z, 1), block.X, max(block.Y, 1), max(block.Z, 1), 0, s.s, p.pointers)
+	const sharedMemoryBytes = 0
+	err := k.f.Launch(grid.X, max(grid.Y, 1), max(grid.Z, 1), block.X, max(block.Y, 1), max(block.Z, 1),
+		sharedMemoryBytes, s.s, p.pointers)
 	if err != nil {
 		return driver.Failed("cuLaunchKernel "+k.name, err)
 	}

@@ -16,7 +16,8 @@ import (
 )
 
 // This file implements memory allocation and host-to-device copies. Driver calls run on the Device's
-// dedicated thread, through Device.Do.
+// dedicated thread, through Device.Do, or through do(true, ...) if they must also work after Close.
+// driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // allocations tracks the resources that have been allocated and not yet freed.
 type allocations struct {
@@ -59,6 +60,7 @@ func (d *Device) AllocHost(n int) (b []byte, err error) {
 	return b, err
 }
 
+// allocHost implements AllocHost on the device thread.
 func (t *Thread) allocHost(n int) ([]byte, error) {
 	var p unsafe.Pointer
 	const portable = 1 // CU_MEMHOSTALLOC_PORTABLE
@@ -166,7 +168,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
 				len(src), d.info.Ordinal)
 		}
-		if err := t.reapCopies(false); err != nil {
+		if err := t.reapCopies(false); err != nil { // makes the staging buffers of finished copies reusable
 			return err
 		}
 		if len(src) > 0 && !d.allocations.isPageLocked(src) {
@@ -182,7 +184,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 		if err == nil {
 			f.end, err = t.Record(d.copies)
 		}
-		d.fences = append(d.fences, f)
+		d.fences = append(d.fences, f) // even after an error, so that reapCopies recycles the staging buffer
 		return err
 	})
 	return f, err
@@ -217,7 +219,7 @@ func (d *Device) DelayCopies() error {
 			return err
 		}
 		defer computed.Release()
-		return t.Join(d.copies, computed)
+		return t.Join(d.copies, computed) // makes the copy stream wait for the event
 	})
 }
 
@@ -235,7 +237,8 @@ func (f *fence) Wait(ctx context.Context) error {
 	// If the copy is still running, register as a waiter, so that its event is not reused.
 	var end *Event
 	err := f.d.do(true, func(t *Thread) error {
-		if err := t.reapCopies(false); err != nil || f.end == nil {
+		err := t.reapCopies(false)
+		if finished := f.end == nil; finished || err != nil {
 			return cmp.Or(f.err, err)
 		}
 		end = f.end
@@ -246,7 +249,8 @@ func (f *fence) Wait(ctx context.Context) error {
 		return err
 	}
 
-	// Block outside the device thread, and then unregister.
+	// Block outside the device thread, and then unregister. That goes through runFree, because this
+	// waiter may be the last thing that keeps a closed Device from releasing the GPU.
 	waitErr := f.d.Wait(ctx, end)
 	copyErr := f.d.runFree(func(t *Thread) error {
 		f.waiting--

@@ -42,7 +42,7 @@ func (t *Thread) NewStream() (Stream, error) {
 
 func newStream() (Stream, error) {
 	s, err := cu.MakeStream(cu.NonBlocking)
-	return Stream{s}, driver.Failed("cuStreamCreate", err)
+	return Stream{s}, driver.Failed("cuStreamCreate", err) // Failed returns nil if err is nil
 }
 
 // destroy destroys the stream. Package cu clears the handle even on failure, but s is a copy,
@@ -88,6 +88,7 @@ func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 	return time.Duration(milliseconds * float64(time.Millisecond)), err
 }
 
+// record implements Record and RecordTime.
 func (t *Thread) record(s Stream, timed bool) (*Event, error) {
 	e, err := t.d.event(timed)
 	if err != nil {
@@ -174,6 +175,7 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 // Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
 func (d *Device) runOffThread(f func() error) <-chan error {
 	end := make(chan error, 1)
+	// Close takes the gate and then waits for d.waits, so it cannot miss a goroutine that starts here.
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	if d.closed {
@@ -188,7 +190,8 @@ func (d *Device) runOffThread(f func() error) <-chan error {
 			return
 		}
 		err := f()
-		end <- cmp.Or(err, driver.Failed("cuCtxSetCurrent", cu.SetCurrentContext(cu.CUContext{})))
+		detachErr := cu.SetCurrentContext(cu.CUContext{}) // other goroutines will reuse this thread
+		end <- cmp.Or(err, driver.Failed("cuCtxSetCurrent", detachErr))
 	})
 	return end
 }
@@ -243,5 +246,6 @@ func (t *Thread) Fill(s Stream, dst uintptr, value byte, n int) error {
 func (t *Thread) drain() error {
 	copies := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
 	compute := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
-	return cmp.Or(copies, compute, t.reapCopies(true)) // later errors only repeat the first
+	copyErr := t.reapCopies(true)           // cleans up the finished copies, and returns their first error
+	return cmp.Or(copies, compute, copyErr) // later errors only repeat the first
 }

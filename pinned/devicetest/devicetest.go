@@ -78,15 +78,18 @@ func (s Suite) Run(t *testing.T) {
 func (s Suite) SelfTest(t *testing.T) {
 	for _, ignore := range []string{"DelayCompute", "DelayCopies", "Wait"} {
 		s.run(t, ignore, func(d *fixture) {
+			// Slow down the stream that the ignored call would have waited for.
 			slowCompute := ignore == "DelayCopies"
 			wrong := d.feed(faulty{d.Device, ignore}, feederCase{steps: 8, slowCopies: !slowCompute, slowCompute: slowCompute})
-			if reported := s.Reported != nil && s.Reported(); len(wrong) == 0 && !reported {
+			reported := s.Reported != nil && s.Reported()
+			if len(wrong) == 0 && !reported { // wrong lists the batches that had incorrect data
 				d.Errorf("the test suite failed to detect a device that ignores %s", ignore)
 			}
 		})
 	}
 }
 
+// run runs test as a subtest, on a newly opened device.
 func (s Suite) run(t *testing.T, name string, test func(*fixture)) {
 	run := func(t *testing.T) {
 		d := &fixture{T: t, Device: s.New(t)}
@@ -111,6 +114,7 @@ type fixture struct {
 	host [][]byte
 }
 
+// check stops the test if err is not nil.
 func (d *fixture) check(what string, err error) {
 	d.Helper()
 	if err != nil {
@@ -162,6 +166,7 @@ func (d *fixture) fill(n int, seed int) []byte {
 	return b
 }
 
+// copy starts a copy without waiting for it.
 func (d *fixture) copy(dst pinned.Mem, src []byte) pinned.Fence {
 	d.Helper()
 	f, err := d.Copy(dst, src)
@@ -175,11 +180,13 @@ func (d *fixture) write(dst pinned.Mem, src []byte) {
 	d.check("Wait", d.copy(dst, src).Wait(context.Background()))
 }
 
+// compute queues work that waits for the duration busy, and then copies src to dst.
 func (d *fixture) compute(dst, src pinned.Mem, busy time.Duration) {
 	d.Helper()
 	d.check("Compute", d.Compute(dst, src, busy))
 }
 
+// expect fails the test unless m contains want after all queued work has run.
 func (d *fixture) expect(what string, m pinned.Mem, want []byte) {
 	d.Helper()
 	got, err := d.Read(m)
@@ -200,6 +207,7 @@ func (d *fixture) expectError(what string, err error) {
 // expectRunning fails the test if a copy has already finished.
 func (d *fixture) expectRunning(what string, f pinned.Fence) {
 	d.Helper()
+	// With a cancelled context, Wait returns at once: nil if the copy has finished, and an error otherwise.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := f.Wait(ctx); !errors.Is(err, context.Canceled) {
@@ -225,6 +233,7 @@ func firstDifference(a, b []byte) int {
 	return min(len(a), len(b))
 }
 
+// testMemory checks the size and alignment of allocations.
 func testMemory(d *fixture) {
 	for _, n := range []int{1, 63, 64, 4095, 4096, 1<<20 + 1, 5 << 20} {
 		b := d.fill(n, n)
@@ -245,6 +254,7 @@ func testMemory(d *fixture) {
 	}
 }
 
+// testCopies checks that a copy changes exactly the bytes that it should. want mirrors the device memory.
 func testCopies(d *fixture) {
 	for _, n := range []int{1, 63, 4096, 3<<20 + 5} {
 		dst, want := d.alloc(n+64), pattern(n+64, 1)
@@ -264,6 +274,7 @@ func testCopies(d *fixture) {
 	d.expect("a copy from the Go heap, then two empty ones", dst, ordinary)
 }
 
+// testWaitContext checks that a context interrupts Fence.Wait only while the copy is running.
 func testWaitContext(d *fixture) {
 	dst, gone := d.alloc(64), errors.New("gone")
 	src := d.fill(64, 1)
@@ -287,6 +298,7 @@ func testWaitContext(d *fixture) {
 	d.expect("after Wait", dst, src)
 }
 
+// testDelayCompute checks that compute sees the data of a slow copy, without blocking the host.
 func testDelayCompute(d *fixture) {
 	slot, result := d.alloc(4096), d.alloc(4096)
 	d.write(slot, d.fill(4096, 1))
@@ -299,6 +311,7 @@ func testDelayCompute(d *fixture) {
 	d.expect("compute queued after DelayCompute", result, src)
 }
 
+// testDelayCopies checks that a copy does not overwrite memory that slow compute has yet to read.
 func testDelayCopies(d *fixture) {
 	slot, result, later := d.alloc(4096), d.alloc(4096), d.alloc(4096)
 	old, new := d.fill(4096, 1), d.fill(4096, 2)
@@ -334,6 +347,7 @@ func testChain(d *fixture) {
 	d.expect("the chain", sum, src)
 }
 
+// testManyCopies checks that many fences can be outstanding, and can be used out of order.
 func testManyCopies(d *fixture) {
 	const slots, n = 64, 10_000
 	in, out := d.alloc(slots*n), d.alloc(slots*n)
@@ -342,14 +356,14 @@ func testManyCopies(d *fixture) {
 	for k := range slots {
 		fences = append(fences, d.copy(in.Slice(k*n, k*n+n), src[k*n:k*n+n]))
 	}
-	for k := range slots { // in reverse order
-		k = slots - 1 - k
+	for k := slots - 1; k >= 0; k-- {
 		d.check("DelayCompute", fences[k].DelayCompute())
 		d.compute(out.Slice(k*n, k*n+n), in.Slice(k*n, k*n+n), 0)
 	}
 	d.expect("all slots", out, src)
 }
 
+// testConcurrent uses the device from several goroutines.
 func testConcurrent(d *fixture) {
 	var all sync.WaitGroup
 	for g := range 8 {
@@ -379,7 +393,14 @@ func roundTrips(h Device, seed int) error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(f.DelayCompute(), h.Compute(m.Slice(n, 2*n), m.Slice(0, n), 0), h.DelayCopies(), f.Wait(context.Background())); err != nil {
+		// The copy fills the first half of m, and compute then copies that to the second half.
+		err = errors.Join(
+			f.DelayCompute(),
+			h.Compute(m.Slice(n, 2*n), m.Slice(0, n), 0),
+			h.DelayCopies(),
+			f.Wait(context.Background()),
+		)
+		if err != nil {
 			return err
 		}
 		got, err := h.Read(m.Slice(n, 2*n))
@@ -396,6 +417,7 @@ func roundTrips(h Device, seed int) error {
 	return nil
 }
 
+// testMisuse checks that invalid calls return errors and leave the device usable.
 func testMisuse(d *fixture) {
 	m, b := d.alloc(128), d.fill(128, 1)
 	for _, n := range []int{0, -1, math.MinInt, math.MaxInt, math.MaxInt / 8} {
@@ -436,6 +458,7 @@ func testMisuse(d *fixture) {
 	d.expect("a copy after misuse", m, b)
 }
 
+// testAfterClose checks that a closed device finishes running copies, but rejects new work.
 func testAfterClose(d *fixture) {
 	m, b := d.alloc(64), d.fill(64, 1)
 	d.check("Stall", d.Stall(busy))
@@ -452,12 +475,14 @@ func testAfterClose(d *fixture) {
 	d.expectError("DelayCompute after Close", f.DelayCompute())
 }
 
+// testLeaks checks that Close reports memory that was not freed.
 func testLeaks(d *fixture) {
 	d.alloc(1000)
 	d.alloc(2000)
 	b := d.fill(70_000, 1)
 	err := d.Close()
 	d.expectError("a leak", err)
+	// Expect 2 device allocations of 3000 bytes in total, and 1 host allocation of 70000 bytes.
 	for _, want := range []string{"2", "3000", "1", "70000"} {
 		if err != nil && !strings.Contains(err.Error(), want) {
 			d.Errorf("error %q does not report the number and size of the leaked allocations: missing %s", err, want)

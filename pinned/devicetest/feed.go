@@ -11,12 +11,13 @@ import (
 
 // A feederCase is a test case that runs a pinned.Feeder and verifies every batch on the device.
 type feederCase struct {
-	steps, depth int
+	steps, depth int  // batches per epoch, and FeederConfig.Depth
 	slowCopies   bool // stall the copy stream before each batch
 	slowCompute  bool // stall the compute stream for each batch
 	direct       bool // also read each batch from the host, if the memory is accessible
 }
 
+// testFeeder runs a Feeder on d, the device under test, with various depths and delays.
 func testFeeder(d *fixture) {
 	for _, f := range []feederCase{
 		{steps: 0}, {steps: 1}, {steps: 9},
@@ -34,7 +35,8 @@ func testFeeder(d *fixture) {
 // feed runs a Feeder for two epochs, leaving the first one halfway through. It returns the steps whose data
 // was incorrect.
 func (d *fixture) feed(dev pinned.Device, f feederCase) (wrong []batch.Step) {
-	// Each batch is copied to its own result buffer. Allocate these first, because allocating may synchronize the device.
+	// For each batch, d.compute queues work that copies it to its own result buffer, to be checked at the end.
+	// Allocate these buffers first, because allocating may synchronize the device.
 	epochs := [2][]pinned.Mem{make([]pinned.Mem, (f.steps+1)/2), make([]pinned.Mem, f.steps)}
 	for _, results := range epochs {
 		for k := range results {
@@ -47,12 +49,13 @@ func (d *fixture) feed(dev pinned.Device, f feederCase) (wrong []batch.Step) {
 		n := 0
 		for b, err := range feeder.Epoch(context.Background(), epoch, 0) {
 			d.check("Epoch", err)
-			if f.direct && b.Slab != nil && !bytes.Equal(b.Slab, pattern(size(n, f.steps), content(epoch, n))) {
+			readOnHost := f.direct && b.Slab != nil
+			if readOnHost && !bytes.Equal(b.Slab, pattern(size(n, f.steps), content(epoch, n))) {
 				wrong = append(wrong, batch.Step{Epoch: epoch, Index: n})
 			}
 			mem := pinned.Mem{Addr: b.Addr, Bytes: b.Slab, Len: b.Bytes()}
 			if f.slowCompute {
-				d.compute(results[n], mem, busy)
+				d.compute(results[n], mem, busy) // waits for the duration busy before reading the batch
 			} else {
 				d.compute(results[n], mem, 0)
 			}
@@ -141,6 +144,7 @@ func (f faulty) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	return &faultyFence{Fence: fence, ignore: f.ignore, readable: dst.Bytes != nil}, err
 }
 
+// faultyFence is the fence of a faulty device.
 type faultyFence struct {
 	pinned.Fence
 	ignore   string
@@ -150,7 +154,9 @@ type faultyFence struct {
 
 func (f *faultyFence) DelayCompute() error {
 	if f.ignore == "DelayCompute" {
-		f.skipWait = f.readable // the Feeder's wait before the body would hide the fault
+		// If the host can read the memory, the Feeder also calls Wait before the loop body. That would
+		// make up for the ignored call and hide the fault, so skip that Wait too.
+		f.skipWait = f.readable
 		return nil
 	}
 	return f.Fence.DelayCompute()

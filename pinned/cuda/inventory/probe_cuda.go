@@ -20,6 +20,7 @@ type library struct {
 	sys string // mount point of sysfs
 }
 
+// system loads and initializes the machine's NVML, once.
 var system = sync.OnceValues(func() (library, error) {
 	l := library{Interface: nvml.New(), sys: "/sys"}
 	l.has = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
@@ -62,6 +63,7 @@ func (l library) probe() (inv Inventory, err error) {
 	return inv, nil
 }
 
+// inspect describes d, the GPU with index i. A failed query does not stop the others.
 func (l library) inspect(i int, d nvml.Device) GPU {
 	g := GPU{Index: i, NUMA: -1}
 	// ask runs a query, and records any failure in g.Missing. If function is not empty, the query only
