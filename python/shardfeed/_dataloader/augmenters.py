@@ -32,6 +32,7 @@ class _Sample:
     seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms that the user has seeded, by id
 
 
+# The sample that is being read. _sample.get() returns None outside of a seed ... release pair.
 _sample: BySample[_Sample] = BySample()
 
 
@@ -43,11 +44,15 @@ def is_imported() -> bool:
 def seed(number: int) -> None:
     """Make all transforms use generators with this seed, until seed or release is called."""
     _sample.replace(_Sample(number))
-    for name in "BaseCompose", "BasicTransform":
-        kind = getattr(sys.modules["albumentations"], name, None)
-        if kind is not None and hasattr(kind, "set_random_state") and "py_random" not in vars(kind):
+    # Install the descriptors on the two base classes, the first time that this is called.
+    for class_name in "BaseCompose", "BasicTransform":
+        base_class = getattr(sys.modules["albumentations"], class_name, None)
+        if base_class is None or not hasattr(base_class, "set_random_state"):
+            continue  # older versions use the global generators
+        is_installed = "py_random" in vars(base_class)
+        if not is_installed:
             for attribute in _GENERATOR_FACTORIES:
-                setattr(kind, attribute, _Generator(attribute))
+                setattr(base_class, attribute, _Generator(attribute))
 
 
 def release() -> None:
@@ -76,6 +81,7 @@ class _Generator:
             if self._name not in sample.generators:
                 sample.generators[self._name] = _GENERATOR_FACTORIES[self._name](sample.seed)
             return sample.generators[self._name]
+        # Otherwise, return the transform's own generator, which __set__ stored.
         try:
             return vars(transform)[self._name]
         except KeyError:
@@ -87,6 +93,7 @@ class _Generator:
         if sample is None:
             return
         # Respect a seed that the Dataset sets itself, for example to augment an image and its mask identically.
+        # It has done so if the transform has a seed, or if this assignment comes from the method set_random_state.
         has_seed = vars(transform).get("seed") is not None
         if has_seed or sys._getframe(1).f_code.co_name == "set_random_state":
             sample.seeded_by_user[id(transform)] = transform

@@ -18,7 +18,7 @@ import numpy
 import torch
 
 from .._random.states import generator_state, set_generator_state
-from .._workers.generators import is_own
+from .._workers.generators import is_own as is_non_global_generator
 from .._workers.reach import origin_of
 from .sampler_stack import SamplerStack
 
@@ -32,21 +32,23 @@ _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 class Backup:
     """A copy of the contents of the samplers, and of the objects, arrays and random number generators they refer to.
 
-    If `earlier` is passed, the new backup also covers all of its objects, so that it can undo earlier.restore().
+    Restoring an older backup may write to objects that the samplers no longer refer to. To be able to undo that, pass
+    the older backup as `earlier`, and its objects are backed up too.
     """
 
     def __init__(self, samplers: SamplerStack, earlier: Backup | None = None) -> None:
         self._samplers = samplers
-        self._own_attributes = {id(value) for value in samplers.attribute_values()}
+        self._sampler_attribute_ids = {id(value) for value in samplers.attribute_values()}
         self._restores: list[Callable[[], None]] = []
         self._saved: dict[int, object] = {}  # the objects that are backed up, by id
         self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
+        # Search breadth-first, starting with the loader's sampler and the samplers nested in it.
         waiting = deque(samplers.members)
         while waiting:
             waiting.extend(self._save(waiting.popleft()))
-        if earlier is not None:
+        if earlier is not None:  # its objects get their own limits
             self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
-            self._own_attributes |= earlier._own_attributes
+            self._sampler_attribute_ids |= earlier._sampler_attribute_ids
             for value in earlier._saved.values():
                 self._save(value)
 
@@ -62,13 +64,15 @@ class Backup:
         if isinstance(value, (numpy.ndarray, torch.Tensor)):
             self._save_array(value)
             return ()
-        if is_own(value):  # a random number generator other than the global ones
+        if is_non_global_generator(value):
             state = generator_state(value)
             self._add(value, lambda: set_generator_state(value, state))
             return ()
         is_dataset = value is self._samplers.dataset
         if isinstance(value, (dict, list, set, deque, tuple)):
             return () if is_dataset else self._save_container(value)
+
+        # Any other object is backed up through its attributes.
         if self._objects_left == 0 or not _has_plain_attributes(value):
             return ()
         self._objects_left -= 1
@@ -81,6 +85,7 @@ class Backup:
         return _without_scalars(attributes.values())
 
     def _save_container(self, container: Any) -> Iterable[object]:
+        """Save a shallow copy of a container, and return the items to search next."""
         if self._containers_left == 0:
             return ()
         self._containers_left -= 1
@@ -95,16 +100,18 @@ class Backup:
         return _without_scalars(items)
 
     def _save_array(self, array: Any) -> None:
+        """Save a copy of an array or tensor, if it can be restored in place and is not too large."""
         if isinstance(array, torch.Tensor):
             has_plain_values = not array.requires_grad and not array.is_meta
             is_writable = has_plain_values and array.layout == torch.strided and array.is_contiguous()
         else:
             is_writable = array.flags.writeable and not isinstance(array, numpy.memmap)
-        if is_writable and (id(array) in self._own_attributes or array.nbytes <= _MAX_ARRAY_BYTES):
+        if is_writable and (id(array) in self._sampler_attribute_ids or array.nbytes <= _MAX_ARRAY_BYTES):
             copy = array.clone() if isinstance(array, torch.Tensor) else array.copy()
             self._add(array, lambda: _restore_array(array, copy))
 
     def _add(self, value: object, restore: Callable[[], None]) -> None:
+        """Mark an object as backed up, and keep the function that restores it."""
         self._saved[id(value)] = value
         self._restores.append(restore)
 
@@ -129,12 +136,14 @@ def _without_scalars(values: Any) -> Iterable[object]:
 
 
 def _are_same(present: Any, saved: Any) -> bool:
+    """Report whether two collections contain the very same objects, in the same order."""
     return len(present) == len(saved) and all(map(operator.is_, present, saved))
 
 
 def _restore_dict(present: dict[Any, Any], saved: dict[Any, Any]) -> None:
+    """Give `present` the entries of `saved`, in the same order."""
     if not _are_same(present, saved):  # compares the keys and their order
-        present.clear()
+        present.clear()  # the values now differ too, so the loop below refills the dict
     if not _are_same(present.values(), saved.values()):
         for key, value in saved.items():
             present[key] = value

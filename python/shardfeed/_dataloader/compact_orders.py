@@ -27,6 +27,7 @@ def randperm(count: int, **options: Any) -> torch.Tensor:
     is_supported = LARGE <= count <= _MAX_INT32 and set(options) == {"generator"}
     if not is_supported or not torch.empty(0).is_cpu:  # the default device may be a GPU
         return torch.randperm(count, **options)
+    # Let torch write the permutation into an array's memory, and override tolist on this one tensor.
     rows = array("i", [0]) * count
     order = torch.randperm(count, out=torch.frombuffer(rows, dtype=torch.int32), **options)
     vars(order)["tolist"] = lambda: rows
@@ -39,6 +40,7 @@ class _Torch:
     randperm = staticmethod(randperm)
 
     def multinomial(self, *args: Any, **options: Any) -> torch.Tensor:
+        """Call torch.multinomial. For a flat CPU result, tolist() returns a memoryview of the tensor."""
         order = torch.multinomial(*args, **options)
         if order.is_cpu and order.dim() == 1:
             rows = order.numpy().data
@@ -62,6 +64,7 @@ def compact_orders() -> Iterator[None]:
     if "list" in vars(distributed):  # the replacements are already installed
         yield
         return
+    # Set global variables in torch.utils.data.distributed and torch.utils.data.sampler.
     vars(distributed).update(torch=_Torch(), list=_list)
     vars(sampler).update(torch=_Torch())
     try:

@@ -1,8 +1,20 @@
 """Save and restore an IterableDataset and its iterator through their state_dict and load_state_dict methods.
 
 States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset).
-Restoring takes two calls: load before iter(dataset), and begin after it. sampler_states.py also uses DatasetState to
-serialize the states of samplers.
+Restoring takes three steps:
+
+    dataset_state.load(state)                    # restores the Dataset
+    iterator = iter(dataset)
+    dataset_state.begin(iterator, state, again)  # restores the iterator
+
+Two kinds of Dataset require extra work:
+
+  - A Dataset that is its own iterator may be unable to load a state before __iter__. load then keeps the error to
+    itself, and begin tries again.
+  - A Hugging Face IterableDataset keeps a loaded state in _starting_state_dict, and would start every later iteration
+    there. load therefore lists these datasets, and forget_used or forget_loaded resets that attribute.
+
+sampler_states.py also uses DatasetState to serialize the states of samplers.
 """
 
 from __future__ import annotations
@@ -22,7 +34,7 @@ SHUFFLE_BUFFER = "the state_dict of a Hugging Face IterableDataset does not incl
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
-_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the training loop has taken batches
+_was_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the training loop has taken batches
 
 
 class _LoadedDataset(NamedTuple):
@@ -32,8 +44,8 @@ class _LoadedDataset(NamedTuple):
     """
 
     dataset: UserDataset
-    start: object  # the value to which _starting_state_dict is reset
-    progress: object  # its _state_dict before the load; starting an iteration replaces this object
+    reset_value: object  # the value to which _starting_state_dict is reset
+    state_before_load: object  # its _state_dict before the load; starting an iteration replaces this object
 
 
 class WithIterator(NamedTuple):
@@ -90,12 +102,16 @@ class DatasetState:
         return None
 
     def take_opening(self) -> str | None:
-        """Like take_unread, but return None for Hugging Face datasets, which rewind themselves, and stateless ones."""
+        """Return the opening state, or None if there is no usable one.
+
+        Hugging Face datasets also return None, because they rewind themselves.
+        """
         if not self._is_stateful or self.problem or _is_huggingface(self._dataset):
             return None
         return self.take_unread()
 
     def _serialize(self) -> str:
+        """Serialize the Dataset's state alone if there is no iterator state, and a WithIterator otherwise."""
         dataset_states = [self._dataset.state_dict()] if self._is_stateful else []
         if dataset_states and self._iterator is None:
             return typed_json.dumps(dataset_states[0])
@@ -112,7 +128,7 @@ class DatasetState:
         load_error, self._load_error = self._load_error, None
         if state is None:
             return
-        if load_error is not None and iterator is not self._dataset:
+        if load_error is not None and iterator is not self._dataset:  # only its own iterator gets a second attempt
             raise load_error
         parts = _parts(state)
         # __iter__ may have changed the restored Dataset, for example by incrementing an epoch counter. Checking the
@@ -127,17 +143,17 @@ class DatasetState:
 
     def first(self) -> str | None:
         """Return the opening state that the Dataset had when any loader first called this method, or None."""
-        if self.is_usable and _first_states.get(self._dataset) is None:
+        if self.is_usable and _first_states.get(self._dataset) is None:  # this is the first call
             _first_states.set(self._dataset, self.take_opening() or "")
         return _first_states.get(self._dataset) or None
 
     def note_read(self) -> None:
         """Note that the training loop takes a batch from this copy of the Dataset."""
-        _read.set(self._dataset, True)
+        _was_read.set(self._dataset, True)
 
     def was_read(self) -> bool:
         """Report whether any loader has called note_read for this Dataset."""
-        return bool(_read.get(self._dataset))
+        return bool(_was_read.get(self._dataset))
 
     def rewind(self, opening: str) -> None:
         """Load a state returned by take_opening. Errors are ignored, so the caller must verify the next batch."""
@@ -148,17 +164,23 @@ class DatasetState:
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""
         self.forget_loaded()
-        nested = reachable([self._dataset]) if "datasets" in sys.modules else ()
-        for dataset in filter(_is_huggingface, nested):
-            start = None if dataset is self._dataset else getattr(dataset, "_starting_state_dict", None)
-            self._loaded.append(_LoadedDataset(dataset, start, getattr(dataset, "_state_dict", None)))
-        for part in _parts(state).dataset:
+        self._remember_huggingface_datasets()
+        for dataset_state in _parts(state).dataset:  # there is at most one
             try:
-                self._dataset.load_state_dict(part)
+                self._dataset.load_state_dict(dataset_state)
             except Exception as error:
-                if not hasattr(type(self._dataset), "__next__"):
+                may_be_own_iterator = hasattr(type(self._dataset), "__next__")
+                if not may_be_own_iterator:
                     raise
                 self._load_error = error
+
+    def _remember_huggingface_datasets(self) -> None:
+        """List the Hugging Face datasets that a load may change: the Dataset itself, and any that it refers to."""
+        candidates = reachable([self._dataset]) if "datasets" in sys.modules else ()
+        for dataset in filter(_is_huggingface, candidates):
+            is_inner = dataset is not self._dataset
+            reset_value = getattr(dataset, "_starting_state_dict", None) if is_inner else None
+            self._loaded.append(_LoadedDataset(dataset, reset_value, getattr(dataset, "_state_dict", None)))
 
     def forget_used(self) -> None:
         """Reset the Hugging Face datasets that have started iterating from their loaded states.
@@ -168,20 +190,21 @@ class DatasetState:
         waiting = []
         for loaded in self._loaded:
             is_inner = loaded.dataset is not self._dataset
-            if is_inner and getattr(loaded.dataset, "_state_dict", None) is loaded.progress:  # not started yet
+            if is_inner and getattr(loaded.dataset, "_state_dict", None) is loaded.state_before_load:  # not started yet
                 waiting.append(loaded)
             else:
-                loaded.dataset._starting_state_dict = loaded.start
+                loaded.dataset._starting_state_dict = loaded.reset_value
         self._loaded = waiting
 
     def forget_loaded(self) -> None:
         """Reset all Hugging Face datasets that have a loaded state, so that later iterations don't start there."""
         for loaded in self._loaded:
-            loaded.dataset._starting_state_dict = loaded.start
+            loaded.dataset._starting_state_dict = loaded.reset_value
         self._loaded = []
 
 
 def _parts(state: str) -> WithIterator:
+    """Deserialize a state, and split it into the Dataset's part and the iterator's part."""
     value = typed_json.loads(state, [WithIterator])
     return value if isinstance(value, WithIterator) else WithIterator([value], [])
 
@@ -191,6 +214,7 @@ def _is_huggingface(dataset: UserDataset) -> bool:
 
 
 def _has_shuffle_buffer(examples: object) -> bool:
+    """Report whether a stage of a Hugging Face pipeline, or any stage that feeds it, shuffles with a buffer."""
     inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
     if "BufferShuffled" in type(examples).__name__:
         return True

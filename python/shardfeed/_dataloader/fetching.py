@@ -3,6 +3,10 @@
 A task is a request for one batch. A fetcher takes tasks from an Iteration and passes them to a reader, the object that
 calls the user's Dataset. InLoopFetcher runs the reader in the main process, for num_workers=0, and WorkerFetcher runs
 one in each worker. Both report timings to the Pacer, which tunes num_workers="auto" and feeds stats().
+
+Both have the same interface: call begin(iteration) once, and then for each batch, next() to get a Result and
+batch(result) to unpack it. The attribute `close` is a weakref.finalize, so it runs once, either when it is called or
+when the fetcher is garbage collected.
 """
 
 from __future__ import annotations
@@ -66,12 +70,13 @@ class InLoopFetcher:
     def __init__(
         self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
     ) -> None:
-        self._read = spec.start_in_loop()
+        self._reader = spec.start_in_loop()
         self._pacer = pacer
         self._stopwatch = Stopwatch()
-        self.close = weakref.finalize(self, _leave_idle, self._read.runner.engine, self._read.read_ahead, lifetime)
+        self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
         self.close.atexit = False
-        lifetime.own(lifetime, end_idle)
+        lifetime.own(lifetime, end_idle)  # closing the loader stops the idle Go process
+        # The context in which batches are read. It watches other threads only if the reader may use random numbers.
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pin_memory = pin_memory
         self._iteration: Iteration  # set by begin
@@ -79,7 +84,7 @@ class InLoopFetcher:
 
     def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Run one task per copy of the Dataset. Without workers, there is only one copy."""
-        return [self._read(task) for task in tasks]
+        return [self._reader(task) for task in tasks]
 
     def begin(self, iteration: Iteration) -> None:
         """Take the tasks of an iteration from now on."""
@@ -96,10 +101,11 @@ class InLoopFetcher:
             return None
         self._stopwatch.start()
         with self._watching():
-            result = self._read(task)
+            result = self._reader(task)
         self._pacer.add_cost(self._stopwatch.stop())
         self._task = None
-        return result if self._iteration.note(task, 0, result) else None
+        should_deliver = self._iteration.note(task, 0, result)
+        return result if should_deliver else None
 
     def batch(self, result: Result) -> Collated:
         """Return the batch of a result, or raise its error."""
@@ -113,8 +119,8 @@ class InLoopFetcher:
 
     def abort(self) -> None:
         """Stop the reader's threads, and its Go process if it has one."""
-        self._read.read_ahead.close()
-        self._read.runner.close()
+        self._reader.read_ahead.close()
+        self._reader.runner.close()
 
     def wake(self) -> None:
         """Do nothing, since the main process never waits for a worker."""
@@ -123,11 +129,12 @@ class InLoopFetcher:
 class WorkerFetcher:
     """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each.
 
-    The pool identifies each submitted task by a number, its ticket. The workers stop when the fetcher is closed or
-    garbage collected.
+    The pool identifies each submitted task by a number, its ticket. A task stays in _in_flight from pool.submit until
+    next() returns its result. Once the worker has finished, pool.take returns the result, which waits in _arrived for
+    its turn. Finally, pool.deliver tells the pool that the result was used, and returns the worker that produced it.
 
-    With num_workers="auto", tasks are first queued here, and the pacer decides how many are in flight. The pool picks
-    the worker. That choice depends on timing and must not affect the saved state, so the iteration is always told
+    With num_workers="auto", tasks first wait in _queued, and the pacer decides how many are in flight. The pool picks
+    the worker. That choice depends on timing and must not affect the saved state, so all tasks count as assigned to
     worker 0.
     """
 
@@ -140,14 +147,16 @@ class WorkerFetcher:
         self._queued: deque[ReaderTask] = deque()  # with "auto", tasks not yet submitted to the pool
         self._iteration: Iteration  # set by begin
         self._turn = 0  # the worker that gets the next task
-        self._worker = 0  # the worker that produced the last result
+        self._last_worker = 0  # the worker that produced the last result
         self._in_flight: dict[int, tuple[ReaderTask, int]] = {}  # submitted tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}  # results not yet delivered, by ticket
         context = loader.multiprocessing_context or multiprocessing
-        self._pool = _start(context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
+        self._pool = (
+            _start_pool(context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
+        )
         self._processes = self._pool.processes()
         self._pinning = pin_thread() if pin_memory else None
-        self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
+        self.close = weakref.finalize(self, _stop_pool, self._pool, self._pinning)
 
     @property
     def processes(self) -> list[Any]:
@@ -171,7 +180,8 @@ class WorkerFetcher:
         self._discard_tasks()
         self._iteration = iteration
         self._turn = iteration.record.progress.turn
-        for _ in range(self._settings.sampler_ahead()):
+        prefetched_batches = self._settings.sampler_ahead()
+        for _ in range(prefetched_batches):
             self._submit()
 
     def next(self) -> Result | None:
@@ -180,30 +190,31 @@ class WorkerFetcher:
             self._follow_pacer()
         while self._in_flight:
             ticket = self._next_ticket()
-            task, turn = self._in_flight.pop(ticket)
-            self._worker = self._pool.deliver(ticket)
+            task, assigned_worker = self._in_flight.pop(ticket)
+            self._last_worker = self._pool.deliver(ticket)
             result = self._arrived.pop(ticket)
-            should_deliver = self._iteration.note(task, turn, result)
+            should_deliver = self._iteration.note(task, assigned_worker, result)
             self._submit()
             if should_deliver:
                 if self._iteration.record.iterable:
+                    # For stats(), count the workers whose copy of the Dataset is exhausted.
                     live_workers = sum(map(self._iteration.is_live, range(self._num_workers)))
                     self._pacer.latest.ended += self._num_workers - live_workers
                 return result
-        self._pool.return_loans()
+        self._pool.return_loans()  # give the freed batch buffers back to the workers
         return None
 
     def batch(self, result: Result) -> Collated:
         """Return the batch of the last result, or raise its error."""
         if result.failure is not None:
-            raise self.error(result.failure, self._worker)
+            raise self.error(result.failure, self._last_worker)
         if self._pinning is None:
             return result.batch
         # With pinning, result.batch is a Future (see _pinned).
         if (error := result.batch.exception()) is not None:
             trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
             # Raise a new exception, because raising `error` itself would create a reference cycle.
-            raise self.error(Failure(error, "the pin memory thread", trace), self._worker)
+            raise self.error(Failure(error, "the pin memory thread", trace), self._last_worker)
         return result.batch.result()
 
     def error(self, failure: Failure, worker: int) -> BaseException:
@@ -237,6 +248,7 @@ class WorkerFetcher:
         self._submit_queued()
 
     def _submit_queued(self) -> None:
+        """Move tasks from the queue to the pool, until as many are in flight as the pacer allows."""
         while self._queued and len(self._in_flight) < max(1, self._pacer.depth()):
             task = self._queued[0]
             ticket = self._pool.submit(task, 0)
@@ -245,6 +257,7 @@ class WorkerFetcher:
 
     def _submit(self) -> None:
         """Take the iteration's next task, and submit it to a worker or, with "auto", queue it."""
+        # List the workers, starting with the one whose turn it is: for example [2, 3, 0, 1].
         workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
         live = [worker for worker in workers if self._iteration.is_live(worker)]
         task = self._iteration.task() if live else None
@@ -256,12 +269,13 @@ class WorkerFetcher:
         elif self._settings.auto:
             self._queued.append(pickle.loads(pickle.dumps(task, 5)))  # copy, since the sampler may reuse its list
         else:
-            worker = live[0] if self._in_order else min(live, key=self._tasks_of)
-            self._in_flight[self._pool.submit(task, worker)] = task, worker
+            worker = live[0] if self._in_order else min(live, key=self._count_in_flight)
+            ticket = self._pool.submit(task, worker)
+            self._in_flight[ticket] = task, worker
             self._turn = worker + 1
         self._submit_queued()
 
-    def _tasks_of(self, worker: int) -> int:
+    def _count_in_flight(self, worker: int) -> int:
         return sum(worker == other for _, other in self._in_flight.values())
 
     def _next_ticket(self) -> int:
@@ -270,6 +284,7 @@ class WorkerFetcher:
         wanted = [oldest] if self._in_order else list(self._in_flight)
         must_block = self._arrived.keys().isdisjoint(wanted)
         self._wait(wanted if must_block else [], oldest)
+        # Collect all finished results, so that they can be pinned before they are needed.
         for ticket in self._in_flight:
             if (answer := self._pool.take(ticket)) is not None:
                 self._arrived[ticket] = self._pinned(_as_result(answer))
@@ -283,6 +298,10 @@ class WorkerFetcher:
         return result._replace(batch=pinned)
 
     def _wait(self, tickets: Collection[int], oldest: int) -> None:
+        """Wait until one of `tickets` has a result. With no tickets, do not block.
+
+        Raise RuntimeError if a worker has died, or on a timeout. The timeout message describes the ticket `oldest`.
+        """
         try:
             arrived = self._pool.wait(tickets)
         except RuntimeError as error:
@@ -316,7 +335,8 @@ def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> No
         end_idle(lifetime)
 
 
-def _start(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
+def _start_pool(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
+    """Start the pool's workers with a multiprocessing context, and return the pool."""
     spawn_by_default()
     try:
         # Forked workers share the results of checking Go's image transforms against Python's.
@@ -330,7 +350,7 @@ def _start(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
     return pool
 
 
-def _stop(pool: Pool | TorchPool, pinning: ThreadPoolExecutor | None) -> None:
+def _stop_pool(pool: Pool | TorchPool, pinning: ThreadPoolExecutor | None) -> None:
     pool.close()
     if pinning is not None:
         pinning.shutdown(cancel_futures=True)

@@ -26,7 +26,10 @@ _MAX_DEPTH = 8  # levels of nested containers to visit
 
 
 def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
-    """Return a checksum that is the same in each process. It reads only a sample of a large value."""
+    """Return a checksum that is the same in each process. It reads only a sample of a large value.
+
+    `depth` is the number of levels of nested containers that may still be visited.
+    """
     if isinstance(value, (list, tuple)):
         return _of_list(value, depth)
     if isinstance(value, torch.Tensor):
@@ -46,9 +49,11 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
         return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MAX_NUMBERS)) & 0xFFFFFFFF
     if isinstance(value, (type, ModuleType)) or callable(value):
         return 0
-    # Halve the depth for other objects, since they may refer to large structures such as their Dataset.
+    # Any other object is represented by its dataclass fields, or else by its instance attributes.
     fields = {name: getattr(value, name, None) for name in getattr(type(value), "__dataclass_fields__", ())}
-    return fingerprint(fields or getattr(value, "__dict__", {}), (depth + 1) // 2)
+    attributes = fields or getattr(value, "__dict__", {})
+    # Halve the depth, since the object may refer to large structures such as its Dataset.
+    return fingerprint(attributes, (depth + 1) // 2)
 
 
 def dataset_checksum(dataset: UserDataset) -> int:
@@ -81,6 +86,7 @@ def as_int64(items: Sequence[object]) -> bytes | None:
 
 
 def _of_list(items: Sequence[object], depth: int) -> int:
+    """Return a checksum of all items if they are integers, and otherwise of a few evenly spaced items."""
     if items and isinstance(items[0], (int, numpy.integer)) and (packed := as_int64(items)) is not None:
         return crc32(packed)
     checksum = len(items)
@@ -96,11 +102,15 @@ def _of_tensor(tensor: torch.Tensor) -> int:
     try:
         return _of_array(tensor.numpy())
     except (TypeError, RuntimeError):  # for example bfloat16, which numpy does not support
-        return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
+        if is_dense(tensor):
+            return _of_array(tensor.to(torch.float32).numpy(force=True))
+        return int(tensor.dim())  # the values are not readily available, as in a sparse tensor
 
 
 def _of_array(values: Array, depth: int = 0) -> int:
-    step = (values.size // _MAX_NUMBERS) | 1  # an odd step visits all columns of most shapes
+    """Return a checksum of an array's size and of evenly spaced elements."""
+    # Make the step odd. Row lengths are often powers of two, and an even step would then skip whole columns.
+    step = (values.size // _MAX_NUMBERS) | 1
     sample = values.flat[::step]
     if values.dtype.kind not in "biufcSU":  # neither numbers nor strings
         return _of_list(sample.tolist(), depth)

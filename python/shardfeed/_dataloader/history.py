@@ -4,6 +4,14 @@ History has two uses. It keeps checksums of the samplers' state_dicts from the s
 load_state_dict. From these, resume_rules.py decides whether to replay, that is, to run the sampler through the saved
 iteration again. History also keeps a checksum of the first batch of each early epoch, and warns if that batch appears
 again after resuming.
+
+`saved` is always the Record from the checkpoint. These of its fields are used here:
+
+  - openings: the checksums of the first batches of the run's early epochs.
+  - epoch: the sampler's `epoch` attribute, or None if it has none.
+  - over: whether the saved iteration had no batches left.
+  - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
+  - sampler_states.origin and .now: checksums of the states at the start of the run, and at the checkpoint.
 """
 
 from __future__ import annotations
@@ -29,24 +37,26 @@ class History:
         self._must_not_repeat: tuple[int, ...] = ()  # first batch checksums that trigger the warning
         self._checksum_at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
         # The samplers' attributes, if load_state_dict has advanced them to the end of the saved iteration.
-        self._finished: sampler_states.Attributes | None = None
+        self._attributes_at_finish: sampler_states.Attributes | None = None
         self._has_iterated = False
         self._iterations_since_load = 0
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Restore the history from a loaded record."""
         self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
-        self._finished = None
+        self._attributes_at_finish = None
         self._must_not_repeat = ()
         self._iterations_since_load = 0
-        if saved.rank != rank:
+        if saved.rank != rank:  # the saved checksums describe a different rank's batches
             return
         self._first_batch_checksums = saved.openings
         if saved.sampler_states is not None:
             self._initial_checksum = saved.sampler_states.origin
-        lacks_state = saved.sampler_states is not None and None in saved.sampler_states.start
-        # A single epoch cannot show that the order changes, so assume that a state we could not save counts epochs.
-        may_count_epochs = lacks_state and saved.epoch is None and len(saved.openings) == 1
+        has_unsaved_state = saved.sampler_states is not None and None in saved.sampler_states.start
+        # Epoch counting normally shows as different first batches, but that takes two epochs. After only one, assume
+        # that the sampler counts epochs if it has a state that could not be saved.
+        has_only_one_epoch = len(saved.openings) == 1
+        may_count_epochs = has_unsaved_state and saved.epoch is None and has_only_one_epoch
         if counts_epochs_internally(saved) or may_count_epochs:
             self._must_not_repeat = saved.openings
 
@@ -82,19 +92,22 @@ class History:
             return False
         if self._checksum_at_load == states.origin:  # they are unchanged since their creation
             return True
-        # Do not overwrite an epoch that the program may have set, unless we can read it and set it again.
-        return saved.epoch is not None or not self._program_may_have_set_epoch(samplers)
+        if saved.epoch is not None:  # if the program has set an epoch, we can read it and set it again afterwards
+            return True
+        # Advancing the samplers would overwrite an epoch that the program has set.
+        return not self._program_may_have_set_epoch(samplers)
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
-        """Note that load_state_dict has replayed the saved iteration."""
+        """Note that load_state_dict has replayed the saved iteration. `has_finished` means that no batch was left."""
         self._checksum_at_load = sampler_states.checksum_in(samplers, saved)
-        self._finished = sampler_states.Attributes(samplers) if has_finished else None
+        self._attributes_at_finish = sampler_states.Attributes(samplers) if has_finished else None
 
     def allow_repeats(self) -> None:
         """Disable the warning. When the samplers' states determine the order, epochs may start with the same batch."""
         self._must_not_repeat = ()
 
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
+        """Report whether a sampler has set_epoch, and no iteration in this process can explain a changed state."""
         return samplers.epoch_sampler is not None and not self._has_iterated
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
@@ -105,13 +118,18 @@ class History:
         return rule.action is Action.REPLAY or (rule.action is Action.REPLAY_UNLESS_ENDED and not saved.ended)
 
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
+        """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
         if not saved.over or states is None or not saved.has_sampler_states:
-            # These two facts select a rule, so avoid calling the samplers' state_dict.
+            # The first two rules cover these cases without further facts, so avoid calling the samplers' state_dict.
             return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
-        present = sampler_states.checksum_in(samplers, saved)
-        changed_since_load = present != self._checksum_at_load
-        is_untouched = not changed_since_load and self._finished is not None and self._finished.are_untouched()
+        current_checksum = sampler_states.checksum_in(samplers, saved)
+        changed_since_load = current_checksum != self._checksum_at_load
+        is_untouched = (
+            not changed_since_load
+            and self._attributes_at_finish is not None
+            and self._attributes_at_finish.are_untouched()
+        )
         return Facts(
             has_latest_state=bool(saved.latest_states),
             is_own=record.is_own(saved),
@@ -119,11 +137,11 @@ class History:
             drew=saved.drew,
             saved_initial_state=states.now == states.origin,
             changed_in_epoch=states.now != sampler_states.checksum(states.start),
-            has_saved_state=present == states.now,
-            has_initial_state=present == states.origin,
+            has_saved_state=current_checksum == states.now,
+            has_initial_state=current_checksum == states.origin,
             had_saved_state_at_load=self._checksum_at_load == states.now,
             changed_since_load=changed_since_load,
-            finished_at_load=self._finished is not None,
+            finished_at_load=self._attributes_at_finish is not None,
             untouched_since_load=is_untouched,
             may_hide_new_epoch=self._program_may_have_set_epoch(samplers),
         )

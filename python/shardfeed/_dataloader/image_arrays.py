@@ -69,61 +69,69 @@ class ImageArrayReader:
         self._fallback_reason = ""
 
     def read(
-        self, indices: Index, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Sample]
+        self,
+        indices: Index,
+        may_stack: bool,
+        begin_sample: Callable[[int], None],
+        read_in_python: Callable[[int], Sample],
     ) -> ArraySamples | None:
         """Return the samples, or None if the caller must read them in Python. Seed the generators first.
 
-        If `stacks` is set, the images may be returned as one tensor. begin(offset) is called before any user code runs
-        for a sample. item(offset) must read one sample in Python.
+        If `may_stack` is set, the images may be returned as one tensor. begin_sample(offset) is called before any user
+        code runs for a sample. read_in_python(offset) must read one sample without Go.
         """
         try:
             batch = self._prepare(indices)
         except Refusal as refusal:
-            self._planner.drop_plans(refusal.args[0])
+            reason = refusal.args[0]
+            self._planner.drop_plans(reason)
             return None
         plans = set(batch.plans)
-        # The form "picture" means a Pillow image, which cannot be stacked.
-        stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
-        values: dict[int, Sample] = {}  # finished (image, target) samples, by offset
+        # Go's images can stay in one tensor if they are not Pillow images ("picture") and no Python steps remain.
+        keeps_stacked = may_stack and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
+        finished: dict[int, Sample] = {}  # finished (image, target) samples, by offset
         count = len(batch.plans)
         offset = 0
-        native = 0  # the number of samples that Go has produced
+        native_count = 0  # the number of samples that Go has produced
         # Go runs until it reaches a sample that it cannot produce. Python reads that sample, and Go continues after it.
         while offset < count:
-            # drawn has one entry per sample that Go produced: the number of random words that it consumed.
-            drawn = [] if self._fallback_reason else self._planner.run_series(batch.series, offset)
-            if stacks and all(each is None for each in batch.target_transforms):
-                skip_draws(sum(drawn))
-                used = len(drawn)
+            # Run Go from `offset`. It returns the number of random words consumed by each sample that it produced.
+            word_counts = [] if self._fallback_reason else self._planner.run_series(batch.series, offset)
+            # If there is no user code to run, all of Go's results are valid, and only the generator must advance.
+            if keeps_stacked and all(each is None for each in batch.target_transforms):
+                skip_draws(sum(word_counts))
+                valid_count = len(word_counts)
             else:
-                used = self._finish(batch, offset, drawn, begin, None if stacks else values)
-            native += used
-            offset += used
+                valid_count = self._finish(
+                    batch, offset, word_counts, begin_sample, None if keeps_stacked else finished
+                )
+            native_count += valid_count
+            offset += valid_count
             if offset < count:
-                begin(offset)
-                values[offset] = item(offset)
+                begin_sample(offset)
+                finished[offset] = read_in_python(offset)
                 offset += 1
-        self._runner.count(native, count - native)
-        if stacks and not values:
+        self._runner.count(native_count, count - native_count)  # for stats()
+        if keeps_stacked and not finished:  # Go produced every image
             stacked = torch.from_numpy(batch.series.rows.array)
             return ArraySamples(stacked.clone() if self._in_main_process else stacked, batch.targets)
-        samples = [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)]
+        samples = [finished[k] if k in finished else (self._image(batch, k), batch.targets[k]) for k in range(count)]
         return ArraySamples(None, samples)
 
     def _finish(
         self,
         batch: _Batch,
         start: int,
-        drawn: list[int],
-        begin: Callable[[int], None],
+        word_counts: list[int],
+        begin_sample: Callable[[int], None],
         samples: dict[int, Sample] | None,
     ) -> int:
         """Run the remaining Python transforms on Go's results from offset `start`, and return how many are valid.
 
         Whole samples are stored in `samples`. If that is None, only the targets are transformed.
         """
-        for offset, words in enumerate(drawn, start):
-            begin(offset)
+        for offset, words in enumerate(word_counts, start):
+            begin_sample(offset)
             skip_draws(words)
             rest = batch.plans[offset].rest
             target_transform = batch.target_transforms[offset]
@@ -141,9 +149,10 @@ class ImageArrayReader:
                 self._fallback_reason = "a Python transform uses torch's random number generator between samples"
                 self._runner.note(self._fallback_reason)
                 return offset + 1 - start
-        return len(drawn)
+        return len(word_counts)
 
     def _image(self, batch: _Batch, offset: int) -> Sample:
+        """Return Go's result for one sample, as the type that the Python transforms would have returned."""
         array = batch.series.rows.array[offset]
         return batch.plans[offset].value(array.copy() if self._in_main_process else array, None)
 
@@ -153,32 +162,40 @@ class ImageArrayReader:
         if self._fallback_reason or rows is None:
             raise Refusal(self._fallback_reason or _UNSUPPORTED_INDICES)
         parts = _parts(self._dataset, numpy.arange(len(rows)), rows)
+
+        # For each part, collect its plan, its targets, and Go's input: the operations to run and the raw images.
         sources, plans, targets = [], [], []
         for part in parts:
-            images, own_targets = arrays.read(part.dataset, part.rows)
-            plans.append(self._plan(part.dataset, images))
-            sources.append((plans[-1].spec["Ops"], images))
-            targets += own_targets
+            images, part_targets = arrays.read(part.dataset, part.rows)
+            plan = self._plan(part.dataset, images)
+            plans.append(plan)
+            sources.append((plan.spec["Ops"], images))
+            targets += part_targets
         if len({plan.shape for plan in plans}) > 1:
             raise Refusal("the datasets in the ConcatDataset produce images of different shapes")
-        draws = any(plan.is_random for plan in plans)
-        if draws and not owns_generators():
+        is_random = any(plan.is_random for plan in plans)
+        if is_random and not owns_generators():
             raise Refusal(
                 "the transforms use a random number generator that other threads may be using at the same time"
             )
-        order = numpy.zeros(len(rows), numpy.int64)
+
+        # Map each offset to its part. If two parts have the offsets [0, 2] and [1], the result is [0, 1, 0].
+        part_array = numpy.zeros(len(rows), numpy.int64)
         for number, part in enumerate(parts):
-            order[part.offsets] = number
-        numbers = order.tolist()  # for each sample, the index of its part
+            part_array[part.offsets] = number
+        part_of_sample = part_array.tolist()
         if len(parts) > 1:  # the targets are grouped by part, so put them back in batch order
             offsets = numpy.concatenate([part.offsets for part in parts])
             targets = [targets[k] for k in offsets.argsort().tolist()]
         target_transforms = [part.dataset.target_transform for part in parts]
-        series = self._runner.engine.series(sources, numbers, plans[0].shape, draws)
-        return _Batch(series, [plans[k] for k in numbers], targets, [target_transforms[k] for k in numbers])
+        series = self._runner.engine.series(sources, part_of_sample, plans[0].shape, is_random)
+        return _Batch(
+            series, [plans[k] for k in part_of_sample], targets, [target_transforms[k] for k in part_of_sample]
+        )
 
     def _plan(self, dataset: UserDataset, images: ImageRows) -> Plan:
-        channels, height, width = map(images.side, "cyx")
+        """Return the Plan for a Dataset's transform, or raise Refusal if Go cannot run it."""
+        channels, height, width = images.side("c"), images.side("y"), images.side("x")
         plan = self._planner.plan(dataset.transform, input_shape=Shape("picture", channels, height, width))
         if plan is None:
             raise Refusal("")  # the planner has already recorded the reason
@@ -191,20 +208,21 @@ class ImageArrayReader:
 
 def _parts(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
     """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
-    reader = folders.reader_of(dataset)
-    if reader == "Subset":
-        inner = rows_in(dataset.indices, rows)
-        if inner is None:
+    class_name = folders.reader_of(dataset)
+    if class_name == "Subset":
+        inner_rows = rows_in(dataset.indices, rows)
+        if inner_rows is None:
             raise Refusal(_UNSUPPORTED_INDICES)
-        return _parts(dataset.dataset, offsets, inner)
-    if reader != "ConcatDataset":
+        return _parts(dataset.dataset, offsets, inner_rows)
+    if class_name != "ConcatDataset":
         return [_DatasetRows(dataset, offsets, rows)]
+    # For Datasets of 10 and 5 rows, starts is [0, 10, 15], and row 12 is row 2 of Dataset 1.
     starts = numpy.array([0, *dataset.cumulative_sizes])
     if rows.min() < 0 or rows.max() >= starts[-1]:
         raise Refusal(_UNSUPPORTED_INDICES)
-    numbers = starts.searchsorted(rows, "right") - 1
+    dataset_numbers = starts.searchsorted(rows, "right") - 1
     parts = []
-    for number in sorted(set(numbers.tolist())):
-        chosen = numbers == number
+    for number in sorted(set(dataset_numbers.tolist())):
+        chosen = dataset_numbers == number
         parts += _parts(dataset.datasets[number], offsets[chosen], rows[chosen] - starts[number])
     return parts

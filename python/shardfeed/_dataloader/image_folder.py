@@ -81,7 +81,7 @@ class ImageFolderReader:
         self.array_reader = ImageArrayReader(dataset, self._planner) if uses_array_reader(dataset) else None
 
     def begin_iteration(self) -> None:
-        """Check whether the program has patched the Dataset's classes."""
+        """Check whether anything, such as a patch to the Dataset's classes, keeps Go from reading it."""
         refusal = folders.refusal(self._dataset)
         if self.array_reader is None:
             self._fallback_reason = refusal
@@ -89,11 +89,15 @@ class ImageFolderReader:
             self.array_reader.begin_iteration()
 
     def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
-        """Read some rows. seed_of returns torch's seed for an offset in the batch."""
+        """Have Go produce the images of the rows that it supports. seed_of returns torch's seed for an offset.
+
+        The job of an unsupported row stays None, and the reason is recorded for stats().
+        """
         plans: dict[tuple[int, int], Plan | None] = {}  # by the ids of a transform and a loader
         jobs: list[SampleJob | None] = [None] * len(rows)
         labels: list[tuple[Sample, Transform]] = [(None, None)] * len(rows)
         for offset, row in enumerate(rows):
+            # Follow the row through Subsets and ConcatDatasets to its ImageFolder.
             found = folders.locate(self._dataset, row)
             if found is None:
                 self._runner.note(
@@ -106,7 +110,7 @@ class ImageFolderReader:
                 plans[key] = self._planner.plan(folder.transform, loader=loaders.tensor_loader(folder.loader))
             plan = plans[key]
             entry = folder.samples[index]
-            if plan is None:
+            if plan is None:  # Go cannot run this transform; the planner has recorded why
                 continue
             is_pair = type(entry) in (tuple, list) and len(entry) == 2
             if not is_pair or type(entry[0]) not in (str, PosixPath):

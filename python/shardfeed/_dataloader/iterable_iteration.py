@@ -44,10 +44,12 @@ class IterableIteration:
     ) -> None:
         self.record = record
         self._indices = indices
-        rank = samplers.rank()
-        key = f"{record.base_seed} {record.passes} {record.rank if rank is None else rank}"
-        self._read = ReadTask(None if loader.batch_size is None else [None] * loader.batch_size, key)
-        self._no_marks = (None,) * max(1, record.workers)
+        dataset_rank = samplers.rank()
+        seed_key = f"{record.base_seed} {record.passes} {record.rank if dataset_rank is None else dataset_rank}"
+        # PyTorch's fetcher expects a list of indices, but for an IterableDataset it uses only the list's length.
+        placeholder_rows = None if loader.batch_size is None else [None] * loader.batch_size
+        self._read_task = ReadTask(placeholder_rows, seed_key)  # the same task serves for every batch
+        self._no_marks = (None,) * max(1, record.workers)  # one entry per copy of the Dataset
         record.progress = Progress(marks=self._no_marks)
         record.previous = self._no_marks
 
@@ -58,26 +60,35 @@ class IterableIteration:
         may carry state from one iteration to the next, so each copy is first restored to where `saved` left it.
         """
         record = self.record
-        if record.workers and not record.passes:  # new workers have fresh copies, and start without a BeginTask
+        has_new_workers = record.workers > 0 and record.passes == 0
+        if has_new_workers:  # their copies are fresh, and start without a BeginTask
             fetcher.begin(self)
             return
-        last = saved or last
-        previous: Sequence[Mark | None] = self._no_marks
-        if last is not None and (last.rank, len(last.progress.marks)) == (record.rank, len(previous)):
-            record.previous = tuple(mark if holds_state(mark) else None for mark in last.progress.marks)
+        preceding = saved or last
+        marks_to_restore: Sequence[Mark | None] = self._no_marks
+        if preceding is not None and self._has_same_copies(preceding):
+            # Keep the marks that contain a Dataset's state, in case this iteration is saved and resumed.
+            record.previous = tuple(mark if holds_state(mark) else None for mark in preceding.progress.marks)
             if saved is not None:
-                previous = [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
-        tasks = [BeginTask(self._read, record.shared_seed, mark) for mark in previous]
-        # As in PyTorch, an error from iter(dataset) in a worker is normally raised later, in place of its first batch.
-        self._call(fetcher, tasks, raises=any(previous) or not record.workers)
+                marks_to_restore = [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
+        tasks = [BeginTask(self._read_task, record.shared_seed, mark) for mark in marks_to_restore]
+        # Raise errors immediately if a copy is being restored, or if there are no workers.
+        # Otherwise, as in PyTorch, an error from iter(dataset) is raised later, in place of the worker's first batch.
+        self._run_on_each_copy(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
         fetcher.begin(self)
+
+    def _has_same_copies(self, other: Record) -> bool:
+        """Report whether another iteration ran on the same rank, with the same number of copies of the Dataset."""
+        return other.rank == self.record.rank and len(other.progress.marks) == len(self._no_marks)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
         """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run."""
         assert saved.now is not None
         record = self.record
         if saved.rank != record.rank:  # another rank's marks do not apply, so just skip the same number of batches
-            self._call(fetcher, [BeginTask(self._read, record.shared_seed) for _ in self._no_marks], raises=True)
+            self._run_on_each_copy(
+                fetcher, [BeginTask(self._read_task, record.shared_seed) for _ in self._no_marks], raises=True
+            )
             fetcher.begin(self)
             while record.given < saved.given and fetcher.next() is not None:
                 pass
@@ -85,22 +96,28 @@ class IterableIteration:
         record.progress = saved.progress
         record.previous = saved.previous
         record.drawn = saved.drawn
-        begin = BeginTask(self._read, record.shared_seed)
-        if not saved.workers:
+
+        # Send each copy its final mark from the preceding iteration, and the mark to resume from.
+        begin = BeginTask(self._read_task, record.shared_seed)
+        if not saved.workers:  # the reader also requires the saved RNG states and the number of prefetched batches
             begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
         marks = zip(saved.previous, saved.progress.marks)
         tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
-        problems = self._call(fetcher, tasks, raises=True)
-        wrong = [
+        problems = self._run_on_each_copy(fetcher, tasks, raises=True)
+
+        # If loading the Dataset's state led to the wrong batch, try again without that state.
+        missed_marks = [
             mark
             for mark, problem in zip(saved.progress.marks, problems)
             if mark is not None and problem is ResumeProblem.WRONG
         ]
-        if wrong:
-            problems += self._read_from_start(fetcher, tasks, wrong)
+        if missed_marks:
+            problems += self._read_from_start(fetcher, tasks, missed_marks)
+
+        # The record now has the marks that the copies reached. They must match the saved ones.
         if problem := resume_checks.iterable_mismatch(saved, record):
             fetcher.close()
-            raise ValueError(_WRONG_STATE if wrong else problem)
+            raise ValueError(_WRONG_STATE if missed_marks else problem)
         if ResumeProblem.UNCHECKED in problems:
             warn(UNCHECKED)
         if ResumeProblem.UNKNOWN_START in problems:
@@ -108,31 +125,34 @@ class IterableIteration:
         fetcher.begin(self)
 
     def _read_from_start(
-        self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]
+        self, fetcher: Fetcher, tasks: list[BeginTask], missed_marks: list[Mark]
     ) -> list[ResumeProblem | None]:
         """Read the Dataset again from its first row, in the workers where loading its state led to the wrong batch.
 
-        This warns, unless there are few batches and the Dataset uses random numbers. The state of such a Dataset often
+        A long replay is announced with a warning beforehand. A short one is reported afterwards, unless the caller is
+        going to warn anyway, or all affected copies use random numbers (mark.drew). The state of such a Dataset often
         omits only its shuffle, which is harmless.
         """
-        batches = sum(mark.reads for mark in wrong)
+        batches = sum(mark.reads for mark in missed_marks)
         if batches >= _LONG_REPLAY:
             _warn_of_replay(batches)
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
-        problems = self._call(fetcher, retries, raises=True)
+        problems = self._run_on_each_copy(fetcher, retries, raises=True)
         has_other_warning = batches >= _LONG_REPLAY or ResumeProblem.UNCHECKED in problems
-        if not has_other_warning and not all(mark.drew for mark in wrong):
+        if not has_other_warning and not all(mark.drew for mark in missed_marks):
             _warn_of_replay(batches)
         return problems
 
     def is_live(self, worker: int) -> bool:
+        """Report whether a worker's copy of the Dataset may have more batches."""
         mark = self.record.progress.marks[worker]
         return mark is None or not mark.ended
 
     def task(self) -> ReadTask | None:
+        """Return the task of reading the next batch, or None if a patched _next_index has ended the iteration."""
         if self._indices is not None and next(self._indices, _END) is _END:
             return None
-        return self._read
+        return self._read_task
 
     def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
         """Record the worker's new mark, and report whether the result should be delivered to the training loop."""
@@ -147,10 +167,11 @@ class IterableIteration:
             given += 1
             turn = worker + 1
             self.record.drawn = max(self.record.drawn, given)
-        self.record.progress = Progress(given, early, turn, (*marks[:worker], mark, *marks[worker + 1 :]))
+        updated_marks = (*marks[:worker], mark, *marks[worker + 1 :])
+        self.record.progress = Progress(given, early, turn, updated_marks)
         return should_deliver
 
-    def _call(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
+    def _run_on_each_copy(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
         """Run one task per worker, and return the problem that each reports. If `raises` is set, raise any error."""
         results = fetcher.call_each(tasks)
         for worker, result in enumerate(results):
@@ -158,7 +179,7 @@ class IterableIteration:
                 fetcher.close()
                 raise fetcher.error(result.failure, worker)
             self.note(tasks[worker], worker, result)
-        return [result.batch for result in results]
+        return [result.batch for result in results]  # a BeginTask returns its problem in place of a batch
 
 
 def _warn_of_replay(batches: int) -> None:

@@ -8,6 +8,13 @@ Terms:
   - The opening is an iteration's first bookmark, taken just before iter(dataset).
   - To replay is to restore a mark's bookmark and read forward to the mark.
 
+For example, after three batches, mark.reads is 3. If the Dataset has a state_dict, mark.bookmark.reads is 2, and a
+replay reads one batch. Otherwise, the bookmark is still the opening, and a replay reads all three.
+
+mark.drew means that the Dataset uses random numbers. A bookmark has the RNG states from before iter(dataset)
+(`opening`), before the first batch (`first_reading`), before its own next batch (`reading`), and after the last row
+(`ending`). Its `end_state` is the Dataset's state after the last row or, until it has a later state, the first batch.
+
 A Dataset's state_dict may be incomplete, or loading it may have no effect. So the bookmark is kept one batch behind the
 mark, and the replay verifies that batch by its checksum. After a mismatch, the reader replays once more:
 
@@ -132,7 +139,7 @@ class IterableReader:
                 return self._begin(task)
         if self._bookmark is None and self._failure is None:  # a new worker that was sent no BeginTask
             self._begin(BeginTask(task, None))
-            self._sent_bookmark = None
+            self._sent_bookmark = None  # that result was discarded, so the bookmark must still be sent
         if self._failure is not None:
             return Result(failure=self._failure)
         if not self._context.workers and not self._has_delivered:
@@ -141,6 +148,7 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._run_task(task)
 
     def _run_task(self, task: ReadTask) -> Result:
+        """Read the next batch, and return it with the new mark. At the end of the data, return only the mark."""
         if self._ended:
             # Ignore prefetch tasks after the end. A Dataset that has rewound itself would repeat its rows.
             return Result(mark=self._mark())
@@ -149,49 +157,52 @@ class IterableReader:
             self.read_ahead.begin_batch(task)
             batch, failure = self._read(task)
         except StopIteration:
-            self._end()
+            self._note_exhausted()
             return Result(mark=self._mark())
         finally:
             read_ahead = self.read_ahead.end_batch()
-        self._take_own_state(failure is not None)
+        self._prepare_next_bookmark(failure is not None)
         return Result(
             batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report(), read_ahead=read_ahead
         )
 
     def _begin(self, task: BeginTask) -> Result:
+        """Start or resume an iteration. If that fails, keep the error, and return it for every later ReadTask too."""
         self._failure = self._sent_bookmark = None
         self.runner.begin_iteration()
-        first = None if self._context.workers else self._state.first()
+        initial_state = None if self._context.workers else self._state.first()
         if task.previous is not None or self._samplers.epoch_sampler is not None:
-            first = None  # this iteration may not have started from the Dataset's initial state
+            initial_state = None  # this iteration may not have started from the Dataset's initial state
         try:
-            if task.mark is None:
-                self._start(task)
-                self._open()
-            elif task.now is None:
-                return Result(self._resume(task, first), mark=self._mark())
-            else:
-                return self._resume_in_loop(task, first)
+            if task.mark is None:  # start at the first row
+                self._prepare_dataset(task)
+                self._start_at_first_row()
+            elif task.now is None:  # resume in a worker
+                problem = self._resume(task, initial_state)
+                return Result(problem, mark=self._mark())
+            else:  # resume in the main process
+                return self._resume_in_loop(task, initial_state)
         except Exception as error:
             self._failure = Failure(error, task.describe())
             return Result(failure=self._failure)
         return Result(mark=self._mark())
 
-    def _start(self, task: BeginTask) -> None:
+    def _prepare_dataset(self, task: BeginTask) -> None:
+        """Do what precedes iter(dataset): restore what the previous iteration left behind, and seed a DataPipe."""
         if task.previous is not None:
             self._restore_previous(task.previous, task.read)
         self._spec.seed_datapipe(task.shared_seed)
 
-    def _open(self) -> None:
+    def _start_at_first_row(self) -> None:
         """Start at the first row, and make the opening bookmark."""
         self._reads = self._checksum = 0
         state = None if self._context.workers else self._state.take_opening()
         self._bookmark = Bookmark(0, 0, self._samplers.snapshot(), state=state)
-        self._iterate()
+        self._create_iterator()
         self._used_rng = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
 
-    def _iterate(self, state: str | None = None, again: bool = False) -> None:
-        """Call iter(dataset). The arguments are passed to DatasetState.begin."""
+    def _create_iterator(self, state: str | None = None, again: bool = False) -> None:
+        """Call iter(dataset), and load the iterator's part of `state`. With `again`, reload the Dataset's part too."""
         spec = self._spec
         self._ended = False
         self._next_bookmark = None
@@ -203,11 +214,13 @@ class IterableReader:
     def _read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
         assert self._bookmark is not None
-        first = None
+        rngs_before_first_batch = None
         if self._reads == 0:  # the training loop may have used the RNGs since iter(dataset)
-            first = self._samplers.snapshot()
-            self._bookmark = self._bookmark._replace(reading=first, first_reading=first)
-        if self._next_bookmark is not None:
+            rngs_before_first_batch = self._samplers.snapshot()
+            self._bookmark = self._bookmark._replace(
+                reading=rngs_before_first_batch, first_reading=rngs_before_first_batch
+            )
+        if self._next_bookmark is not None:  # move the bookmark to just before this batch
             self._bookmark = self._next_bookmark._replace(reading=Snapshot(get_states(), [], None))
             self._next_bookmark = None
         if augmenters.is_imported() and not self._spec.torch_seeds:
@@ -222,15 +235,16 @@ class IterableReader:
             failure = Failure(error, task.describe())
         finally:
             augmenters.release()
-            self._state.forget_used()
-        if first is not None and not self._used_rng:
-            self._used_rng = self._samplers.snapshot().has_drawn_since(first)
+            self._state.forget_used()  # keeps Hugging Face datasets from reusing a loaded state in later iterations
+        if rngs_before_first_batch is not None and not self._used_rng:
+            self._used_rng = self._samplers.snapshot().has_drawn_since(rngs_before_first_batch)
         self._reads += 1
         self._last_batch_checksum = fingerprint(batch)
         self._checksum = extend(self._checksum, self._last_batch_checksum)
         return batch, failure
 
-    def _end(self) -> None:
+    def _note_exhausted(self) -> None:
+        """Note that the Dataset is exhausted, and bookmark the state that it carries into its next iteration."""
         assert self._bookmark is not None
         self._ended = True
         if self._state.is_usable:
@@ -244,7 +258,7 @@ class IterableReader:
         self._sent_bookmark = self._bookmark
         return Mark(self._reads, self._checksum, new, self._ended, self._used_rng, self._state.problem)
 
-    def _take_own_state(self, has_failed: bool) -> None:
+    def _prepare_next_bookmark(self, has_failed: bool) -> None:
         """Save the Dataset's state after a batch, for use as the next bookmark."""
         last = self._bookmark
         assert last is not None
@@ -253,7 +267,8 @@ class IterableReader:
         if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
             return
         state_size = len(_state_after_opening(last) or "")
-        if state_size > _STATE_BYTES * (self._reads - last.reads):
+        batches_since_bookmark = self._reads - last.reads
+        if state_size > _STATE_BYTES * batches_since_bookmark:  # a large state is taken less often
             return
         state = self._state.take()
         if state is None:
@@ -267,49 +282,55 @@ class IterableReader:
             # Restoring the next iteration may require a state, even if this iteration stops after one batch.
             self._bookmark = last._replace(end_state=state)
 
-    def _resume(self, task: BeginTask, first: str | None) -> ResumeProblem | None:
+    def _resume(self, task: BeginTask, initial_state: str | None) -> ResumeProblem | None:
         """Move to the task's mark, either by loading the Dataset's state or by reading from the start.
 
-        `first` is the Dataset's state when a loader first used it. It is the fallback if the opening has no state.
+        `initial_state` is the Dataset's state when a loader first used it. It is the fallback if the opening has no
+        state.
+
+        Here and in the methods below, None means that there is nothing to retry or warn about. It does not mean that
+        the mark was reached: the main process checks that, and raises an error on a mismatch.
         """
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
             return self._read_from_start(mark, task)
         if _state_after_opening(mark.bookmark) is None:
-            self._start(task)
-            return self._resume_from_opening(mark, task.read, mark.bookmark.state or first)
-        self._state_before_load = first or self._state.take_unread()
+            self._prepare_dataset(task)
+            return self._resume_from_opening(mark, task.read, mark.bookmark.state or initial_state)
+        self._state_before_load = initial_state or self._state.take_unread()
         self._replay(mark, task.read)
-        if self._is_at(mark) or self._state_before_load is None:
+        if self._is_at(mark):
+            return None
+        if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
             return None
         self._failed_outcome = self._outcome()
         return ResumeProblem.WRONG if mark.drew else self._try_again(mark, task.read)
 
-    def _resume_from_opening(self, mark: Mark, task: ReadTask, opening: str | None) -> ResumeProblem | None:
-        """Move to a mark whose bookmark is the opening. `opening` is the Dataset's state at that point."""
-        if opening is not None and self._state.was_read() and opening != self._state.take_opening():
+    def _resume_from_opening(self, mark: Mark, task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
+        """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point."""
+        if opening_state is not None and self._state.was_read() and opening_state != self._state.take_opening():
             # This process has already advanced the Dataset, so it may have to be rewound.
             if mark.reads == 0:
-                problem = self._rewind(mark, task, opening)
+                problem = self._rewind(mark, task, opening_state)
                 self._replay(mark, task)
                 return problem
             # Try without rewinding first. A Dataset that restarts by itself might keep a loaded state for too long.
             self._replay(mark, task)
             if self._is_at(mark):
                 return None
-            self._state.rewind(opening)
+            self._state.rewind(opening_state)
             self._replay(mark, task)
             if self._is_at(mark):
                 return None
         self._replay(mark, task)
-        if self._is_at(mark) or mark.drew or not _has_first_state(mark):
+        if self._is_at(mark) or mark.drew or not _has_state_after_first_batch(mark):
             return None
         # The saved iteration did not start from a new Dataset's state, so trust the state from after its first batch.
-        self._replay(_at_first_state(mark), task)
+        self._replay(_bookmarked_after_first_batch(mark), task)
         return ResumeProblem.UNCHECKED
 
-    def _rewind(self, mark: Mark, task: ReadTask, opening: str) -> ResumeProblem | None:
+    def _rewind(self, mark: Mark, task: ReadTask, opening_state: str) -> ResumeProblem | None:
         """Bring the Dataset to a mark before the first batch.
 
         Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
@@ -317,18 +338,20 @@ class IterableReader:
         """
 
         def first_batch() -> tuple[int, int, str | None] | None:
+            """Start the iteration again, and return the outcome of its first batch, or None if it is empty."""
             self._replay(mark._replace(reads=1, ended=False), task)
             return self._outcome() if self._reads else None
 
-        unloaded = first_batch()
-        restarts_by_itself = unloaded is not None and first_batch() == unloaded
-        self._state.rewind(opening)
-        loaded = first_batch()
+        without_rewind = first_batch()
+        restarts_by_itself = without_rewind is not None and first_batch() == without_rewind
+        self._state.rewind(opening_state)
+        after_rewind = first_batch()
         if restarts_by_itself:
-            return None if loaded == unloaded else ResumeProblem.UNKNOWN_START
-        self._state.rewind(opening)
-        is_repeated = loaded is not None and first_batch() == loaded
-        self._state.rewind(opening)
+            return None if after_rewind == without_rewind else ResumeProblem.UNKNOWN_START
+        # The Dataset depends on the rewind. Check that a second one has the same effect, and then leave it rewound.
+        self._state.rewind(opening_state)
+        is_repeated = after_rewind is not None and first_batch() == after_rewind
+        self._state.rewind(opening_state)
         return None if is_repeated else ResumeProblem.UNKNOWN_START
 
     def _try_again(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
@@ -341,6 +364,7 @@ class IterableReader:
         is_deterministic = self._checksum == checksum
         if is_deterministic or self._reads != mark.reads or self._state.take() != state:
             return ResumeProblem.WRONG
+        # Only the batch's values vary. Adopt the saved checksum, so that the main process accepts the position.
         self._checksum = mark.checksum
         return ResumeProblem.UNCHECKED
 
@@ -355,11 +379,12 @@ class IterableReader:
             return None
         self._state.load(self._state_before_load)
         self._state.forget_loaded()
-        self._start(task)
+        self._prepare_dataset(task)
         start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
         self._replay(mark._replace(bookmark=start), task.read)
         if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._failed_outcome:
             return None
+        # Adopt the saved position, so that the main process accepts it.
         self._bookmark, self._checksum = mark.bookmark, mark.checksum
         return ResumeProblem.UNCHECKED
 
@@ -385,6 +410,7 @@ class IterableReader:
             self._replay_once(mark, task, again=False)
 
     def _replay_once(self, mark: Mark, task: ReadTask, again: bool) -> None:
+        """Make one attempt at a replay. With `again`, the Dataset's state is also loaded after iter(dataset)."""
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
         self._reads = bookmark.reads
@@ -392,23 +418,23 @@ class IterableReader:
         self._used_rng = mark.drew
         state = _state_after_opening(bookmark)
         if state is None:
-            self._restore(bookmark.opening)
+            self._restore_rngs(bookmark.opening)
         else:  # the Dataset's generators are part of its state
             self._state.load(state)
             set_states(bookmark.opening.states)
         if bookmark.at_end:
             self._ended = True
             return
-        self._iterate(state, again)
+        self._create_iterator(state, again)
         if bookmark.reading is not None:
-            self._restore(bookmark.reading)
+            self._restore_rngs(bookmark.reading)
         with suppress(StopIteration):  # if the data ends early, the main process detects the mismatch
             while self._reads < mark.reads:
                 self._read(task)
         if mark.ended:
-            self._finish(task)
+            self._read_past_end(task)
 
-    def _finish(self, task: ReadTask) -> None:
+    def _read_past_end(self, task: ReadTask) -> None:
         """Read past the last batch, since the Dataset may prepare its next iteration there."""
         assert self._bookmark is not None
         bookmark = self._bookmark
@@ -422,7 +448,7 @@ class IterableReader:
         self._reads, self._checksum = reached
         self._ended = True
 
-    def _resume_in_loop(self, task: BeginTask, first: str | None) -> Result:
+    def _resume_in_loop(self, task: BeginTask, initial_state: str | None) -> Result:
         """Resume without workers, where the Dataset and the training loop share the global RNGs.
 
         Batches that had been read beyond the mark are read again too, so that the RNGs can be compared with their saved
@@ -430,13 +456,13 @@ class IterableReader:
         """
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         program_states = get_states()
-        began = task.mark.bookmark.opening.states
+        opening_states = task.mark.bookmark.opening.states
         try:
-            result = Result(self._resume(task, first), mark=self._mark())
+            result = Result(self._resume(task, initial_state), mark=self._mark())
             if result.batch is ResumeProblem.WRONG:
                 return result
             self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
-            program_states = _states_after_replay(program_states, get_states(), task.now, began)
+            program_states = _states_after_replay(program_states, get_states(), task.now, opening_states)
         finally:
             set_states(program_states)
         return result
@@ -460,11 +486,11 @@ class IterableReader:
 
     def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
         """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
-        self._replay(_at_first_state(mark) if _has_first_state(mark) else mark, task)
+        self._replay(_bookmarked_after_first_batch(mark) if _has_state_after_first_batch(mark) else mark, task)
         if not (self._is_at(mark) or mark.ended or mark.drew):
             warn(UNCHECKED)
 
-    def _restore(self, snapshot: Snapshot) -> None:
+    def _restore_rngs(self, snapshot: Snapshot) -> None:
         self._samplers.restore(snapshot._replace(epoch=None))  # only the program sets the epoch
 
 
@@ -486,7 +512,7 @@ def _state_after_opening(bookmark: Bookmark) -> str | None:
     return bookmark.state if bookmark.reads else None
 
 
-def _has_first_state(mark: Mark) -> bool:
+def _has_state_after_first_batch(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
     bookmark = mark.bookmark
     if bookmark is None or mark.reads != 1 or mark.ended:
@@ -494,8 +520,8 @@ def _has_first_state(mark: Mark) -> bool:
     return _state_after_opening(bookmark) is None and bookmark.end_state is not None
 
 
-def _at_first_state(mark: Mark) -> Mark:
-    """Return the mark with its bookmark moved to just after the first batch. Requires _has_first_state(mark)."""
+def _bookmarked_after_first_batch(mark: Mark) -> Mark:
+    """Return the mark with its bookmark moved to just after the first batch, whose state it must have."""
     assert mark.bookmark is not None
     return mark._replace(
         bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state)
@@ -506,4 +532,4 @@ def holds_state(mark: Mark | None) -> bool:
     """Report whether a mark contains the Dataset's state_dict from after at least one batch."""
     if mark is None or mark.bookmark is None:
         return False
-    return _state_after_opening(mark.bookmark) is not None or _has_first_state(mark)
+    return _state_after_opening(mark.bookmark) is not None or _has_state_after_first_batch(mark)

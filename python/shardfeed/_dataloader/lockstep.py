@@ -8,6 +8,8 @@ which we call padding.
 
 A padding call repeats the start of the saved iteration, so the other ranks receive the same data from this rank as in
 the saved run. Its result is discarded, and its changes to the samplers are undone (backup.py).
+
+For example, if a stage allows two calls and this rank makes one, entering the next stage first makes one padding call.
 """
 
 from __future__ import annotations
@@ -34,15 +36,20 @@ _RELOADED = (
 
 
 class Lockstep:
-    """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls."""
+    """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls.
+
+    `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank.
+    """
 
     def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
         self._samplers = samplers
         self._position = position
         self._saved = saved
         self._sampler: Iterable[Index] = samplers.outer
+        # Padding is needed only with several ranks and a custom sampler.
         self.is_active = record.world_size > 1 and not shares.has_only_known_samplers(samplers, record.world_size)
         states = saved.sampler_states
+        # The state_dicts that a padding call loads. A rank may load only the ones that it saved itself.
         self._start_states = states.start if states is not None and record.is_own(saved) else []
         self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
         self._stage = Stage.ORDER
@@ -55,9 +62,9 @@ class Lockstep:
             shares_differ=shares.saved_share(saved, record) is not None,
         )
         if not owns_generators():  # outside the main thread, each replay may need a second attempt
-            self._calls_left = {
-                stage: 2 * calls if stage in _REPLAYS else calls for stage, calls in self._calls_left.items()
-            }
+            for stage in _REPLAYS:
+                if stage in self._calls_left:
+                    self._calls_left[stage] *= 2
         self._initial = Backup(samplers)
 
     def enter(self, stage: Stage) -> None:
@@ -82,18 +89,21 @@ class Lockstep:
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
         """Make all remaining padding calls, and return an iterator over `indices`.
 
-        If __iter__ is a generator function, its collective call happens only at the first next(). Ranks that continue
-        with a new iterator reach that point when they first fetch a batch. The last padding call is therefore delayed
-        until the same moment, unless `starts_now` is set.
+        The last stage, CONTINUE, has at most one call. Other ranks may make it for real, to get the iterator for the
+        rest of the epoch. If __iter__ is a generator function, their collective call happens only at the first next().
+        To match them, this rank calls iter(sampler) now, but delays next() until its own first batch is requested.
+        With `starts_now`, it makes both calls now.
         """
         self.enter(Stage.CONTINUE)
-        if self._calls_left.pop(Stage.CONTINUE, 0) <= 0:
+        needs_padding = self._calls_left.pop(Stage.CONTINUE, 0) > 0
+        if not needs_padding:
             return indices
         if starts_now:
             self._pad(is_replay=False)
             return indices
         with self.temporarily_reset():
             padding = self._begin_padding()
+            # Keep the samplers' state from just after iter(sampler), for the delayed next().
             during_padding = Backup(self._samplers, self._initial)
 
         def after_padding() -> Iterator[Index]:
@@ -110,20 +120,25 @@ class Lockstep:
         return self._switched_to(self._initial)
 
     def _pad(self, is_replay: bool) -> None:
+        """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
         with self.temporarily_reset():
             padding = self._begin_padding()
-            if self._saved.first is not None or not is_replay:
+            # A replay omits next() if the saved run had not called it yet.
+            omits_next = is_replay and self._saved.first is None
+            if not omits_next:
                 self._take_first(padding)
             del padding  # close the generator here, where its side effects are undone
             if is_replay:  # a replay also calls len(sampler), which may be a collective call too
                 self._samplers.length(self._saved.start)
 
     def _begin_padding(self) -> Iterator[Index]:
+        """Call iter(sampler) with the generators and sampler states from the start of the saved iteration."""
         self._samplers.restore(self._saved.start)
         sampler_states.load(self._samplers, self._start_states)
         return iter(self._sampler)
 
     def _take_first(self, padding: Iterator[Index]) -> None:
+        """Take and discard one batch, with the generator states that the saved run had before its first batch."""
         self._samplers.restore(self._saved.first or self._saved.start)
         next(padding, None)
 

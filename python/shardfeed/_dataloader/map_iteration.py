@@ -4,8 +4,9 @@ MapIteration draws (takes) batches of indices from the sampler, and turns each i
 progress in a Record, which is what state_dict saves: record.drawn counts the batches taken from the sampler, and
 record.given those delivered to the training loop. map_resume.py resumes from such a record.
 
-Each task has a key from which the batch's random seed is derived. map_reader.py defines the parts of the key: ROOT,
-EPOCH, REPEAT, SHARD and BATCH.
+Each task has a key, "ROOT EPOCH REPEAT SHARD BATCH", from which the batch's random seed is derived. ROOT is the run's
+seed, REPEAT counts the immediately preceding iterations with the same EPOCH, SHARD identifies this rank's data, and
+BATCH is the batch's number in the epoch. map_reader.py has the exact definitions.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ class MapIteration:
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
+        # Whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py).
         self._is_large = any(
             rows_in(vars(member).get(name)) >= LARGE
             for member in samplers.members
@@ -70,15 +72,17 @@ class MapIteration:
         )
         # Whether to keep calling next() on the sampler's iterator after it is exhausted, as PyTorch does.
         self._asks_after_end = False
+        # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
         self._epoch: int | None = None  # the sampler's epoch when the last batch was drawn
-        record.progress = Progress(given=samplers.skip)
+        record.progress = Progress(given=samplers.skip)  # batches that Accelerate skips count as delivered
         # A DataLoader subclass that overrides __len__ may split one infinite sampler into epochs of that length.
         overrides_len = type(loader).__len__ is not DataLoader.__len__
         self._batches_per_epoch = samplers.length(record.start, loader) if overrides_len else None
 
     def begin(self, fetcher: Fetcher, owner: TorchIterator, is_resumed: bool) -> None:
         """Send the fetcher its first tasks. From now on, indices come from owner._next_index, as in PyTorch."""
+        # owner._next_index reads from owner._sampler_iter. After resuming, that must be the replayed iterator.
         if is_resumed:
             owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
         elif self._samplers.skip:
@@ -88,9 +92,11 @@ class MapIteration:
         fetcher.begin(self)
 
     def is_live(self, worker: int) -> bool:
+        """Report that the worker accepts tasks, which is always true for a map-style Dataset."""
         return True
 
     def task(self) -> BatchTask | None:
+        """Return the task for the next batch, or None at the end of the epoch."""
         if self._pending:
             return self._pending.popleft()
         if not self._unrestored_generators:
@@ -99,9 +105,13 @@ class MapIteration:
             return self._draw()
 
     def note(self, task: BatchTask, worker: int, result: Result) -> bool:
-        """Record that a batch is being delivered to the training loop."""
+        """Record that a batch is being delivered to the training loop, and return True, since all batches are.
+
+        With in_order=False, batches may arrive out of order. After batches 0, 1 and 3, `given` is 2 and `early` is {3}.
+        When batch 2 arrives, `given` becomes 4 and `early` becomes empty.
+        """
         given, early = self.record.progress[:2]
-        if task.number != given or early:  # with in_order=False, `early` collects batches that arrive out of order
+        if task.number != given or early:
             early |= {task.number}
             while given in early:
                 early -= {given}
@@ -118,7 +128,7 @@ class MapIteration:
     def _draw(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
         record = self.record
-        if record.first is None:
+        if record.first is None:  # next() has not been called on the sampler's iterator yet
             self._note_first()
             self._epoch = record.epoch
         while self._asks_after_end or not record.exhausted:
@@ -127,7 +137,7 @@ class MapIteration:
                 break
             task = self._task(indices)
             if task.number == 0:
-                self._position.history.add(record, task.checksum)
+                self._position.history.add(record, task.checksum)  # warns if a resumed run repeats an epoch
             if task.number >= record.progress.given:
                 return task
         return None
@@ -147,7 +157,9 @@ class MapIteration:
         epoch = self._samplers.epoch()
         is_new_epoch = epoch != self._epoch and not self.record.exhausted
         if epoch is not None and is_new_epoch:
+            # A replay must set this epoch before the same batch.
             self.record.epochs[self.record.drawn] = self._epoch = epoch
+
         began = perf_counter()
         if self._is_large:  # for small datasets, the memory saved is not worth the context's overhead
             with compact_orders():
@@ -155,11 +167,13 @@ class MapIteration:
         else:
             indices = next(self._indices, END)
         self._position.times.pacer.latest.sampling += perf_counter() - began
+
         is_after_the_end = self.record.exhausted and self._asks_after_end
         if is_after_the_end and indices is not END and self.record.workers:
             self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is END
         if self.record.drawn == 0 and self.record.first is not None:
+            # This was the first batch. Record whether the sampler used random numbers for it.
             self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
         return indices
 
@@ -169,14 +183,16 @@ class MapIteration:
         if record.key is None:
             record.key = self._new_key(indices)
         root, epoch, repeat = record.key
-        extra_epochs, number = (
-            divmod(record.drawn, self._batches_per_epoch) if self._batches_per_epoch else (0, record.drawn)
-        )
-        key = f"{root} {epoch + extra_epochs} {repeat} {self._shard} {number}"
+        if self._batches_per_epoch:  # with 100 batches per epoch, batch 250 is seeded as batch 50, two epochs later
+            extra_epochs, number_in_epoch = divmod(record.drawn, self._batches_per_epoch)
+        else:
+            extra_epochs, number_in_epoch = 0, record.drawn
+        key = f"{root} {epoch + extra_epochs} {repeat} {self._shard} {number_in_epoch}"
         task = BatchTask(record.drawn, indices, fingerprint(indices), key)
         if task.number == 0:
             record.first_checksum = task.checksum
         if record.sampler_states is not None and task.number >= record.given:
+            # Copy the indices, since the sampler may reuse its list.
             record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)

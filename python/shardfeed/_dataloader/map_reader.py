@@ -91,31 +91,40 @@ class MapReader:
      3. A worker reads row by row, so that an error or timeout can report the row, and so that large arrays can be
         copied into the batch immediately.
      4. PyTorch's fetcher reads the batch.
+
+    Below, a row is an index from the sampler, and its offset is its place in the batch: the batch [70, 3, 12] has row 3
+    at offset 1.
     """
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec = spec
         self._context = context
-        self._generators = generators  # detects generators that we do not seed
-        is_default = spec.batched and _is_default(spec.collate_fn)
-        self.runner = NativeRunner(spec.native, context.memory, context.workers)
-        self._recorder = Recorder(self.runner)
+        self._generator_watch = generators  # detects generators that we do not seed
+        has_default_collate = spec.batched and _is_default_collate(spec.collate_fn)
+        self.runner = NativeRunner(spec.native, context.memory, context.workers)  # owns the Go process for images
+        self._recorder = Recorder(self.runner)  # moves image operations in the user's code to Go
         collate_fn = spec.collate_fn
-        if is_default:
+        if has_default_collate:
             collate_fn = torch_collator(stacking(context) if context.workers else _stack)
         self._collate = self._recorder.collator(collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
-        by_row = spec.batched and _reads_by_row(spec.dataset)
-        self._seeds_samples = by_row and has_image_folder(spec.dataset)
-        self._by_row = self._seeds_samples or (by_row and context.workers > 0)
-        self._stacks_early = self._by_row and context.workers > 0 and is_default
-        self._may_draw = may_draw(spec)
-        self._stacks = is_default and _has_only_stock_collators()  # whether a fast path may bypass collate_fn
+
+        # Decide which of the four methods can apply.
+        torch_reads_by_row = spec.batched and _reads_by_row(spec.dataset)
+        self._seeds_samples = torch_reads_by_row and has_image_folder(
+            spec.dataset
+        )  # whether each sample gets its own seed
+        self._by_row = self._seeds_samples or (torch_reads_by_row and context.workers > 0)
+        # Whether to copy each sample's large arrays into the batch as soon as it has been read.
+        self._stacks_early = self._by_row and context.workers > 0 and has_default_collate
+        self._may_draw = may_draw(spec)  # whether reading a batch may use random numbers
+        self._stacks = has_default_collate and _has_only_stock_collators()  # whether a fast path may bypass collate_fn
         self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle  # whether to try method 1
         # ImageFolderReader requires a seed per sample, which PyTorch's seeding does not provide. In that mode, the
         # Recorder moves image operations to Go instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
+
         # When the Dataset replaces a bad row, the Holdout keeps it from choosing a row outside this loader's split.
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
@@ -140,10 +149,11 @@ class MapReader:
             return self._run_task(task)
 
     def _run_task(self, task: BatchTask) -> Result:
+        """Seed the generators and read a batch with methods 2 to 4. An error is returned in the Result."""
         began = perf_counter()
-        context, generators = self._context, self._generators
-        epoch = task.key.rpartition(" ")[0]  # the key ends in the batch's number
-        is_new_iteration = self.runner.note_batch(epoch, task.number)
+        context, generators = self._context, self._generator_watch
+        epoch_key = task.key.rpartition(" ")[0]  # the key without BATCH
+        is_new_iteration = self.runner.note_batch(epoch_key, task.number)
         if is_new_iteration and self._images is not None:
             self._images.begin_iteration()
         if self._needs_finder:
@@ -158,7 +168,9 @@ class MapReader:
                 self._seed(_batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
                 batch = self._read(task)
-            first = None if finder is None else finder.end_batch(task.checksum, _batch_seed_text(task), batch)
+            first_random_batch = (
+                None if finder is None else finder.end_batch(task.checksum, _batch_seed_text(task), batch)
+            )
         except Exception as error:
             where = task.describe() if context.status[CURRENT_ROW] == NO_ROW else f"row {context.status[CURRENT_ROW]}"
             return Result(failure=Failure(error, where), native=self._recorder.report())
@@ -168,9 +180,11 @@ class MapReader:
             context.status[CURRENT_ROW] = NO_ROW
             context.stacker.partial_stacks.clear()
         if generators is not None:
-            generators.look()
+            generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
-        return Result(batch, None, perf_counter() - began, unseeded, None, self._recorder.report(), first, read_ahead)
+        return Result(
+            batch, None, perf_counter() - began, unseeded, None, self._recorder.report(), first_random_batch, read_ahead
+        )
 
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
         """Return the FirstBatchFinder that should watch a task, or None.
@@ -183,6 +197,7 @@ class MapReader:
             return None
         if last is None:
             return FirstBatchFinder() if task.number == 0 else None
+        # Keep the finder until it is done, or until the batch numbers start again in a new iteration.
         is_looking = self._finder is not None and not self._finder.is_done and task.number > last
         return self._finder if is_looking else None
 
@@ -191,18 +206,23 @@ class MapReader:
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1
 
     def _read(self, task: BatchTask) -> Collated:
+        """Read and collate a batch, with Go's help if the Dataset allows it."""
         if self._images is not None:
             if self._images.array_reader is not None:
-                if (batch := self._read_arrays(task, self._images.array_reader)) is not None:
-                    return batch[0]
+                wrapped_batch = self._read_arrays(task, self._images.array_reader)
+                if wrapped_batch is not None:
+                    return wrapped_batch[0]
             elif not self._spec.batched:
-                folder_samples = self._read_folder(
-                    [task.indices], lambda _: torch_seed(_batch_seed_text(task), _TORCH_MASK)
-                )
-                if folder_samples.native.has(0):
-                    return self._collate(folder_samples.sample(0))
-                return self._fetcher.fetch(task.indices)
+                return self._read_single_image(task)
+        # _read_by_row also handles batches from an ImageFolder.
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
+
+    def _read_single_image(self, task: BatchTask) -> Collated:
+        """Read one sample of an ImageFolder, for batch_size=None. task.indices is then a single row."""
+        folder_samples = self._read_folder([task.indices], lambda _: torch_seed(_batch_seed_text(task), _TORCH_MASK))
+        if folder_samples.native.has(0):  # Go has produced the image
+            return self._collate(folder_samples.sample(0))
+        return self._fetcher.fetch(task.indices)
 
     def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Collated] | None:
         """Return (batch,), or None if Go cannot read the batch. The tuple is needed because a batch may be None."""
@@ -210,17 +230,18 @@ class MapReader:
         rows = _rows_of(task, batched)
 
         def item(offset: int) -> Sample:
-            return self._item(rows[offset]) if batched else self._spec.dataset[rows[offset]]
+            return self._read_sample(rows[offset]) if batched else self._spec.dataset[rows[offset]]
 
         samples = reader.read(rows, self._stacks, lambda offset: self._begin_sample(task, offset, rows[offset]), item)
         if samples is None:
             return None
         self._end_samples(task)
-        if samples.stacked is not None:
+        if samples.stacked is not None:  # the images are one tensor already, and samples.values has only the targets
             return ([samples.stacked, self._collate(tuple(samples.values))],)
         return (self._collate(samples.values if batched else samples.values[0]),)
 
     def _read_folder(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
+        """Have Go produce an ImageFolder's images. In the result, native.has(offset) tells which ones it produced."""
         assert self._images is not None
         folder_samples = self._images.read(rows, seed_of)
         if self._finder is not None and rows:
@@ -230,6 +251,7 @@ class MapReader:
         return folder_samples
 
     def _read_by_row(self, task: BatchTask) -> Collated:
+        """Read a batch one sample at a time, using any images that Go can produce for an ImageFolder."""
         rows = list(task.indices)
         folder_samples = None
         if self._images is not None and self._seeds_samples:
@@ -246,7 +268,7 @@ class MapReader:
             if folder_samples is not None and folder_samples.native.has(offset):
                 sample = folder_samples.sample(offset)
             else:
-                sample = self._item(row)
+                sample = self._read_sample(row)
             if stacks_early:
                 sample = stacker.stack_early(sample, offset, len(rows))
                 stacks_early = bool(stacker.partial_stacks)  # stop trying if the sample had no large arrays
@@ -268,7 +290,7 @@ class MapReader:
                 targets.append(folder_samples.target(offset, begin))
                 continue
             begin(offset)
-            sample = self._item(row)
+            sample = self._read_sample(row)
             # Copy the image now: the Dataset may use its memory again for the next row.
             fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
             targets.append(sample[1] if fits else None)
@@ -276,17 +298,18 @@ class MapReader:
                 unstackable[offset] = sample
         self._end_samples(task)
         if unstackable:  # the collator converts them, or raises its error
-            return self._collate(
-                [unstackable.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))]
-            )
+            pairs = zip(native.stacked, targets)
+            return self._collate([unstackable.get(offset, pair) for offset, pair in enumerate(pairs)])
         return [native.stacked, self._collate(tuple(targets))]
 
-    def _item(self, row: Index) -> Sample:
+    def _read_sample(self, row: Index) -> Sample:
+        """Read one sample by calling the Dataset."""
         dataset = self._spec.dataset
         getitems = getattr(dataset, "__getitems__", None)  # PyTorch prefers this method, which Subset defines
         return getitems([row])[0] if getitems else dataset[row]
 
     def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
+        """Publish the row for error messages, and seed the sample if necessary. Exit if the worker was told to."""
         status = self._context.status
         if status[MUST_EXIT]:
             raise SystemExit
@@ -295,16 +318,18 @@ class MapReader:
             self._seed(_sample_seed_text(task, offset, row))
 
     def _end_samples(self, task: BatchTask) -> None:
+        """Prepare for collate_fn: no row is being read any more, and the batch's seed applies."""
         self._context.status[CURRENT_ROW] = NO_ROW
         if self._seeds_samples:
             self._seed(_batch_seed_text(task))
 
     def _seed(self, text: bytes) -> None:
+        """Seed the generators from a seed string. With SHARDFEED_SEEDS=pytorch, set only sample_seed()."""
         if self._spec.torch_seeds:
             set_sample_seed(text)
             return
         if self._finder is not None:
-            self._finder.look()
+            self._finder.look()  # notes which generators were used, before seeding erases the evidence
         seed_from(text, _TORCH_MASK)
         if augmenters.is_imported():
             augmenters.seed(sample_seed())
@@ -320,7 +345,7 @@ def may_draw(spec: ReaderSpec) -> bool:
 def sampled_rows(loader: TorchLoader) -> bytes:
     """Return the set of rows that the sampler may yield, for ReaderSpec.sampled."""
     dataset: UserDataset = loader.dataset
-    if not replaces_rows(dataset):
+    if not replaces_rows(dataset):  # the set is used only to choose replacements for bad rows
         return ALL
     return known_rows(loader._index_sampler, len(dataset)) or ALL
 
@@ -328,12 +353,12 @@ def sampled_rows(loader: TorchLoader) -> bytes:
 def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     """Return the settings for image transforms in Go, and do the setup that forked workers can inherit."""
     if _is_tensor_dataset(loader.dataset):
-        return tally.settings(1, 1)
+        return tally.settings(1, 1)  # Go is not used, so the numbers of ranks do not matter
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local))
-    if settings.obstacle or not loader.num_workers:
+    if settings.obstacle or not loader.num_workers:  # Go cannot be used, or there are no workers to prepare for
         return settings
-    has_used_go = bool(settings.verdicts)
+    has_used_go = bool(settings.verdicts)  # an earlier iteration has checked Go's results against Python's
     expects_go = has_used_go or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if has_used_go:  # delayed until Go is known to be used, because it imports Pillow's JPEG plugin
         all_diversions(in_worker=True)
@@ -371,7 +396,8 @@ def _stack(values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
 
 def _reads_by_row(dataset: UserDataset) -> bool:
     """Report whether PyTorch would read the rows of a batch one by one."""
-    if getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ()):
+    delegates_like_subset = getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ())
+    if delegates_like_subset:
         return _reads_by_row(dataset.dataset)
     return not getattr(dataset, "__getitems__", None)
 
@@ -380,7 +406,7 @@ def _is_tensor_dataset(dataset: UserDataset) -> bool:
     return _is_tensor_dataset(dataset.dataset) if type(dataset) is Subset else type(dataset) is TensorDataset
 
 
-def _is_default(collate_fn: object) -> bool:
+def _is_default_collate(collate_fn: object) -> bool:
     """Report whether collate_fn is default_collate with its standard handlers, so torch_collator can replace it."""
     if torch.empty(()).device.type != "cpu":
         return False

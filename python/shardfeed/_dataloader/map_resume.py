@@ -7,6 +7,17 @@ the replay, and batches that had been prefetched but not delivered become the fi
 Throughout, `saved` is the record from the checkpoint, and `record` is the one that the replay rebuilds. The samplers'
 "states" are their state_dicts. A Lockstep makes all ranks call iter(sampler) equally often, even if they need different
 numbers of attempts.
+
+These fields of a record are used most:
+
+  - drawn, given: the numbers of batches taken from the sampler, and delivered to the training loop.
+  - start, first, now: snapshots of the epoch and the RNGs before iter(sampler), before the first next(), and at the
+    checkpoint. A snapshot's `own` has the RNGs that belong to the loader and its samplers.
+  - exhausted: the sampler's iterator has ended. left: the training loop broke out early. over: no batches remain to be
+    delivered, for whatever reason.
+  - record.is_own(saved): the checkpoint is from this rank, with the same world size.
+
+From MapIteration come _indices, which is the sampler's iterator, and _pending, the tasks to submit first.
 """
 
 from __future__ import annotations
@@ -49,21 +60,28 @@ class ResumedMapIteration(MapIteration):
         program_state = samplers.snapshot()
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
-            share = shares.saved_share(saved, self.record)
+            # Replay. The saved rank's sharding is None unless the world size has changed.
+            saved_sharding = shares.saved_share(saved, self.record)
             skips_rest = saved.left or resume_checks.is_later(saved, program_state.epoch)
             self._lockstep = Lockstep(samplers, self._position, saved, self.record)
-            problem = self._replay_and_check(saved, share, has_generators, skips_rest)
+            problem = self._replay_and_check(saved, saved_sharding, has_generators, skips_rest)
             self._indices = self._lockstep.finish(self._indices, starts_now=saved.exhausted or saved.over or skips_rest)
             samplers.set_own_states(saved.now.own if has_generators else program_state.own)
+
+            # Decide whether the saved iteration continues. Only then is a mismatch an error.
             has_more = not problem and not saved.left and self._has_more()
-            # With a new world size, the epoch may be a step longer or shorter. The training loop must still finish the
-            # saved epoch exactly once, so the saved record decides whether it is over.
-            is_over = saved.over if problem or share is not None else not has_more
+            if problem or saved_sharding is not None:
+                # A failed replay cannot show whether batches are left. Nor can one with a new world size, which may
+                # make the epoch a step longer or shorter. Trust the saved record, so that the epoch ends exactly once.
+                is_over = saved.over
+            else:
+                is_over = not has_more
             can_continue = may_be_empty or not is_over
             if can_continue and not resume_checks.has_set_later_epoch(saved, program_state.epoch):
                 if problem:
                     raise ValueError(problem)
                 return True
+            # A mismatch still deserves a warning if the sampler's next epochs depend on this one.
             depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
             if problem and is_over and depends_on_history:
                 resume_checks.warn_of_sampler(saved, self.record)
@@ -96,17 +114,18 @@ class ResumedMapIteration(MapIteration):
         # Attempt 1: replay the samplers as the program created them.
         lockstep.enter(Stage.REPLAY)
         with lockstep.temporarily_reset() if needs_states else nullcontext():
-            drew = self._replay(saved)
+            used_rng = self._replay(saved)
             was_changed = may_load_states and sampler_states.differ(samplers, saved)
             if needs_states:
-                self._indices = iter(())
-        problem = resume_checks.sampler_mismatch(saved, record, drew and not has_generators)
+                self._indices = iter(())  # close the iterator here, where its side effects are undone
+        problem = resume_checks.sampler_mismatch(saved, record, used_rng and not has_generators)
 
-        if may_load_states and saved.data == record.data:
+        same_dataset = saved.data == record.data
+        if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
             if needs_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
                 self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
-                problem = resume_checks.sampler_mismatch(saved, record, False)
+                problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             # Attempt 3: continue from the samplers' states at the time of the checkpoint.
             if self._needs_latest_states(saved, problem, was_changed):
                 return self._continue_from_latest(saved, problem, skips_rest)
@@ -120,23 +139,28 @@ class ResumedMapIteration(MapIteration):
     def _replay_resharded(self, saved: Record, share: Share, has_generators: bool) -> str:
         """Replay after the world size has changed (see shares.py). Return an error message, or ""."""
         record = self.record
-        self._lockstep.count_call()
+        self._lockstep.count_call()  # creating the Order calls iter(sampler)
         with settable_torch_generator(), keeping_seeds():
             order = shares.Order(self._samplers, saved, record.world_size)
+        # Convert the position to a new global batch size, unless a framework keeps its own count of steps.
         resized = None if self._position.is_in_framework else shares.rescale_position(saved, record)
         self._lockstep.enter(Stage.REPLAY)
-        drew = self._replay(resized or saved)
+        used_rng = self._replay(resized or saved)
         return resume_checks.resharding_mismatch(
-            saved, share, record, order, drew and not has_generators, resized is not None
+            saved, share, record, order, used_rng and not has_generators, resized is not None
         )
 
     def _needs_latest_states(self, saved: Record, problem: str, was_changed: bool) -> bool:
-        """Report whether the training loop appears to have modified the samplers during the saved iteration."""
+        """Report whether the training loop appears to have modified the samplers during the saved iteration.
+
+        `problem` is the last replay's error message. `was_changed` means that after attempt 1, the samplers' states
+        differed from those in the checkpoint.
+        """
         if not saved.latest_states:
             return False
         if not problem:
             return sampler_states.differ(self._samplers, saved)
-        if saved.share != self.record.share:
+        if saved.share != self.record.share:  # different sharding or batching explains the mismatch
             return False
         may_have_next_epoch = saved.over and self._samplers.epoch_sampler is not None
         if was_changed or may_have_next_epoch:
@@ -160,6 +184,7 @@ class ResumedMapIteration(MapIteration):
         samplers, record = self._samplers, self.record
         # If the saved run had not started its iterator, starting it here would be a call that other ranks do not make.
         replayed = iter(()) if saved.first is None else self._indices
+        # The trial finds out whether the latest states include a position. It advances the samplers, so replay again.
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
@@ -174,7 +199,7 @@ class ResumedMapIteration(MapIteration):
             has_saved_indices = all(number in saved.recent for number in wanted)
             is_position_unknown = is_unchecked and not trial.has_position
             if not has_saved_indices or is_position_unknown:
-                return problem or resume_checks.sampler_mismatch(saved, record, False)
+                return problem or resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             if is_unchecked:
                 warn(sampler_trial.UNCHECKED)
             self._take_saved_draws(saved, wanted)
@@ -188,7 +213,7 @@ class ResumedMapIteration(MapIteration):
         record.key = saved.key
         self._pending.clear()
         for number in wanted:
-            record.drawn = number
+            record.drawn = number  # _task takes the batch's number from here
             self._pending.append(self._task(saved.recent[number]))
         record.drawn = saved.drawn
         record.checksum = saved.checksum
@@ -205,19 +230,19 @@ class ResumedMapIteration(MapIteration):
         if owns_generators():
             return self._replay_once(saved, states)
         record = self.record
-        before = get_states()
-        drew = self._replay_once(saved, states)
+        program_states = get_states()
+        used_rng = self._replay_once(saved, states)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
-            return drew
-        if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
-            return drew  # another rank's checksum is expected to differ, and no shared RNG was used
-        first_checksum = record.checksum
+            return used_rng
+        if record.rank != saved.rank and get_states()._replace(torch=None) == program_states._replace(torch=None):
+            return used_rng  # another rank's checksum is expected to differ, and no shared RNG was used
+        first_attempt_checksum = record.checksum
         with borrowing_generators("sampler"):
-            drew = self._replay_once(saved, states)
-            if record.checksum != first_checksum:
+            used_rng = self._replay_once(saved, states)
+            if record.checksum != first_attempt_checksum:
                 # The first attempt consumed numbers from the program's RNGs, so undo that.
-                set_states(before)
-        return drew
+                set_states(program_states)
+        return used_rng
 
     def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
         """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG.
@@ -232,19 +257,22 @@ class ResumedMapIteration(MapIteration):
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
         root = self._position.root(samplers)  # read the seed before the replay sets another rank's RNG states
         with settable_torch_generator(), keeping_seeds():
+            # Repeat the call to iter(sampler).
             samplers.restore(saved.start)
             if saved.sampler_states is not None and saved.sampler_states.is_loaded and record.is_own(saved):
                 # The state was converted from torchdata, and starts in the middle of the epoch.
                 sampler_states.load(samplers, saved.sampler_states.start, always=True)
                 record.sampler_states = saved.sampler_states
-                states = None
+                states = None  # nothing more is to be loaded below
             else:
                 if states is not None:
                     sampler_states.load(samplers, states.start)
                 record.sampler_states = self._position.history.states(samplers)
             before = samplers.snapshot()
             self._indices = self._lockstep.new_iterator()
-            drew = samplers.snapshot().has_drawn_since(before)
+            used_rng = samplers.snapshot().has_drawn_since(before)
+
+            # Repeat the calls to next(), if the saved run had made any.
             if saved.first is not None:
                 samplers.restore(saved.first)
                 if states is not None and states.first is not None:
@@ -253,14 +281,14 @@ class ResumedMapIteration(MapIteration):
                 self._epoch = saved.epoch
                 keeps_saved_key = saved.rank == record.rank or samplers.epoch_sampler is None
                 self._draw_again(saved, None if keeps_saved_key else root)
-                drew = drew or samplers.snapshot().has_drawn_since(first)
+                used_rng = used_rng or samplers.snapshot().has_drawn_since(first)
         record.length = samplers.length(saved.start)
         record.data = dataset_checksum(samplers.dataset)
-        return drew
+        return used_rng
 
     def _has_more(self) -> bool:
         """Report whether a batch is left. It draws that batch, and keeps it as the next task."""
-        if self.record.first is None:
+        if self.record.first is None:  # the saved run had not started the epoch
             return True
         task = self.task()
         if task is not None:
@@ -279,7 +307,11 @@ class ResumedMapIteration(MapIteration):
             if indices is END:
                 return
             if number == 0 and saved.key is not None:
-                record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
+                if root is None:
+                    record.key = saved.key
+                else:
+                    _, _, repeat = saved.key
+                    record.key = root, self._epoch_for_seeds(indices), repeat
             task = self._task(indices)
             if number >= record.progress.given and number not in record.progress.early:
                 # Copy the indices, since the sampler may reuse its list.

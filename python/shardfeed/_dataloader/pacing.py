@@ -56,16 +56,22 @@ def check(loader: TorchLoader) -> None:
 
 
 def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
-    """Return the settings for new workers. Warn if --workers=auto or SHARDFEED_WORKERS can't have its full effect."""
+    """Return the settings for new workers. Warn if --workers=auto or SHARDFEED_WORKERS can't have its full effect.
+
+    Automatic workers are requested either by the program, with num_workers="auto", or from outside, with
+    SHARDFEED_WORKERS=auto (which --workers=auto sets). If they are not possible, the first is an error, and the second
+    only a warning.
+    """
     check(loader)
     workers = loader.num_workers
     fixed = Settings(int(workers), loader.prefetch_factor or 0)
-    choice = os.environ.get("SHARDFEED_WORKERS", "")
-    if choice not in ("", "auto"):
-        raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {choice!r}.")
-    if choice and not workers:
+    env_setting = os.environ.get("SHARDFEED_WORKERS", "")
+    if env_setting not in ("", "auto"):
+        raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {env_setting!r}.")
+    if env_setting and not workers:
         _warn_of_no_workers()
-    wants_auto = bool(choice) or isinstance(workers, AutoWorkers)
+    program_wants_auto = isinstance(workers, AutoWorkers)
+    wants_auto = bool(env_setting) or program_wants_auto
     if not workers or not wants_auto:
         return fixed
     if reason := _why_not_auto(loader):
@@ -73,20 +79,25 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
             f"--workers=auto is ignored for this DataLoader because {reason}. Using num_workers={workers}."
         )
         return fixed
-    # PyTorch replaces an unset prefetch_factor with 2, so treat that value as unset.
-    grows = workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2
+
+    # The prefetch depth may grow if the program has not set prefetch_factor.
+    if isinstance(workers, AutoWorkers):
+        grows = workers.grows
+    else:
+        grows = fixed.factor == 2  # PyTorch replaces an unset prefetch_factor with 2
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
-    stateful = next(
-        (member for member in samplers.members if callable(getattr(type(member), "state_dict", None))), None
-    )
-    if isinstance(workers, AutoWorkers) or stateful is None:
+
+    stateful_samplers = (member for member in samplers.members if callable(getattr(type(member), "state_dict", None)))
+    stateful_sampler = next(stateful_samplers, None)
+    if program_wants_auto or stateful_sampler is None:
         return settings
     # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
+    # So read no further ahead than the fixed settings would. Each worker needs a batch, so this limits the workers too.
     depth = fixed.sampler_ahead()
     position.warn_once(
         f"With --workers=auto or SHARDFEED_WORKERS=auto, this DataLoader uses at most {depth} workers. Its sampler, "
-        f"{type(stateful).__name__}, is stateful, so prefetching more batches would cause them to be skipped on "
-        'resume. To remove the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the '
+        f"{type(stateful_sampler).__name__}, is stateful, so prefetching more batches would cause them to be skipped "
+        'on resume. To remove the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the '
         "loader instead of the sampler."
     )
     return settings._replace(sampler_limit=depth)
@@ -94,6 +105,7 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
 
 @functools.cache
 def _warn_of_no_workers() -> None:
+    """Warn once per process, which the cache decorator ensures."""
     warn(
         "--workers=auto has no effect on a DataLoader with num_workers=0. Set num_workers to at least 1 (for the "
         "Hugging Face Trainer, set dataloader_num_workers=1)."
@@ -122,4 +134,6 @@ def _cores() -> float:
     gomaxprocs = os.environ.get("GOMAXPROCS", "")
     if gomaxprocs.isdecimal():
         cores = int(gomaxprocs)
-    return max(1, min(cores / ranks_on_my_cores(local), cpu_quota() / local))
+    share_of_cores = cores / ranks_on_my_cores(local)
+    share_of_quota = cpu_quota() / local  # a container's CPU limit applies to all of its ranks together
+    return max(1, min(share_of_cores, share_of_quota))

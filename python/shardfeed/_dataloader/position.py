@@ -3,6 +3,13 @@
 An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
 delivered to the training loop, and record.key is the (ROOT, EPOCH, REPEAT) part of the batch seeds, which map_reader.py
 defines. A peek is an iteration that reads only one batch, as in next(iter(loader)).
+
+A Position sees these calls, in this order:
+
+ 1. load, if the program calls load_state_dict.
+ 2. leave and then begin, when an iteration starts.
+ 3. use_loaded, before the iteration's first batch.
+ 4. count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
 """
 
 from __future__ import annotations
@@ -71,14 +78,14 @@ class Position:
         self.lifetime = Lifetime("DataLoader")
         self.tracking_advice = ""  # how the program can get our iterator, or "" if the last iteration used it
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
-        self.thread_warning = ThreadWarning()
-        self.comparer = SeedComparer()
-        self.shuffling = Shuffling()
-        self.history = History()
+        self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
+        self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
+        self.shuffling = Shuffling()  # stands in for global generators that the program has not restored
+        self.history = History()  # detects epochs that are repeated after resuming
         self._rewind_log: deque[tuple[Record, Progress]] = deque()  # the progress before each recent next() call
         self._at_end = False  # whether the last next() call raised StopIteration
         # The previous iteration's (iterator, current, ahead), which are restored if the newest is only a peek.
-        self._outer: tuple[Callable[[], object], Record, int] | None = None
+        self._before_peek: tuple[Callable[[], object], Record, int] | None = None
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
         self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
         # A checksum of the first observed state of each sampler generator, by index. It stands in for the seed.
@@ -106,7 +113,7 @@ class Position:
         if self._at_end:  # a training loop that prefetches across epochs does not count the StopIteration call
             self._rewind_log.pop()
         self._at_end = False
-        self._outer = None if self.current is None else (self.iterator, self.current, self.ahead)
+        self._before_peek = None if self.current is None else (self.iterator, self.current, self.ahead)
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
@@ -124,9 +131,9 @@ class Position:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)
-        resumed, given = self._resumed or (None, 0)
-        stopped_after_one_batch = resumed is record and record.given == given + 1 and not record.over
-        is_abandoned = self.iterator() in (None, iterator)
+        resumed_record, given = self._resumed or (None, 0)
+        stopped_after_one_batch = resumed_record is record and record.given == given + 1 and not record.over
+        is_abandoned = self.iterator() in (None, iterator)  # its iterator is gone, or is being reused
         if stopped_after_one_batch and is_abandoned:
             warn(
                 f"The position restored by load_state_dict (batch {given}) was consumed by an iterator that read only "
@@ -142,10 +149,11 @@ class Position:
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
-        if not (at_end and self._at_end):
+        is_repeated_end = at_end and self._at_end
+        if not is_repeated_end:
             self._rewind_log.append((record, before))
         self._at_end = at_end
-        if record is not self.current:
+        if record is not self.current:  # the program alternates between several iterators
             self.current = record
             self.iterator = weakref.ref(iterator)
 
@@ -162,7 +170,23 @@ class Position:
             return self.pending.state
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
-        record, progress = self.current, self.current.progress
+        record, progress = self._rewound(self.current, back)
+        _measure(record, samplers)
+        # Store the samplers' state_dicts. An earlier iteration's record already got them in leave.
+        sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
+        self._warn_of_unsaved_states(record, progress, sampler_problem)
+        # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
+        # error if it turns out to require them.
+        prefetched = {
+            number: indices
+            for number, indices in record.recent.items()
+            if number >= progress.given and typed_json.can_store(indices)
+        }
+        now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
+        return to_state(replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins))
+
+    def _rewound(self, current: Record, back: int) -> tuple[Record, Progress]:
+        """Return the iteration and its progress before the last `back` calls to next() and a framework's prefetches."""
         back += min(self.ahead, len(self._rewind_log))
         if back and self._rewind_log:  # before the first next() call, there is nothing to rewind
             if back > len(self._rewind_log):
@@ -170,9 +194,11 @@ class Position:
                     "The back argument is too large: state_dict(back=...) can rewind by at most "
                     f"{len(self._rewind_log)} batches."
                 )
-            record, progress = self._rewind_log[-back]
-        _measure(record, samplers)
-        problem = sampler_states.note_now(samplers, record) if record is self.current else ""
+            return self._rewind_log[-back]
+        return current, current.progress
+
+    def _warn_of_unsaved_states(self, record: Record, progress: Progress, problem: str) -> None:
+        """Warn if a state_dict cannot be saved: a sampler's, because of `problem`, or an IterableDataset's."""
         if problem and record.drawn:
             self.warn_once(
                 f"Changes that the training loop made to the sampler will be lost on resume, because {problem}.",
@@ -185,15 +211,6 @@ class Position:
                     f"Resuming will read the epoch's earlier batches again, because {mark.problem}.{advice}",
                     key=_STATE_PROBLEM,
                 )
-        # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
-        # error if it turns out to require them.
-        ahead = {
-            number: indices
-            for number, indices in record.recent.items()
-            if number >= progress.given and typed_json.can_store(indices)
-        }
-        now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
-        return to_state(replace(record, progress=progress, now=now, recent=ahead, origins=self.shuffling.origins))
 
     def measure(self, loader: TorchLoader) -> None:
         """Record the epoch length from `loader`, before state_dict is called on another loader with this Position."""
@@ -204,13 +221,13 @@ class Position:
         """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
         rank, world_size = resumes.rank_and_world_size()
         self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank)
-        resumes.positioned.add(self.times)
+        resumes.positioned.add(self.times)  # tells the framework hooks that this loader has been given a state
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
         if state.get("_iterator_finished"):
             self.end_loaded()
         saved = self.loaded
-        if saved is None and self._has_moved_a_dataset(samplers):
+        if saved is None and self._reuses_advanced_dataset(samplers):
             warn(
                 "The state was saved before the loader's first iteration and does not record a position, so the "
                 "IterableDataset continues from its current position. Load the state into a loader with a new "
@@ -220,20 +237,26 @@ class Position:
         self.ahead = 0
         self._rewind_log.clear()
         self._at_end = False
-        if saved is None:
-            return
+        if saved is not None:
+            self._restore_from(saved, samplers, rank, world_size)
+
+    def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
+        """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
         assert saved.now is not None
         samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
         if self.has_generators_of(saved, samplers):
             samplers.set_own_states(saved.now.own)
         if saved.key is not None and samplers.epoch_sampler is not None:
-            _repeats.set(samplers.epoch_sampler, saved.key[1:])
+            _, epoch, repeat = saved.key
+            _repeats.set(samplers.epoch_sampler, (epoch, repeat))
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
         if root_is_global_seed and saved.rank == rank and saved.key is not None:
             # Keep the saved ROOT, whether or not the program goes on to restore torch's global generator.
-            self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
+            saved_root = saved.key[0]
+            saved_torch_seed = saved.seeds[0]
+            self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
 
     def has_loaded(self) -> bool:
         """Report whether a loaded state, ours or torchdata's, is waiting for its first batch."""
@@ -271,7 +294,7 @@ class Position:
             or samplers.is_synchronized()
         )
 
-    def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:
+    def _reuses_advanced_dataset(self, samplers: SamplerStack) -> bool:
         """Report whether the next iteration will reuse a stateful IterableDataset that has already been advanced."""
         record = self.current
         if record is None or not record.iterable or not record.given:
@@ -280,18 +303,19 @@ class Position:
 
     def _forget_peek(self) -> None:
         """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
-        if self._outer is None or self.current is None or self.iterator() is not None:
+        if self._before_peek is None or self.current is None or self.iterator() is not None:
             return
-        iterator, record, ahead = self._outer
+        iterator, record, ahead = self._before_peek
         was_peek = self.current.given <= 1 and not self.current.over
         outer_is_running = iterator() is not None and record.given > 1
         if was_peek and outer_is_running:
             if self._rewind_log and self._rewind_log[-1][0] is self.current:
                 self._rewind_log.pop()
             self.iterator, self.current, self.ahead = iterator, record, ahead
-            self._outer = None
+            self._before_peek = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
+        """Return the epoch and the generator states that the samplers would use now, including any stand-ins."""
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
 

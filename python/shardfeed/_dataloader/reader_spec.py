@@ -63,44 +63,50 @@ class Reader(Protocol):
 class ReaderSpec:
     """The user's code and the settings for creating a reader. It is pickled for workers that are not forked."""
 
-    reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]
+    reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]  # MapReader or IterableReader
     dataset: UserDataset
     collate_fn: Collator
-    batched: bool
+    batched: bool  # False if the loader yields single samples
     drop_last: bool
-    init: WorkerInit | None
-    base_seed: int
-    shared_seed: int | None
+    init: WorkerInit | None  # the user's worker_init_fn
+    base_seed: int  # the seed from which the workers' seeds are derived
+    shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
     rank: int
     world_size: int
     watches: bool  # whether to look for generators that we don't seed, which takes time
-    native: Settings
+    native: Settings  # the settings for image transforms in Go
     sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
-    compares: bool = False  # whether to describe the first batch that draws, for seed_warnings
-    reseeding: Reseeding = Reseeding()
+    compares: bool = False  # whether to fill in Result.first, which seed_warnings.py compares between iterations
+    reseeding: Reseeding = Reseeding()  # when to reseed the generators that worker_init_fn has seeded
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
         """Prepare a worker as PyTorch does, and return the function that does its tasks."""
+        # Seed the global generators. context.serial is a number that is different for each worker process.
         seed = self.base_seed + context.serial
         random.seed(seed)
         _seed_all_devices(seed)
         numpy.random.seed(worker._generate_state(self.base_seed, context.serial))  # type: ignore[no-untyped-call]
-        registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
+
+        # Stack tensors in shared memory, unless the program has registered its own collate function for them.
+        registered = collate.default_collate_fn_map[torch.Tensor]
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
-        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
+
+        # Track the user's own generators: those to warn about, and those to reseed (None if that is unnecessary).
+        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
         to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
+        # Finish setting up the process, which includes calling _initialize.
         prepare_worker(
             context,
             seed,
             self.dataset,
             self._initialize,
-            generators,
+            generator_watch,
             needs_torch=True,
             stack=stack,
             to_reseed=to_reseed,
         )
-        reader = self.reader(self, context, generators)
+        reader = self.reader(self, context, generator_watch)
         return reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
 
     def start_in_loop(self) -> Reader:
@@ -117,6 +123,7 @@ class ReaderSpec:
             graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
 
     def _initialize(self, number: int) -> None:
+        """Call worker_init_fn for worker `number`. A DataPipe is seeded and sharded first."""
         self.seed_datapipe(self.shared_seed)
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
@@ -128,7 +135,8 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
     """Run a map-style task, after reseeding the generators that worker_init_fn had seeded."""
     to_reseed.begin_batch(f"{task.key} {task.checksum}")
     result = reader(task)
-    return result._replace(used_new_seeds=True) if to_reseed.end_batch() else result
+    used_new_seeds = to_reseed.end_batch()
+    return result._replace(used_new_seeds=True) if used_new_seeds else result
 
 
 def _seed_all_devices(seed: int) -> None:
@@ -136,16 +144,16 @@ def _seed_all_devices(seed: int) -> None:
 
     It records a traceback for each type of GPU, which would take a tenth of a worker's startup time.
     """
-    settings = vars(sys)
-    before = settings.get("tracebacklimit")
-    settings["tracebacklimit"] = 0
+    sys_attributes = vars(sys)
+    old_limit = sys_attributes.get("tracebacklimit")
+    sys_attributes["tracebacklimit"] = 0
     try:
         torch.manual_seed(seed)
     finally:
-        if before is None:
-            del settings["tracebacklimit"]
+        if old_limit is None:
+            del sys_attributes["tracebacklimit"]
         else:
-            settings["tracebacklimit"] = before
+            sys_attributes["tracebacklimit"] = old_limit
 
 
 def stacking(context: WorkerContext) -> Callable[..., Collated]:

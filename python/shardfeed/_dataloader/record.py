@@ -4,6 +4,10 @@ A Record describes one iteration (one `for batch in loader`). A loader resumes b
 number generators (RNGs) and running the sampler or IterableDataset up to the saved position. A Snapshot contains the
 RNG states and the sampler's epoch at one moment.
 
+For example, if the training loop has received 2 batches and the workers have prefetched 2 more, `given` is 2 and
+`drawn` is 4. For an IterableDataset, each worker has a Mark, which says where it is, and the Mark has a Bookmark, which
+is an earlier point from which the worker can read forward to get there.
+
 These class and field names are stored in checkpoints, so they must not change, and a new field must have a default.
 """
 
@@ -44,7 +48,7 @@ class Mark(NamedTuple):
     reads: int
     checksum: int
     bookmark: Bookmark | None  # the latest bookmark; a worker sends None if it is unchanged
-    ended: bool = False
+    ended: bool = False  # whether the Dataset is exhausted
     drew: bool = False  # whether the first batch used an RNG
     problem: str = ""  # why the Dataset's state_dict cannot be used, or ""
 
@@ -65,8 +69,8 @@ class Share(NamedTuple):
     # single rank without sharding, and "unknown" for any other sampler.
     kind: str
     rank: int = 0  # the sampler's rank, which may differ from the global rank
-    ranks: int = 1
-    global_batch: int = 0
+    ranks: int = 1  # the number of ranks among which the sampler divides the rows
+    global_batch: int = 0  # the rows per step, summed over those ranks
     drop_last: bool = False  # the batch sampler's drop_last
     pads: bool = True  # whether rows are repeated so that all ranks have the same number
 
@@ -86,11 +90,11 @@ class SamplerStates(NamedTuple):
 class Record:
     """All that is needed to replay an iteration, and to check the replay."""
 
-    iterable: bool
+    iterable: bool  # whether the Dataset is an IterableDataset
     rank: int
     world_size: int
-    workers: int
-    persistent: bool
+    workers: int  # num_workers
+    persistent: bool  # persistent_workers
     seeds: list[int]  # the result of Position.seeds, which shows whether two ranks are seeded identically
     base_seed: int  # the seed from which PyTorch derives the workers' seeds
     shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
@@ -114,7 +118,7 @@ class Record:
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler used an RNG for its first batch
     key: tuple[int, int, int] | None = None  # the ROOT, EPOCH and REPEAT parts of the batch seeds (map_reader.py)
-    share: Share | None = None
+    share: Share | None = None  # how the sampler shards the rows; v0.4.0 and earlier did not store this
     in_order: bool = True  # whether the loader yields its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
     first_checksum: int | None = None  # a checksum of the first batch
@@ -153,7 +157,7 @@ class Record:
         return latest if latest and any(latest) else []
 
     def is_own(self, saved: Record) -> bool:
-        """Report whether a record was saved by the same rank, with the same world size."""
+        """Report whether `saved` has the same rank and world size as this record, both globally and in the sampler."""
         same_share = (
             saved.share is None
             or self.share is None
@@ -201,25 +205,25 @@ def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> 
 
     `states` maps each rank to its state and the result of batches_to_compare.
     """
-    ranks: dict[int, int] = {}  # the first rank with each batch count
+    rank_by_count: dict[int, int] = {}  # the first rank with each batch count
     for rank, (_, batches) in states.items():
         if batches is not None:
-            ranks.setdefault(batches, rank)
-    if len(ranks) > 1:
-        least, most = min(ranks), max(ranks)
+            rank_by_count.setdefault(batches, rank)
+    if len(rank_by_count) > 1:
+        least, most = min(rank_by_count), max(rank_by_count)
         raise ValueError(
-            f"All ranks must save their state after the same step, but rank {ranks[most]} has consumed {most} batches "
-            f"and rank {ranks[least]} has consumed {least}."
+            f"All ranks must save their state after the same step, but rank {rank_by_count[most]} has consumed {most} "
+            f"batches and rank {rank_by_count[least]} has consumed {least}."
         )
     positions = {rank: state["position"] for rank, (state, _) in states.items()}
-    if len(set(positions.values())) == 1:
+    if len(set(positions.values())) == 1:  # identical positions are stored once, without a rank
         return {"version": _VERSION, "position": next(iter(positions.values()))}
     return {"version": _VERSION, "position": " ".join(f"{rank}:{position}" for rank, position in positions.items())}
 
 
 def _of_rank(position: str, rank: int) -> str:
     """Extract one rank's record from a merged position. A rank that was not in the saved run gets the first record."""
-    if not isinstance(position, str) or ":" not in position:
+    if not isinstance(position, str) or ":" not in position:  # not merged, or corrupt, which the caller reports
         return position
     records = dict(word.split(":") for word in position.split())
     return records.get(str(rank), next(iter(records.values())))

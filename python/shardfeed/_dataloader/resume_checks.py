@@ -3,13 +3,23 @@
 Most functions compare two Records (record.py). `saved` comes from the checkpoint. `record` describes the new iteration,
 and is called `replayed` once the sampler or Dataset has been run again up to the saved position. Functions named
 *_mismatch return an error message, or "" if there is no problem, so that the caller can try another way to resume.
+
+The record fields that are compared:
+
+  - given, drawn: the numbers of batches delivered to the training loop, and taken from the sampler.
+  - checksum, data: checksums of the drawn indices, and of the Dataset's structure.
+  - length: the number of batches per epoch.
+  - over, left: whether the iteration has no batches left, and whether the training loop broke out of it.
+  - drew: whether the sampler used random numbers.
+
+samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 """
 
 from __future__ import annotations
 
 from .._base.hints import UserDataset
 from .._base.warning import warn
-from .._workers.generators import is_own
+from .._workers.generators import is_own as is_non_global_generator
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint
 from .history import counts_epochs_internally
@@ -37,6 +47,7 @@ def check_kind(saved: Record, iterable: bool) -> None:
 
 
 def _epochs(saved: Record) -> list[int]:
+    """Return the sampler's epochs at the start of the saved iteration, at its first batch, and at the checkpoint."""
     return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
 
 
@@ -65,8 +76,12 @@ def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
 
 
 def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
-    """Warn if the iteration after a finished one is going to repeat earlier rows."""
-    was_new_epoch = saved.key is not None and saved.key[2] == 0  # the saved run was not repeating an epoch on purpose
+    """Warn if the iteration after a finished one is going to repeat earlier rows.
+
+    `has_generators` means that the saved states of the random number generators apply to this rank.
+    """
+    # key[2] counts the preceding iterations with the same epoch. A run that repeats epochs on purpose gets no warning.
+    was_new_epoch = saved.key is not None and saved.key[2] == 0
     should_advance = was_new_epoch and saved.epoch is not None and not saved.left
     if should_advance and samplers.epoch() == saved.epoch:
         assert saved.epoch is not None
@@ -102,12 +117,13 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
-    advice = OWN_STATE_ADVICE
-    if replayed.is_own(saved):
+    if replayed.is_own(saved):  # a rank can restore its own states, unless the checkpoint is too old to have them
         advice = (
             "shardfeed v0.5.0 did not save these changes. To keep them, resume from a checkpoint saved by a later "
             "version."
         )
+    else:
+        advice = OWN_STATE_ADVICE
     warn(
         f"The sampler's state_dict differs from the one that rank {saved.rank} saved, so changes that the training "
         f"loop made to the sampler are lost. {advice}"
@@ -153,6 +169,7 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 
 
 def _old_release_note(saved: Record) -> str:
+    """Return a sentence to append to a message if the state is from v0.5.0 and has sampler states, or else ""."""
     is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
     if not is_old:
         return ""
@@ -167,7 +184,7 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     old, new = saved.sampler_states, replayed.sampler_states
     if old is None or new is None:
         return ""
-    if old.start == new.start or saved.checksum == replayed.checksum:
+    if old.start == new.start or saved.checksum == replayed.checksum:  # the same starting states, or the same indices
         return ""
     if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
         return ""
@@ -175,7 +192,7 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
         f"The state was saved by rank {saved.rank}, whose sampler had a different state_dict than the sampler on rank "
         f"{replayed.rank}"
     )
-    is_fresh_sampler = checksum(new.start) == old.origin
+    is_fresh_sampler = checksum(new.start) == old.origin  # its state is the one with which the saved run began
     if is_fresh_sampler and counts_epochs_internally(saved):
         return f"{problem}. {_OWN_STATE}"
     # A fresh sampler with an `epoch` attribute differs only by leftovers from an earlier epoch, which are harmless.
@@ -189,24 +206,29 @@ def resharding_mismatch(
 ) -> str:
     """Return why the saved iteration cannot continue with the new world size, or "". See shares.py.
 
-    `old` is the saved rank's sharding. `is_resized` means that the position was converted to a new global batch size.
+    `old` is the saved rank's sharding. `order` is the sampling order of all ranks together, as recomputed by this rank.
+    `with_other_generators` is as in sampler_mismatch. `is_resized` means that the position was converted to a new
+    global batch size.
     """
     new = replayed.share
     assert new is not None
     if _replay_matches(saved, replayed) and new.ranks == 1:
         return ""  # each rank reads all rows
-    ranks = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
+    cannot_resume = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
+    # Old states have no saved.share, and `old` then assumes the new global batch size. That assumption is wrong if the
+    # size is not divisible by the old number of ranks.
     if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks):
-        size = "" if saved.share is None else f" of {old.global_batch}"
+        saved_size_text = "" if saved.share is None else f" of {old.global_batch}"
         return (
-            f"{ranks}: the global batch size is now {new.global_batch}. Set batch_size to keep the saved global batch "
-            f"size{size}, or resume from the end of an epoch."
+            f"{cannot_resume}: the global batch size is now {new.global_batch}. Set batch_size to keep the saved "
+            f"global batch size{saved_size_text}, or resume from the end of an epoch."
         )
     in_order = replayed.in_order if saved.share is None else saved.in_order
-    if saved.progress.early or (not in_order and old.ranks > 1):
+    has_out_of_order_batches = bool(saved.progress.early)
+    if has_out_of_order_batches or (not in_order and old.ranks > 1):
         return (
-            f"{ranks}: with in_order=False, the ranks may have consumed batches from different steps. Resume with the "
-            "same world size, or from the end of an epoch."
+            f"{cannot_resume}: with in_order=False, the ranks may have consumed batches from different steps. Resume "
+            "with the same world size, or from the end of an epoch."
         )
     if saved.data != replayed.data:
         return _DATASET_CHANGED
@@ -214,8 +236,8 @@ def resharding_mismatch(
         return _different_seeds_message(saved, replayed)
     if not order.reproduces(old, saved) or not order.reproduces(new, replayed):
         return (
-            f"{ranks}: the sampling order does not match the saved run. Use the same sampler, seed and global batch "
-            "size, or resume from the end of an epoch."
+            f"{cannot_resume}: the sampling order does not match the saved run. Use the same sampler, seed and global "
+            "batch size, or resume from the end of an epoch."
         )
     if is_resized:
         warn(
@@ -247,10 +269,10 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
     if saved.rank == record.rank:
         return
     has_new_workers = saved.workers > 0 and saved.passes == 0
-    draws = any(mark is not None and mark.drew for mark in saved.progress.marks)
+    uses_rng = any(mark is not None and mark.drew for mark in saved.progress.marks)
     # Another rank's state is usable only if this rank can reproduce its own batches from scratch.
     can_reproduce_rng = has_new_workers and saved.seeds == record.seeds
-    needs_own_rng_state = draws and not can_reproduce_rng
+    needs_own_rng_state = uses_rng and not can_reproduce_rng
     needs_own_dataset_state = not has_new_workers and carries_state(dataset)
     if needs_own_rng_state or needs_own_dataset_state:
         raise ValueError(
@@ -288,7 +310,7 @@ def order_of(record: Record, samplers: SamplerStack) -> int | None:
     signs_of_shuffling = [
         record.drew,
         shuffles_by_epoch,
-        any(is_own(value) for value in samplers.attribute_values()),  # a sampler has its own generator
+        any(is_non_global_generator(value) for value in samplers.attribute_values()),
         samplers.epoch_sampler is None and record.sampler_states is not None,  # its state may count the epochs
     ]
     return record.first_checksum if any(signs_of_shuffling) else None

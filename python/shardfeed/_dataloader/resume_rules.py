@@ -44,7 +44,7 @@ class Facts(NamedTuple):
     has_states: bool = True  # the checkpoint has a state of some sampler
     has_latest_state: bool = False  # it also has the state at the time of saving, which v0.5.0 didn't store
     is_own: bool = True  # it was saved by this rank, with the same world size
-    shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch
+    shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch; otherwise its epoch is "hidden"
     drew: bool = False  # the sampler used a random generator that we restore
     saved_initial_state: bool = False  # the saved state equals a new run's state
     changed_in_epoch: bool = False  # the state changed during the saved iteration
@@ -64,7 +64,7 @@ class Action(Enum):
 
     REPLAY = 1
     REPLAY_UNLESS_ENDED = 2  # replay only if the sampler's iterator hadn't ended
-    KEEP_SAMPLER = 3
+    KEEP_SAMPLER = 3  # do not replay, and start the next epoch with the sampler as it is
 
 
 class Rule(NamedTuple):
@@ -79,7 +79,9 @@ class Rule(NamedTuple):
 # The first row that applies decides.
 RULES = [
     Rule("mid-epoch", dict(is_over=False), Action.REPLAY),
+    # From here on, the saved epoch is over. A replay yields no batches, and only advances the sampler.
     Rule("no states", dict(has_states=False), Action.REPLAY_UNLESS_ENDED),
+    # load_state_dict has already done the replay.
     Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
     # The program may have loaded the sampler's state itself. That state may include an end-of-epoch position, which the
     # replay must consume before the next epoch can start.
@@ -89,11 +91,13 @@ RULES = [
         Action.REPLAY,
     ),
     Rule("already in the saved state", dict(has_saved_state=True), Action.REPLAY_UNLESS_ENDED),
+    # In the next three rules, the program changed the sampler after load_state_dict. A replay would undo that.
     Rule("changed after the load finished it", dict(finished_at_load=True), Action.KEEP_SAMPLER),
     Rule(
         "changed from the saved state", dict(changed_since_load=True, had_saved_state_at_load=True), Action.KEEP_SAMPLER
     ),
     Rule("changed, with a state of v0.5.0", dict(changed_since_load=True, has_latest_state=False), Action.KEEP_SAMPLER),
+    # In the next four rules, a different rank saved the checkpoint, so its sampler states cannot be loaded here.
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
     Rule(
         "another rank's, with a hidden epoch",
@@ -104,9 +108,12 @@ RULES = [
     # The replay reveals whether this rank has lost changes that the training loop made to the sampler.
     Rule("another rank's, with its latest state", dict(is_own=False, has_latest_state=True), Action.REPLAY),
     Rule("another rank's", dict(is_own=False), Action.REPLAY_UNLESS_ENDED),
+    # From here on, the checkpoint is this rank's own, and the sampler is not in the saved state.
     # The sampler has an `epoch` attribute, so an epoch set by the program can be restored after the replay.
     Rule("shows its epoch", dict(changed_since_load=False, shows_epoch=True), Action.REPLAY),
+    # The sampler is as it was created, so the replay cannot undo anything.
     Rule("new sampler", dict(changed_since_load=False, has_initial_state=True), Action.REPLAY),
+    # The sampler changes its own state as it iterates, and set_epoch cannot explain the difference.
     Rule(
         "counts by itself",
         dict(changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
@@ -135,7 +142,11 @@ class Stage(Enum):
 def calls_of_each_stage(
     has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool
 ) -> dict[Stage, int]:
-    """Return the maximum number of iter(sampler) calls in each stage. The arguments are the same on all ranks."""
+    """Return the maximum number of iter(sampler) calls in each stage. The arguments are the same on all ranks.
+
+    A sampler may make a collective call in __iter__, so lockstep.py makes every rank reach these numbers. The first two
+    arguments are as in Facts. `shares_differ` means that the rows must be redistributed for a new world size.
+    """
     calls = {Stage.ORDER: int(shares_differ), Stage.REPLAY: 1}
     if has_states and same_world_size:  # otherwise no rank may load the saved states
         calls[Stage.REPLAY_FROM_STATES] = 2

@@ -20,7 +20,7 @@ from .._base.hints import RandomGenerator, Sample, UserDataset
 from .._random.states import States, generator_state, get_states, set_generator_state, set_states
 from .._random.threads import settable_torch_generator
 from .._running.samplers import nested_samplers
-from .._workers.generators import is_own
+from .._workers.generators import is_own as is_own_generator
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator
@@ -49,16 +49,17 @@ class SamplerStack:
     def __init__(self, outer: Any, generator: torch.Generator | None = None, dataset: UserDataset = None) -> None:
         self.dataset = dataset
         self.skip = 0  # the number of batches that Accelerate's SkipBatchSampler leaves out
+        # Unwrap any SkipBatchSamplers, without importing Accelerate.
         while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
             self.skip += outer.skip_batches
             outer = outer.batch_sampler
         self.outer = outer
         self.generator = generator
         self.members = nested_samplers(outer, _wrapped_samplers)
-        settable = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
-        with_epoch = (member for member in settable if _integer(member, "epoch") is not None)
+        with_set_epoch = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
+        with_epoch_attribute = (member for member in with_set_epoch if _integer(member, "epoch") is not None)
         # The member that has set_epoch, or None. One that also has an `epoch` attribute is preferred.
-        self.epoch_sampler: Any = next(with_epoch, settable[0] if settable else None)
+        self.epoch_sampler: Any = next(with_epoch_attribute, with_set_epoch[0] if with_set_epoch else None)
         self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
@@ -75,7 +76,7 @@ class SamplerStack:
         return int(self.epoch_sampler.epoch) if self._has_epoch_attribute else None
 
     def set_epoch(self, epoch: int | None) -> None:
-        """Set the epoch, unless it is None, or is set already, or can't be read back."""
+        """Call set_epoch if the epoch differs. Do nothing if `epoch` is None, or no member has an epoch attribute."""
         if self._has_epoch_attribute and epoch not in (None, self.epoch()):
             self.epoch_sampler.set_epoch(epoch)
 
@@ -87,7 +88,7 @@ class SamplerStack:
         with self.undoing_draws(), suppress(Exception):
             self.restore(start._replace(epoch=None))
             return len(self.outer if sized is None else sized)
-        return None
+        return None  # len raised an exception
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""
@@ -105,7 +106,8 @@ class SamplerStack:
     def generators(self) -> list[RandomGenerator]:
         """Return the generators of the loader and of the members, each once."""
         held = [self.generator, *self.attribute_values()]
-        return list({id(value): value for value in held if is_own(value)}.values())
+        by_id = {id(value): value for value in held if is_own_generator(value)}
+        return list(by_id.values())
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the kind and state of each generator."""
@@ -168,9 +170,11 @@ def _attribute(member: object, name: str) -> object:
 
 
 def _integer(member: object, name: str) -> int | None:
+    """Return an attribute's value if it is an integer, or else None."""
     value = _attribute(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 
 def _kind(generator: RandomGenerator) -> str:
+    """Return a generator's type name. For a numpy Generator, that is the name of its algorithm, such as PCG64."""
     return type(getattr(generator, "bit_generator", generator)).__name__

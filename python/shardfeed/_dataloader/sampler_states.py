@@ -12,6 +12,9 @@ The training loop may also modify a sampler, for example by reporting losses to 
 that, so the Record contains the latest states too. sampler_trial.py continues from those.
 
 A rank never loads another rank's states, since they may contain that rank's indices.
+
+In a Record, sampler_states.start and .latest are those two lists of states. sampler_states.now is the checksum of
+.latest, and .origin is the checksum of the states at the start of the run.
 """
 
 from __future__ import annotations
@@ -27,14 +30,19 @@ from .sampler_stack import SamplerStack
 
 def take(samplers: SamplerStack) -> list[str | None]:
     """Return the serialized state of each stateful sampler, with None for a state that cannot be serialized."""
-    return [DatasetState(sampler).take_opening() for sampler in stateful(samplers)]
+    return [_serialized_state(sampler) for sampler in stateful(samplers)]
+
+
+def _serialized_state(sampler: Any) -> str | None:
+    """Return a sampler's state_dict as a string, or None on failure. DatasetState works for samplers too."""
+    return DatasetState(sampler).take_opening()
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
     """Load the states that differ from the current ones, or all if `always` is set. Return an error message, or ""."""
     problem = ""
     for sampler, state in zip(stateful(samplers), states):
-        if state is not None and (always or state != DatasetState(sampler).take_opening()):
+        if state is not None and (always or state != _serialized_state(sampler)):
             try:
                 sampler.load_state_dict(typed_json.loads(state))
             except Exception as error:
@@ -51,17 +59,17 @@ def note_now(samplers: SamplerStack, record: Record) -> str:
     """Store the current states in a record. Return the reason if one cannot be serialized, or else ""."""
     if record.sampler_states is None:
         return ""
-    owners = [DatasetState(sampler) for sampler in stateful(samplers)]
-    latest = [owner.take() if owner.is_usable else None for owner in owners]
+    serializers = [DatasetState(sampler) for sampler in stateful(samplers)]
+    latest = [serializer.take() if serializer.is_usable else None for serializer in serializers]
     record.sampler_states = record.sampler_states._replace(now=checksum(latest), latest=latest)
-    return next((owner.problem for owner in owners if owner.problem), "")
+    return next((serializer.problem for serializer in serializers if serializer.problem), "")
 
 
 def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
     """Return the checksum of the current states, taken with the sampler temporarily set to the saved epoch."""
     if saved.sampler_states is None or saved.now is None:
         return None
-    with samplers.undoing_draws():
+    with samplers.undoing_draws():  # restores the epoch and the random number generators afterwards
         samplers.set_epoch(saved.now.epoch)
         return checksum(take(samplers))
 
@@ -71,7 +79,8 @@ def differ(samplers: SamplerStack, saved: Record) -> bool:
     states = saved.sampler_states
     if states is None or not saved.has_sampler_states:
         return False
-    return states.now not in (None, checksum_in(samplers, saved))
+    current_checksum = checksum_in(samplers, saved)
+    return states.now is not None and states.now != current_checksum
 
 
 def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> bool:
@@ -84,6 +93,7 @@ def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> b
         return False
     if not saved.latest_states or expected.start == actual.start:
         return False
+    # The starting states differ. Trust the replay only if a newly created sampler ended up in the saved state.
     is_fresh_sampler = checksum(actual.start) == expected.origin
     return was_changed or not is_fresh_sampler
 
@@ -92,6 +102,7 @@ class Attributes:
     """A shallow copy of the samplers' attributes, which may include values that state_dict omits, such as counters."""
 
     def __init__(self, samplers: SamplerStack) -> None:
+        # For each sampler, its live __dict__ and a copy of it.
         self._pairs = [(vars(each), dict(vars(each))) for each in stateful(samplers) if hasattr(each, "__dict__")]
 
     def restore(self) -> None:

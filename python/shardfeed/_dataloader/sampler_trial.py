@@ -13,6 +13,9 @@ state contains. SamplerTrial finds out by running both iterators to the end of t
 
 Many samplers keep a loaded position until the next iter(sampler). In case 3, such a sampler would start its next epoch
 in the middle. So we also advance a new iterator, only to consume that position.
+
+`saved` is the Record from the checkpoint. lockstep.new_iterator() is iter(sampler), counted so that all ranks can make
+the same number of calls. samplers.undoing_draws() restores the random number generators and the epoch on exit.
 """
 
 from __future__ import annotations
@@ -63,20 +66,21 @@ class SamplerTrial:
         self._max_batches = _EXTRA_BATCHES + (length if length < _INFINITE_LENGTH else 0)
         with samplers.undoing_draws():
             # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
-            self._load()
+            self._restore_checkpoint()
+            # Some samplers only set a loaded state aside for their next __iter__, so the replayed iterator misses it.
             self._loads_immediately = sampler_states.take(samplers) == saved.latest_states
-            self._replayed_batches = self._draw(replayed)
+            self._replayed_batches = self._remaining_batches(replayed)
             final_states = sampler_states.take(samplers)
-            next_epoch_length = len(self._draw(lockstep.new_iterator()))
+            next_epoch_length = len(self._remaining_batches(lockstep.new_iterator()))
             # Finish the epoch again, with a new iterator.
-            self._load()
-            new_batches = self._draw(lockstep.new_iterator())
+            self._restore_checkpoint()
+            new_batches = self._remaining_batches(lockstep.new_iterator())
             self._same_final_states = final_states == sampler_states.take(samplers)
         self._same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, self._replayed_batches))
-        # Whether a loaded position stays in effect until the next iter(sampler).
+        # If the following epoch was as short as the remainder, a loaded position lasts until the next iter(sampler).
         self._keeps_position = next_epoch_length == len(new_batches) and len(new_batches) < self._max_batches
         yields_only_remainder = len(new_batches) in (len(self._replayed_batches), length - saved.drawn)
-        self.has_position = saved.drawn > 0 and yields_only_remainder
+        self.has_position = saved.drawn > 0 and yields_only_remainder  # true in cases 2 and 3
 
     def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_rest: bool) -> Iterator[Index]:
         """Load the latest states, and return the iterator for the rest of the epoch.
@@ -90,12 +94,18 @@ class SamplerTrial:
             if not is_exact and self._replayed_batches and not skips_rest:
                 warn(UNCHECKED)
             return replayed
+
+        # If both iterators saw the loaded state, they should agree. If they do not, the state is incomplete, and an
+        # exact replay is the more reliable of the two.
         iterators_agree = self._same_batches and self._same_final_states
         distrusts_new = self._loads_immediately and not iterators_agree
         prefers_replayed = distrusts_new and is_exact
         if prefers_replayed and not self._keeps_position:  # case 3, with no position to consume
             return replayed
+
+        # A new iterator is required: for its batches in case 2, or to consume the position in case 3.
         lacks_order = prefers_replayed and not self._same_batches  # case 3 if true, otherwise case 2
+        # Case 3 fully explains a different order. Any other disagreement gets a warning.
         only_order_differs = lacks_order and self._same_final_states
         if distrusts_new and not only_order_differs:
             warn(UNCHECKED)
@@ -110,12 +120,14 @@ class SamplerTrial:
                     next(new, None)
         return self._replay_while_advancing(new) if lacks_order else new
 
-    def _load(self) -> None:
+    def _restore_checkpoint(self) -> None:
+        """Restore the samplers' states and all random number generators to the time of the checkpoint."""
         assert self._saved.now is not None
         load_latest(self._samplers, self._saved)
         self._samplers.restore(self._saved.now)
 
-    def _draw(self, batches: Iterator[Index]) -> list[Index]:
+    def _remaining_batches(self, batches: Iterator[Index]) -> list[Index]:
+        """Return copies of an iterator's remaining batches, up to the limit."""
         return [copy_row(indices) for indices in islice(remaining_items(batches), self._max_batches)]
 
     def _replay_while_advancing(self, new: Iterator[Index]) -> Iterator[Index]:
@@ -124,4 +136,4 @@ class SamplerTrial:
             with self._samplers.undoing_draws():
                 next(new, None)
             yield indices
-        next(new, None)
+        next(new, None)  # let it reach its end too

@@ -5,7 +5,12 @@ evaluations with fixed noise. Others rely on different numbers, as for two augme
 
 So in each iteration, the code that reads the Dataset describes the first batch that uses random numbers, as a
 FirstBatch. The main process compares it with those of earlier iterations and other ranks. It warns if two batches with
-the same rows get identical random numbers from shardfeed but would not from PyTorch, or the reverse.
+the same rows get identical random numbers from shardfeed but would not from PyTorch, or the reverse:
+
+    Compared with           shardfeed's numbers   PyTorch's numbers   Warning
+    an earlier iteration    different             the same            _NEW_NOISE
+    another loader          the same              different           _EQUAL_VIEWS
+    another rank            the same              different           _EQUAL_RANKS
 """
 
 from __future__ import annotations
@@ -74,9 +79,9 @@ class FirstBatchFinder:
 
     def __init__(self) -> None:
         self.is_done = False
-        self._origin = get_states()
+        self._torch_seeded_states = get_states()
         self._seeded: States | None = None
-        self._names: set[str] = set()  # the names of the generators that were used
+        self._used_generators: set[str] = set()  # the names of the generators that were used
         self._batches = 0
 
     def seeded(self) -> None:
@@ -86,27 +91,27 @@ class FirstBatchFinder:
     def look(self) -> None:
         """Record which generators have been used since the last call to seeded()."""
         if self._seeded is not None:
-            self._names.update(drawn_from(self._seeded, but=self._names))
+            self._used_generators.update(drawn_from(self._seeded, but=self._used_generators))
             self._seeded = None
         if augmenters.has_drawn():
             self.add_torch()
 
     def add_torch(self) -> None:
         """Count torch's generator as used, because Go or albumentations generated random numbers in its place."""
-        self._names.add("torch")
+        self._used_generators.add("torch")
 
     def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:
         """Return a description of the batch if it used random numbers, or else None."""
         self.look()
         self._batches += 1
-        self.is_done = bool(self._names) or self._batches == _MAX_BATCHES
-        if not self._names:
+        self.is_done = bool(self._used_generators) or self._batches == _MAX_BATCHES
+        if not self._used_generators:
             return None
-        origins = checksums(self._origin)
+        origins = checksums(self._torch_seeded_states)
         content = 0
         with suppress(Exception):  # a batch may be any object, and a warning isn't worth an error
             content = fingerprint([_alias(leaf) for leaf in leaves(batch, _is_leaf)])
-        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, content)
+        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._used_generators}, content)
 
 
 def _is_leaf(value: object) -> bool:
@@ -163,14 +168,18 @@ class _SeenIteration:
     ) -> None:
         self.batch = batch
         self.is_first = is_first  # whether this is its loader's first iteration
-        self.in_loop = not record.workers
-        self.base_seed = record.base_seed
+        self.in_loop = not record.workers  # whether the main process reads the batches
+        self.base_seed = record.base_seed  # the seed that PyTorch draws when an iteration starts
         self.data = dataset_checksum(iterator._dataset)
         self.comparer = weakref.ref(comparer)  # identifies the loader; returns None once the loader is gone
         self._setup = setup
-        self._given = record.given
+        self._given = record.given  # the number of batches delivered up to and including `batch`
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
+
+    def loader_is_gone(self) -> bool:
+        """Report whether this iteration's loader has been garbage collected."""
+        return self.comparer() is None
 
     def is_beginning(self) -> bool:
         """Report whether this iteration is still at its start, as when the program reads two loaders together."""
@@ -181,7 +190,7 @@ class _SeenIteration:
 
     def is_like(self, earlier: _SeenIteration) -> bool:
         """Report whether an earlier iteration started with the same rows, in a live or similarly configured loader."""
-        if earlier.comparer() is None and not self._setup.is_like(earlier._setup):
+        if earlier.loader_is_gone() and not self._setup.is_like(earlier._setup):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
 
@@ -209,6 +218,7 @@ class SeedComparer:
             warning = _difference_from_earlier(this)
         if is_first and record.world_size > 1 and not setup.is_sharded:
             warning = _difference_between_ranks(batch, record.rank, this.data) or warning
+        # Remember this iteration in place of this loader's previous one.
         of_others = [earlier for earlier in _seen if earlier.comparer() is not self]
         _seen[:] = [*of_others[-_MAX_SEEN:], this]
         if warning:
@@ -219,34 +229,35 @@ class SeedComparer:
 def _difference_from_earlier(this: _SeenIteration) -> str:
     """Return the warning for an iteration and any earlier one, or ""."""
     alike = [earlier for earlier in _seen if this.is_like(earlier)]
-    if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
+    if any(earlier.loader_is_gone() and earlier.base_seed == this.base_seed for earlier in alike):
         # The program has reseeded and started over, so ignore the loaders that it has discarded.
-        alike = [earlier for earlier in alike if earlier.comparer() is not None]
+        alike = [earlier for earlier in alike if not earlier.loader_is_gone()]
     warnings = (_difference(this, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
 
 def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     """Return the warning for two iterations that begin with the same rows, or ""."""
-    shared = this.batch.shared_origins(earlier.batch)
-    if not shared:
+    same_in_torch = this.batch.shared_origins(earlier.batch)
+    if not same_in_torch:  # the two batches have no generator in common
         return ""
     # Work out whether PyTorch would have used the same random numbers (fixed noise) or different ones.
     if this.in_loop:
         # Without workers, we restore the generators after each batch, so equal states prove nothing. Each iteration
         # draws a base seed, however, and equal base seeds show that the program has reseeded.
         is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
-        has_fixed_noise = is_seeded_again and any(shared)
+        has_fixed_noise = is_seeded_again and any(same_in_torch)
         has_other_noise = not is_seeded_again
     else:
-        has_fixed_noise = any(shared)
-        has_other_noise = not all(shared)
+        has_fixed_noise = any(same_in_torch)
+        has_other_noise = not all(same_in_torch)
     has_same_loader = earlier.comparer() is this.comparer()
-    if this.batch.seed != earlier.batch.seed:
+    if this.batch.seed != earlier.batch.seed:  # shardfeed used different random numbers
         # A notebook cell that is run again creates a new loader with the same seed, perhaps at a different epoch.
         is_run_again = not has_same_loader and this.base_seed == earlier.base_seed
         batches_differ = this.batch.content != earlier.batch.content
         return _NEW_NOISE if has_fixed_noise and batches_differ and not is_run_again else ""
+    # shardfeed used the same random numbers.
     may_be_second_view = not has_same_loader and (earlier.is_first or earlier.is_beginning())
     if not may_be_second_view:
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
@@ -260,8 +271,10 @@ def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:
     """
     with suppress(AttributeError, RuntimeError, ValueError):  # the store is a private API, and may have shut down
         store = torch.distributed.distributed_c10d._get_default_store()
+        # The first rank to arrive sets the key, and every rank gets that rank's value back.
         first = store.compare_set(f"shardfeed/seed/{batch.seed}/{data}", "", json.dumps([rank, batch.origins]))
         other_rank, origins = json.loads(first)
-        if other_rank != rank and not all(batch.shared_origins(batch._replace(origins=origins))):
+        other_batch = batch._replace(origins=origins)
+        if other_rank != rank and not all(batch.shared_origins(other_batch)):
             return _EQUAL_RANKS % (rank, other_rank)
     return ""

@@ -12,6 +12,9 @@ So each new rank only has to skip as many batches as the saved rank had consumed
 it recomputes the saved rank's share and compares the checksum. A DistributedSampler can also resume with a different
 global batch size, if the consumed rows fill a whole number of new steps: one step of 6 rows is two steps of 3.
 
+Share.kind says what is dealt out: single "rows" as above (DistributedSampler), or whole "batches" or "parts" of each
+batch (Accelerate). It is "all" for a single rank without sharding, and "unknown" for any other sampler.
+
 This works only for known implementations of __iter__. For example, a subclass that assigns each rank a contiguous block
 would put different rows in each step.
 """
@@ -34,6 +37,7 @@ from .sampler_stack import SamplerStack
 
 # Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
+# Accelerate's BatchSamplerShard, and its base class.
 _SHARDING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
 _YIELDING_INTEGERS = {
     "torch.DistributedSampler",
@@ -51,7 +55,7 @@ _SHARDING_ROWS = {
 
 def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
     """Return this rank's Share, and the underlying sampler of single rows (None if the sharding is unknown)."""
-    outer = samplers.outer
+    outer = samplers.outer  # the sampler that the loader iterates over, usually a batch sampler
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
         if iterates_as(outer, BATCHING):
             sampler = outer.sampler
@@ -59,9 +63,17 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
             if iterates_as(sampler, _SHARDING_ROWS):
                 ranks = int(sampler.num_replicas)
                 pads = not sampler.drop_last
-                return Share("rows", int(sampler.rank), ranks, size * ranks, bool(outer.drop_last), pads), sampler
+                share = Share(
+                    kind="rows",
+                    rank=int(sampler.rank),
+                    ranks=ranks,
+                    global_batch=size * ranks,
+                    drop_last=bool(outer.drop_last),
+                    pads=pads,
+                )
+                return share, sampler
             if world_size == 1 and samplers.rank() is None:
-                return Share("all", 0, 1, size, bool(outer.drop_last)), sampler
+                return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
         elif iterates_as(outer, _SHARDING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
             ranks = int(outer.num_processes)
             share = Share(
@@ -78,7 +90,8 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
 
 def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
     """Report whether all samplers come from PyTorch, torchdata or Accelerate, and so make no collective calls."""
-    return iterates_as(share_of(samplers, world_size)[1], _YIELDING_INTEGERS | {"torch.SequentialSampler"})
+    _, row_sampler = share_of(samplers, world_size)
+    return iterates_as(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler"})
 
 
 def iterates_as(sampler: object, known: set[str]) -> bool:
@@ -116,8 +129,11 @@ def rescale_position(saved: Record, record: Record) -> Record | None:
     both_shard_rows = old.kind == "rows" and new.kind == "rows"
     if not both_shard_rows or old.global_batch == new.global_batch:
         return None
-    steps, rest = divmod(saved.given * old.global_batch, new.global_batch)
-    return None if rest else replace(saved, progress=Progress(steps), drawn=steps, exhausted=False, epochs={})
+    consumed_rows = saved.given * old.global_batch
+    steps, extra_rows = divmod(consumed_rows, new.global_batch)
+    if extra_rows:
+        return None
+    return replace(saved, progress=Progress(given=steps), drawn=steps, exhausted=False, epochs={})
 
 
 class Order:
@@ -128,35 +144,44 @@ class Order:
 
     def __init__(self, samplers: SamplerStack, saved: Record, world_size: int) -> None:
         share, sampler = share_of(samplers, world_size)
-        samplers.restore(saved.start)
+        samplers.restore(saved.start)  # the generator states from before iter(sampler)
         samplers.set_epoch(saved.epoch)
         sampler = copy.copy(sampler)  # use a copy, since the sampler may count its iterations
         if share.kind == "rows":  # turn off sharding, to get the rows of all ranks
             sampler.rank = 0
             sampler.num_replicas = 1
             sampler.num_samples = sampler.total_size = len(sampler.dataset)
-        self._size = samplers.length(saved.start, sampler)
+        self._total_rows = samplers.length(saved.start, sampler)  # the rows in the whole order, or None if unknown
+
         # Iterate through the batch sampler, because it determines when iter(sampler) is called.
         batching = copy.copy(getattr(samplers.outer, "batch_sampler", samplers.outer))
         batching.sampler = sampler
         batching.drop_last = False
         batches = iter(batching)
-        samplers.restore(saved.first or saved.start)
+        samplers.restore(saved.first or saved.start)  # the generator states from before the first next()
+
+        # Keep enough rows for the saved batches and one more step, with either the old or the new global batch size.
         global_batch = max(share.global_batch, (saved.share or share).global_batch)
         rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
-        fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._size or 0) < 2**31
+        fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31
         self._rows = array("i", rows) if fits_int32 else list(rows)
 
     def reproduces(self, share: Share, record: Record) -> bool:
         """Report whether a share of this order reproduces a record's batches and epoch length."""
         checksum = 0
-        for positions in islice(_deal(len(self._rows), share), record.drawn):
+        batches_of_positions = _deal(len(self._rows), share)
+        for positions in islice(batches_of_positions, record.drawn):
             checksum = extend(checksum, fingerprint([self._rows[position] for position in positions]))
-        return checksum == record.checksum and (self._size is None or len(_deal(self._size, share)) == record.length)
+        return checksum == record.checksum and (
+            self._total_rows is None or len(_deal(self._total_rows, share)) == record.length
+        )
 
 
 def _deal(size: int, share: Share) -> Any:
-    """Return a batch sampler that yields a share's positions in a global order of `size` rows."""
+    """Return a batch sampler that yields a share's positions in a global order of `size` rows.
+
+    In the example at the top of this file, rank 1 of 2 gets [1, 3, 5] and [7, 9, 11].
+    """
     positions: Any = range(size)
     batch_size = share.global_batch // share.ranks
     if share.kind in ("rows", "all"):

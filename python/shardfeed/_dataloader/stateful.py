@@ -47,6 +47,7 @@ class EagerBatchSampler(BatchSampler):
     """A BatchSampler that calls iter(sampler) immediately in __iter__, rather than at the first next()."""
 
     def __iter__(self) -> Iterator[list[int]]:
+        # Start the sampler now. The wrapper keeps BatchSampler's own call to iter() from restarting it.
         rows = remaining_items(iter(self.sampler))
         return iter(BatchSampler(rows, self.batch_size, self.drop_last))
 
@@ -69,8 +70,10 @@ class StatefulDataLoader(DataLoader[_T_co]):
         dataset: Any = self.dataset
         if isinstance(dataset, IterableDataset):
             return
+        # PyTorch does not store `shuffle`, so look it up among the arguments.
+        shuffle = _SIGNATURE.bind(self, *args, **kwargs).arguments.get("shuffle")
         # Assign through vars(), because PyTorch's __setattr__ does not allow replacing the samplers.
-        if _SIGNATURE.bind(self, *args, **kwargs).arguments.get("shuffle"):
+        if shuffle:
             vars(self)["sampler"] = EagerRandomSampler(dataset, self.generator)
         if self.batch_size is not None:
             vars(self)["batch_sampler"] = EagerBatchSampler(self.sampler, self.batch_size, self.drop_last)

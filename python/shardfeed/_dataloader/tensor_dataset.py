@@ -10,7 +10,7 @@ from .._base.hints import Array, Index, UserDataset
 from .._batches.memory import is_dense
 from .._imaging import originals
 from .._workers.context import WorkerContext
-from .._workers.shared_memory import LARGE
+from .._workers.shared_memory import LARGE as LARGE_BYTES
 from .fingerprint import as_int64
 
 _INTEGERS = frozenset({int, numpy.int32, numpy.int64})
@@ -25,6 +25,7 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
     An out-of-range index also returns None, so that the Dataset itself raises the error.
     """
     rows = as_rows(indices)
+    # Unwrap any Subsets, translating the rows at each level.
     while rows is not None and _is_unmodified(dataset, Subset, "__getitems__"):
         rows = rows_in(dataset.indices, rows)
         dataset = dataset.dataset
@@ -57,13 +58,16 @@ def as_rows(indices: Index) -> Array | None:
     return indices.astype(numpy.int64)
 
 
-def rows_in(subset: Index, rows: Array) -> Array | None:
-    """Map rows of a Subset, whose indices are `subset`, to rows of its Dataset. Return None if that is not possible."""
+def rows_in(subset_indices: Index, rows: Array) -> Array | None:
+    """Map rows of a Subset to rows of its Dataset. Return None if that is not possible.
+
+    For example, with subset_indices [7, 4, 9], the rows [2, 0] become [9, 7].
+    """
     try:
-        if type(subset) in (numpy.ndarray, torch.Tensor):
-            return as_rows(subset[rows])
-        if type(subset) in (list, tuple, range):
-            return as_rows([subset[row] for row in rows.tolist()])
+        if type(subset_indices) in (numpy.ndarray, torch.Tensor):
+            return as_rows(subset_indices[rows])
+        if type(subset_indices) in (list, tuple, range):
+            return as_rows([subset_indices[row] for row in rows.tolist()])
     except IndexError:
         pass
     return None
@@ -78,12 +82,13 @@ def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor
         array = tensor.numpy()  # raises for tensors that require gradients, are sparse, or are not on the CPU
         if array.flags.c_contiguous:
             return torch.from_numpy(array.take(rows, 0))
-    # Stacking non-contiguous images may preserve a channels-last layout.
+    # Stacking non-contiguous images may preserve a channels-last layout, so leave those to default_collate.
     if not is_dense(tensor) or (tensor.dim() >= 4 and not tensor.is_contiguous()):
         raise TypeError(
             "Batched indexing requires a dense CPU tensor, which must be contiguous if it has 4 or more dimensions."
         )
-    if context.workers and tensor[0].nbytes * len(rows) >= LARGE:
+    if context.workers and tensor[0].nbytes * len(rows) >= LARGE_BYTES:
         # Write a large batch directly into shared memory.
-        return torch.index_select(tensor, 0, torch.from_numpy(rows), out=context.stacker.empty(len(rows), tensor[0]))
+        shared_batch = context.stacker.empty(len(rows), tensor[0])
+        return torch.index_select(tensor, 0, torch.from_numpy(rows), out=shared_batch)
     return tensor.index_select(0, torch.from_numpy(rows))

@@ -28,21 +28,30 @@ TorchIterator = dataloader._BaseDataLoaderIter
 
 def indices_of(owner: TorchIterator) -> Iterator[Index]:
     """Return an iterator that calls owner._next_index, without keeping the owner and its workers alive."""
+    # This ends when _next_index raises StopIteration. Unlike a generator, it can be called again after an exception.
     return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(owner)))
 
 
 def is_patched(function: object, module: ModuleType = dataloader) -> bool:
     """Report whether a function or method is no longer the one that a module of PyTorch defines."""
-    return getattr(getattr(function, "__func__", function), "__globals__", None) is not vars(module)
+    plain_function = getattr(function, "__func__", function)  # unwrap a bound method
+    # A function's __globals__ is the namespace of the module that defined it.
+    return getattr(plain_function, "__globals__", None) is not vars(module)
 
 
 def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIterator | None:
-    """Warn and return PyTorch's iterator if ours cannot support this loader. Otherwise, return None."""
+    """Warn and return PyTorch's iterator if ours cannot support this loader. Otherwise, return None.
+
+    `position` is shardfeed's state for the loader. Its tracking_advice is set while PyTorch's iterator is in use, which
+    makes state_dict warn that it has no position to save.
+    """
     if _has_threads_as_workers(loader):
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
-        if is_of_our_class(loader):  # the program has chosen our class, and may rely on its states
+        # The loader is either a shardfeed.DataLoader, or PyTorch's class under python -m shardfeed. The former keeps
+        # our iterator, because the program may rely on its state_dict.
+        if is_of_our_class(loader):
             position.warn_once(
                 f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader does not call it, so the patch "
                 "has no effect. If you rely on the patch, use torch.utils.data.DataLoader."
@@ -91,7 +100,7 @@ def _find_patch(loader: TorchLoader) -> str:
     ]
     for module, class_name in classes:
         cls = getattr(module, class_name)
-        if getattr(cls, "__module__", None) != module.__name__:
+        if getattr(cls, "__module__", None) != module.__name__:  # the whole class was replaced
             return class_name
         for name, member in vars(cls).items():
             if callable(member) and is_patched(member, module):

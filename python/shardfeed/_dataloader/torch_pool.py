@@ -2,6 +2,10 @@
 
 A task is a request for one batch, and its ticket is the number that identifies it. TorchPool drives an inner PyTorch
 DataLoader whose sampler yields tasks in place of indices, and whose Dataset runs them.
+
+PyTorch assigns tasks to its workers round-robin, so ticket t always runs in worker t % num_workers. To reach a
+particular worker, TorchPool first sends empty tasks (None) to those before it. For example, with three workers, a first
+task for worker 2 gets ticket 2, and tickets 0 and 1 are empty.
 """
 
 from __future__ import annotations
@@ -34,8 +38,8 @@ class TorchPool:
         self._num_workers = loader.num_workers
         self._tasks = _TaskSampler()
         self._tickets = itertools.count()
-        self._pending = 0
-        self._results: dict[int, Result] = {}
+        self._pending = 0  # the number of unanswered tasks, including empty ones
+        self._results: dict[int, Result] = {}  # results that have not been taken yet, by ticket
         inner: Any = dataloader.DataLoader(
             _TaskDataset(spec),
             batch_size=None,
@@ -53,25 +57,24 @@ class TorchPool:
         return list(self._iterator._workers)
 
     def submit(self, task: ReaderTask, number: int) -> int:
-        """Send a task to worker `number`, and return its ticket.
-
-        PyTorch assigns tasks round-robin, so empty tasks are sent until it is that worker's turn.
-        """
+        """Send a task to worker `number`, and return its ticket."""
         while True:
             ticket = next(self._tickets)
             is_turn = ticket % self._num_workers == number
             self._tasks.waiting.append((ticket, task if is_turn else None))
-            self._iterator._try_put_index()
+            self._iterator._try_put_index()  # PyTorch takes the task from the sampler, and sends it to the next worker
             self._pending += 1
             if is_turn:
                 return ticket
 
     def wait(self, tickets: Collection[int]) -> bool:
+        """Wait until one of the tickets, if there are any, has a result. Report whether it arrived in time."""
         while tickets and self._results.keys().isdisjoint(tickets):
             self._receive()
         return True  # on a timeout, PyTorch raises an error instead
 
     def hanging(self, ticket: int) -> str:
+        """Describe an overdue task, for a timeout message."""
         return f"worker {ticket % self._num_workers} is not responding"
 
     def deliver(self, ticket: int) -> int:
@@ -79,12 +82,14 @@ class TorchPool:
         return ticket % self._num_workers
 
     def return_loans(self) -> None:
-        """Do nothing: PyTorch frees the memory of each batch."""
+        """Do nothing. Pool returns batch buffers to its workers here, but PyTorch frees each batch's memory itself."""
 
     def take(self, ticket: int) -> Any:
+        """Remove and return a ticket's result, or None if it has not arrived."""
         return self._results.pop(ticket, None)
 
     def forget(self, tickets: Iterable[int], cancel: bool) -> None:
+        """Wait for all tasks, and discard their results. The arguments are ignored, as PyTorch cannot cancel tasks."""
         while self._pending:
             self._receive()
         self._results.clear()
@@ -98,6 +103,7 @@ class TorchPool:
         """Do nothing, since a wait inside PyTorch cannot be interrupted."""
 
     def _receive(self) -> None:
+        """Wait for the next answer and store it. Report the wait and the worker's time to the pacer, for stats()."""
         began = perf_counter()
         ticket, answer, cost = next(self._iterator)
         self._pacer.latest.blocked += perf_counter() - began
@@ -139,6 +145,7 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
         return ticket, answer, stopwatch.stop()
 
     def _start(self) -> Callable[[ReaderTask], Result]:
+        """Set up this worker, and return the function that runs its tasks. If setup fails, all tasks get that error."""
         info = get_worker_info()
         assert info is not None
         try:

@@ -62,11 +62,16 @@ class TorchdataState:
     def __init__(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         self.state = state = copy.deepcopy(dict(state))
         try:
-            main = state["_snapshot"]["_main_snapshot"] if "_snapshot" in state else state
-            readers = list(state["_snapshot"]["_worker_snapshots"].values()) if "_snapshot" in state else [state]
-            self._at_snapshot = int(main["_sampler_iter_yielded"])
+            has_workers = "_snapshot" in state
+            if has_workers:
+                main = state["_snapshot"]["_main_snapshot"]
+                readers = list(state["_snapshot"]["_worker_snapshots"].values())
+            else:
+                main = state
+                readers = [state]
+            self._batches_at_snapshot = int(main["_sampler_iter_yielded"])
             # The number of batches that the training loop had received.
-            self.given = self._at_snapshot + (state["_steps_since_snapshot"] if "_snapshot" in state else 0)
+            self.given = self._batches_at_snapshot + (state["_steps_since_snapshot"] if has_workers else 0)
             self.left = bool(state["_iterator_finished"])  # whether the saved iteration had finished
             self._base_seed = main.get("_base_seed")  # saved only by a loader with workers
             self._sampler_state = main["_index_sampler_state"]
@@ -75,7 +80,8 @@ class TorchdataState:
             raise _load_error(
                 f"The state is corrupt, or was not saved by torchdata 0.10 or 0.11 ({error!r}).", _WITHOUT_STATE
             ) from None
-        if samplers.outer is samplers.dataset or any(reader.get("fetcher_state") is not None for reader in readers):
+        is_iterable = samplers.outer is samplers.dataset  # an IterableDataset takes the place of the sampler
+        if is_iterable or any(reader.get("fetcher_state") is not None for reader in readers):
             raise _load_error(
                 "Loading a torchdata state requires a map-style Dataset; IterableDataset is not supported.",
                 _WITHOUT_STATE,
@@ -85,10 +91,17 @@ class TorchdataState:
                 "The saved state includes the Dataset's state_dict, which shardfeed does not load.",
                 f"Save the Dataset's state yourself. {_WITHOUT_STATE}",
             )
-        # torchdata's BatchSampler nests its sampler's states inside its own, so unwrap them. In version 0.10 that state
-        # belongs to the batch sampler, and in 0.11 to its iterator.
-        self._rows: int | None = None  # the number of rows that the BatchSampler had yielded
+        # The number of rows that torchdata's BatchSampler had yielded, or None if the saved loader did not use one.
+        self._rows_at_snapshot: int | None = None
         self._is_v0_10 = self._iterator_state is None
+        self._unwrap_batch_sampler_state(samplers)
+        self._matching_sampler(samplers)  # fail early if the sampler does not match
+
+    def _unwrap_batch_sampler_state(self, samplers: SamplerStack) -> None:
+        """If the states are those of torchdata's BatchSampler, replace them with its sampler's, which they contain.
+
+        In version 0.10, the enclosing state belongs to the batch sampler, and in 0.11 to its iterator.
+        """
         batch_state = self._sampler_state if self._is_v0_10 else self._iterator_state
         may_wrap = not self._is_v0_10 or iterates_as(samplers.outer, BATCHING)
         if may_wrap and isinstance(batch_state, Mapping) and "samples_yielded" in batch_state:
@@ -96,10 +109,9 @@ class TorchdataState:
                 raise _load_error(
                     "Restoring the states of both a batch sampler and its iterator is not supported.", _WITHOUT_STATE
                 )
-            self._rows = batch_state["samples_yielded"]
+            self._rows_at_snapshot = batch_state["samples_yielded"]
             self._sampler_state = batch_state.get("sampler_state")
             self._iterator_state = batch_state.get("sampler_iter_state")
-        self._sampler(samplers)  # fail early if the sampler does not match
 
     def advance_epoch(self, samplers: SamplerStack) -> None:
         """Advance the sampler to the saved epoch, which newer versions of torchdata store for distributed samplers."""
@@ -108,12 +120,17 @@ class TorchdataState:
             samplers.set_epoch(max(saved, present))
 
     def _saved_epoch(self, samplers: SamplerStack) -> int | None:
+        """Return the epoch in the state of a StatefulDistributedSampler, or None if there is none."""
         has_epoch = isinstance(self._sampler_state, Mapping) and "epoch" in self._sampler_state
-        return int(self._sampler_state["epoch"]) if has_epoch and _is_distributed(self._sampler(samplers)) else None
+        return (
+            int(self._sampler_state["epoch"])
+            if has_epoch and _is_distributed(self._matching_sampler(samplers))
+            else None
+        )
 
     def fill(self, record: Record, samplers: SamplerStack) -> None:
         """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
-        sampler = self._sampler(samplers)
+        sampler = self._matching_sampler(samplers)
         self.advance_epoch(samplers)  # again, since a framework may have set its own count, which starts at 0
         program_epoch = samplers.epoch()
         saved_epoch = self._saved_epoch(samplers)
@@ -127,10 +144,11 @@ class TorchdataState:
         record.base_seed = torch.initial_seed() >> 1 if self._base_seed is None else self._base_seed
         if not self.left:
             self._check_counts(record, samplers)
+        # Recover the order, in one of the three ways listed at the top. The global generators are restored afterwards.
         with settable_torch_generator(), keeping_seeds():
             if self._iterator_state is not None:  # case 1
                 sampler.generator.set_state(self._iterator_state["generator"].cpu())
-                self._draw(record, samplers, self.given, 0)
+                self._draw(record, samplers, self.given, ahead=0)
             elif self._sampler_state is not None and not _is_distributed(sampler):  # case 2
                 self._load_sampler(record, samplers, sampler)
             elif not self.left:  # case 3
@@ -146,19 +164,17 @@ class TorchdataState:
         if saved_epoch is not None:
             samplers.set_epoch(program_epoch)
 
-    def _sampler(self, samplers: SamplerStack) -> Any:
+    def _matching_sampler(self, samplers: SamplerStack) -> Any:
         """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
-        sampler: Any = samplers.outer if self._rows is None else getattr(samplers.outer, "sampler", None)
-        has_shuffle = isinstance(self._iterator_state, Mapping) and set(self._iterator_state) == {
-            "generator",
-            "yielded",
-        }
+        sampler: Any = samplers.outer if self._rows_at_snapshot is None else getattr(samplers.outer, "sampler", None)
+        shuffle_keys = {"generator", "yielded"}  # the state of the iterator of torchdata's RandomSampler
+        has_shuffle = isinstance(self._iterator_state, Mapping) and set(self._iterator_state) == shuffle_keys
         if self._iterator_state is not None and (not has_shuffle or self._sampler_state is not None):
             raise _load_error("Restoring the state of a custom sampler iterator is not supported.", _WITHOUT_STATE)
-        lacks_method = self._sampler_state is not None and not any(
+        cannot_load_state = self._sampler_state is not None and not any(
             sampler is each for each in sampler_states.stateful(samplers)
         )
-        if sampler is None or lacks_method or has_shuffle != iterates_as(sampler, _SHUFFLING):
+        if sampler is None or cannot_load_state or has_shuffle != iterates_as(sampler, _SHUFFLING):
             raise _load_error("The state was saved with a different type of sampler.", _SAME_LOADER)
         if has_shuffle and self._is_v0_10 and sampler.generator is samplers.generator:
             raise _load_error(
@@ -168,17 +184,20 @@ class TorchdataState:
         return sampler
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
+        """Raise ValueError if the saved numbers of batches and rows do not identify a position in this loader."""
         if record.length is not None and self.given > record.length:
             raise _load_error(
                 f"The state was saved at batch {self.given}, but an epoch now has only {record.length} batches.",
                 _SAME_LOADER,
             )
-        if self._rows is not None and self._at_snapshot:
+        if self._rows_at_snapshot is not None and self._batches_at_snapshot:
             size = samplers.outer.batch_size
-            if self._rows not in (self._at_snapshot * size, samplers.length(record.start, samplers.outer.sampler)):
+            rows_per_epoch = samplers.length(record.start, samplers.outer.sampler)
+            # All batches were full, unless the epoch's last row was reached.
+            if self._rows_at_snapshot not in (self._batches_at_snapshot * size, rows_per_epoch):
                 raise _load_error(
-                    f"The state was saved after {self._rows} rows in {self._at_snapshot} batches, which does not "
-                    f"match batch_size={size}.",
+                    f"The state was saved after {self._rows_at_snapshot} rows in {self._batches_at_snapshot} batches, "
+                    f"which does not match batch_size={size}.",
                     _SAME_LOADER,
                 )
         if not record.in_order and self.given not in (0, record.length):
@@ -187,7 +206,10 @@ class TorchdataState:
             )
 
     def _draw(self, record: Record, samplers: SamplerStack, given: int, ahead: int) -> None:
-        """Run the samplers as the saved iteration did, for given + ahead batches, and note that in the record."""
+        """Run the samplers as the saved iteration did, and store the generator states and checksum in the record.
+
+        The first `given` batches count as delivered, and `ahead` more as prefetched.
+        """
         record.start = samplers.snapshot()
         batches = iter(samplers.outer)
         if self._base_seed is None:
@@ -196,7 +218,8 @@ class TorchdataState:
         record.first = samplers.snapshot()
         record.progress = Progress(given)
         record.drawn = record.checksum = 0
-        for indices in islice(batches, given + ahead + self.left):  # a finished iteration also reached StopIteration
+        final_call = 1 if self.left else 0  # a finished iteration also reached StopIteration
+        for indices in islice(batches, given + ahead + final_call):
             record.drawn += 1
             record.checksum = extend(record.checksum, fingerprint(indices))
 
@@ -208,7 +231,7 @@ class TorchdataState:
             samplers.epoch_sampler.set_epoch(record.epoch)  # set_epoch may reseed the sampler's generator
         with samplers.undoing_draws():
             again = copy.copy(record)
-            self._draw(again, samplers, record.drawn, 0)
+            self._draw(again, samplers, record.drawn, ahead=0)
         if again.checksum != checksum:
             raise _load_error(
                 f"The saved state does not record how {type(sampler).__name__} shuffled this epoch.",
@@ -218,34 +241,36 @@ class TorchdataState:
     def _load_sampler(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
         """Restore the position by loading the sampler's state_dict."""
         try:
-            text = typed_json.dumps(self._sampler_state)
+            serialized_state = typed_json.dumps(self._sampler_state)
         except (TypeError, ValueError) as error:
             raise _load_error(f"The sampler's state cannot be serialized ({error}).", _WITHOUT_STATE) from None
         epoch = samplers.epoch()
-        sampler.load_state_dict(typed_json.loads(text))
+        sampler.load_state_dict(typed_json.loads(serialized_state))
         # Count the batches that the sampler now yields. If there are more than the epoch had left, it has started over:
         # its state either has no position, or already points to the next epoch.
+        # For example, after 4 of 10 batches, it should yield 6. A count that reaches the limit proves nothing.
         limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
         before = samplers.snapshot()
-        rest = sum(1 for _ in islice(samplers.outer, limit))
-        length = self.given if self.left else record.length
-        yields_too_many = length is not None and length - self._at_snapshot < rest < limit
-        starts_again = self._at_snapshot > 0 and yields_too_many
-        if starts_again and self.given != length:
+        remaining = sum(1 for _ in islice(samplers.outer, limit))
+        epoch_length = self.given if self.left else record.length
+        yields_too_many = epoch_length is not None and epoch_length - self._batches_at_snapshot < remaining < limit
+        starts_again = self._batches_at_snapshot > 0 and yields_too_many
+        if starts_again and self.given != epoch_length:
             raise _load_error(
                 f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
                 _AT_THE_END,
             )
         self.left = self.left or starts_again
         # Counting has advanced the sampler. Undo that, unless it has reached the saved position at the epoch's end.
-        is_at_saved_end = self.left and rest == self.given - self._at_snapshot
+        is_at_saved_end = self.left and remaining == self.given - self._batches_at_snapshot
         if not is_at_saved_end:
             samplers.restore(before)
-            sampler.load_state_dict(typed_json.loads(text))
+            sampler.load_state_dict(typed_json.loads(serialized_state))
         if not self.left:
+            # Describe the rest of the epoch as an iteration of its own, which starts by loading this state.
             assert record.sampler_states is not None
-            start = [text if each is sampler else None for each in sampler_states.stateful(samplers)]
+            start = [serialized_state if each is sampler else None for each in sampler_states.stateful(samplers)]
             record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
-            self._draw(record, samplers, self.given - self._at_snapshot, 1)
+            self._draw(record, samplers, self.given - self._batches_at_snapshot, ahead=1)
         elif epoch is not None:
             samplers.set_epoch(max(epoch, samplers.epoch() or 0))  # the program may have set the next one

@@ -1,4 +1,8 @@
-"""Serialize values as JSON while preserving their types. Unlike pickle, loading runs no code from a checkpoint."""
+"""Serialize values as JSON while preserving their types. Unlike pickle, loading runs no code from a checkpoint.
+
+Scalars and lists are plain JSON. Any other value is a JSON object whose only key is the name of its type. For example,
+(1, 2) is {"tuple": [1, 2]}. A mapping lists its keys and then its values: {1: "a"} is {"dict": [[1], ["a"]]}.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +71,7 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
         content = [list(value), value.maxlen]
     elif kind is torch.Tensor:
         content = value.numpy()
-    elif kind is numpy.ndarray and value.dtype.kind in "biufcSU":
+    elif kind is numpy.ndarray and value.dtype.kind in "biufcSU":  # booleans, numbers or strings
         content = [value.tobytes(), value.dtype.str, list(value.shape)]
     elif isinstance(value, numpy.generic):
         name, content = "generic", numpy.asarray(value)
@@ -77,6 +81,7 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
 
 
 def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
+    """Convert one {type: content} object to its value. json.loads has already decoded the content."""
     ((name, content),) = tagged.items()
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](content)
@@ -96,5 +101,6 @@ def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
         data, dtype, shape = content
         return numpy.frombuffer(bytearray(data), dtype).reshape(shape)
     if name == "generic":
-        return content[()]
-    return classes[name](**dict(zip(*content)))
+        return content[()]  # the scalar in a zero-dimensional array
+    fields = dict(zip(*content))
+    return classes[name](**fields)

@@ -11,6 +11,8 @@ process). The ranks therefore first hold a roll call in the group's key-value st
 
 The round number advances only after the collective. If ranks are killed and restarted while torchrun's store survives,
 the new ranks therefore still meet in the same round.
+
+store.add(key, n) atomically adds n to a counter and returns the new value, so store.add(key, 0) reads a counter.
 """
 
 from __future__ import annotations
@@ -49,37 +51,45 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
     store = dist.PrefixStore(f"shardfeed/{_digest(ranks)}", dist.distributed_c10d._get_default_store())
     group_timeout = _timeout_of(group, store)
     timeout = min(timeout or group_timeout, group_timeout)
-    number = store.add("round", 0)
+    round_number = store.add("round", 0)
     try:
-        missing = _call_the_roll(store, number, dist.get_rank(), ranks, timeout)
+        missing = _call_the_roll(store, round_number, dist.get_rank(), ranks, timeout)
         if missing:
-            raise RuntimeError(_describe(missing, len(ranks), timeout))
-        # Right after a load, every rank has the same large merged state. Comparing digests avoids sending it.
-        is_shared = len(set(_all_gather(_digest(value), group))) == 1
-        return dict(zip(ranks, [value] * len(ranks) if is_shared else _all_gather(value, group)))
+            raise RuntimeError(_timeout_message(missing, len(ranks), timeout))
+        # All ranks may have the same large value, such as a checkpoint's state that they have just loaded. Compare
+        # digests first, to avoid sending it.
+        digests = _all_gather(_digest(value), group)
+        all_are_equal = len(set(digests)) == 1
+        values = [value] * len(ranks) if all_are_equal else _all_gather(value, group)
+        return dict(zip(ranks, values))
     finally:
+        # Advance the round, unless another rank has already done so.
         with suppress(RuntimeError):  # the store's process may have ended
-            store.compare_set("round", str(number), str(number + 1))
+            store.compare_set("round", str(round_number), str(round_number + 1))
 
 
-def _call_the_roll(store: Any, number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
-    """Join round `number`, wait for the other ranks, and return those that did not arrive."""
-    verdict = f"{number}/verdict"
+def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
+    """Join a round, wait for the other ranks, and return those that did not arrive."""
+    verdict_key = f"{round_number}/verdict"
     try:
-        store.set(f"rounds of {rank}", str(number + 1))
-        is_last = store.add(f"{number}/present", 1) >= len(ranks)
-        may_decide = is_last or not _appears(store, verdict, timeout)
-        if may_decide and store.add(f"{number}/judges", 1) == 1:  # only the first such rank writes the verdict
-            missing = [] if is_last else [other for other in ranks if store.add(f"rounds of {other}", 0) <= number]
-            store.set(verdict, json.dumps(missing))
-        return list(json.loads(store.get(verdict)))
+        # A rank is present in this round if its "rounds of" counter is greater than the round number.
+        store.set(f"rounds of {rank}", str(round_number + 1))
+        is_last = store.add(f"{round_number}/present", 1) >= len(ranks)
+        timed_out = not is_last and not _wait_for_key(store, verdict_key, timeout)
+        may_decide = is_last or timed_out
+        if may_decide and store.add(f"{round_number}/judges", 1) == 1:  # only the first such rank writes the verdict
+            missing = (
+                [] if is_last else [other for other in ranks if store.add(f"rounds of {other}", 0) <= round_number]
+            )
+            store.set(verdict_key, json.dumps(missing))
+        return list(json.loads(store.get(verdict_key)))
     except RuntimeError as error:
         raise RuntimeError(
             f"Failed to gather the loader states. Rank 0 or the launcher (such as torchrun) may have exited: {error}"
         ) from None
 
 
-def _appears(store: Any, key: str, timeout: float) -> bool:
+def _wait_for_key(store: Any, key: str, timeout: float) -> bool:
     """Wait for a key, and report whether it has come in time."""
     try:
         store.wait([key], timedelta(seconds=timeout))
@@ -109,7 +119,7 @@ def _digest(value: object) -> str:
     return hashlib.sha256(json.dumps(value, sort_keys=True, default=repr).encode()).hexdigest()
 
 
-def _describe(missing: list[int], size: int, timeout: float) -> str:
+def _timeout_message(missing: list[int], size: int, timeout: float) -> str:
     names = ", ".join(map(str, missing[:_MAX_NAMED]))
     if len(missing) > _MAX_NAMED:
         names += f" and {len(missing) - _MAX_NAMED} more"

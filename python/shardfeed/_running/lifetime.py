@@ -35,14 +35,15 @@ class _Ending(NamedTuple):
 class Lifetime:
     """Tracks a loader's resources and the threads that are using them. name is the loader's class name."""
 
-    # Strong references, held from close until the release, so that no finalizer runs on another thread in between.
+    # Resources are normally referenced weakly. This list keeps them alive from close until they are released, so that
+    # their finalizers cannot run on another thread in between.
     _kept: list[tuple[object, _Ending]]
 
     def __init__(self, name: str) -> None:
         self.closed = False
         self._name = name
         self._busy: list[int] = []  # the IDs of the threads currently inside run()
-        self._own_nothing()
+        self._reset_resources()
         _lifetimes.add(self)
 
     def own(self, resource: _T, release: Callable[[_T], object], wake: Callable[[_T], object] | None = None) -> None:
@@ -67,6 +68,7 @@ class Lifetime:
         """
         thread = get_ident()
         try:
+            # Register before checking `closed`, so that a concurrent close cannot release the resources under us.
             self._busy.append(thread)
             if not self.closed:
                 return function()
@@ -78,7 +80,7 @@ class Lifetime:
                 self._busy.remove(thread)
             if self.closed:
                 self._release_if_idle()
-        raise self._error()
+        raise self._error()  # reached only if the loader was closed before the call, or during one that failed
 
     def close(self) -> None:
         """Release the resources now or, if they are in use, when the last call to run returns."""
@@ -91,18 +93,22 @@ class Lifetime:
             if ending.wake is not None:
                 ending.wake(resource)
         self._release_if_idle()
+        # Wait for the busy threads, unless this thread is one of them, as it can be in a signal handler.
         if get_ident() not in self._busy:
             self._released.wait(_TIMEOUT)
 
     def _resources(self) -> list[tuple[object, _Ending]]:
+        """Return the resources that are still alive, with their callbacks, in order of registration."""
         resources = [reference() for reference in self._owned.keyrefs()]  # a copy, since other threads may add some
-        return [
-            (resource, ending)
-            for resource in resources
-            if resource is not None and (ending := self._owned.get(resource))
-        ]
+        alive: list[tuple[object, _Ending]] = []
+        for resource in resources:
+            ending = None if resource is None else self._owned.get(resource)
+            if ending is not None:
+                alive.append((resource, ending))
+        return alive
 
     def _release_if_idle(self) -> None:
+        """Release all resources, unless a thread is using them or is already releasing them."""
         if self._busy or not self._releasing.acquire(blocking=False):
             return
         try:
@@ -114,7 +120,8 @@ class Lifetime:
         finally:
             self._releasing.release()
 
-    def _own_nothing(self) -> None:
+    def _reset_resources(self) -> None:
+        """Start with no resources and new locks, at creation and in a forked child."""
         self._owned: weakref.WeakKeyDictionary[object, _Ending] = weakref.WeakKeyDictionary()
         self._kept = []
         self._releasing = threading.Lock()
@@ -172,4 +179,4 @@ def _after_fork() -> None:
     """In a forked child, forget the parent's resources and its other threads."""
     for lifetime in list(_lifetimes):
         lifetime._busy[:] = [thread for thread in lifetime._busy if thread == get_ident()]
-        lifetime._own_nothing()
+        lifetime._reset_resources()

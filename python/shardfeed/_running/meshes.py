@@ -14,7 +14,7 @@ from typing import Any
 # Words that commonly appear in the names of data-parallel and model-parallel dimensions.
 _DATA_WORDS = {"dp", "ddp", "fsdp", "hsdp", "efsdp", "ep", "data", "batch", "replicate", "replica", "shard"}
 _MODEL_WORDS = {"tp", "etp", "pp", "cp", "sp", "tensor", "pipeline", "context", "sequence", "model"}
-_ALL_DATA = {"dp", "data", "data_parallel"}  # names of a mesh's only data-parallel dimension
+_SOLE_DATA_DIMENSION_NAMES = {"dp", "data", "data_parallel"}  # names of a mesh's only data-parallel dimension
 
 _PREFIX = "mesh_"  # PyTorch describes a dimension's process group as "mesh_<name>"
 
@@ -54,15 +54,21 @@ def dimensions() -> dict[str, Any]:
 
 
 def may_share_rows() -> bool:
-    """Report whether a mesh has a dimension of several ranks that isn't known to be data-parallel."""
+    """Report whether some ranks may have to read the same rows.
+
+    That is the case if a mesh has a dimension of several ranks that is not known to be data-parallel, either from its
+    name or because FSDP uses it.
+    """
     groups = dimensions()
     groups.pop("default", None)  # a copy of the default group
     if not groups:
         return False
     fsdp_groups = _groups_of_fsdp()
     if all(group.size() == 1 for group in groups.values()):
-        # Some unlisted dimension spans all ranks. It is model-parallel if the data-parallel dimension is listed.
-        data_dimension_is_listed = not _ALL_DATA.isdisjoint(groups)
+        # The listed dimensions have one rank each, so an unlisted one spans all ranks. For example, with dp=1 and tp=8,
+        # only "dp" is listed. If the data-parallel dimension is listed, the unlisted one must be model-parallel,
+        # unless FSDP uses it.
+        data_dimension_is_listed = not _SOLE_DATA_DIMENSION_NAMES.isdisjoint(groups)
         return data_dimension_is_listed and not any(group.size() > 1 for group in fsdp_groups)
     unknown = [group for name, group in groups.items() if not _is_data(name) and group not in fsdp_groups]
     return any(group.size() > 1 for group in unknown)
@@ -70,17 +76,20 @@ def may_share_rows() -> bool:
 
 def _groups_of_fsdp() -> set[Any]:
     """Return the groups over which fully_shard shards or replicates a module."""
+    # These are PyTorch's private attributes, whose names and types differ between versions.
     states = getattr(sys.modules.get("torch.distributed._composable_state"), "_module_state_mapping", {})
     groups: set[Any] = set()
     for reference in list(states.values()):
         state = reference() if isinstance(reference, weakref.ref) else reference
-        for parameters in getattr(state, "_fsdp_param_groups", None) or [getattr(state, "_fsdp_param_group", None)]:
+        parameter_groups = getattr(state, "_fsdp_param_groups", None) or [getattr(state, "_fsdp_param_group", None)]
+        for parameters in parameter_groups:
             mesh_info = getattr(parameters, "mesh_info", None)
             groups.update(getattr(mesh_info, name, None) for name in ("shard_process_group", "replicate_process_group"))
     return groups - {None}
 
 
 def _is_data(name: str) -> bool:
+    """Report whether a dimension's name suggests only data parallelism, as "dp_shard" does and "dp_cp" does not."""
     return bool(_words(name) & _DATA_WORDS) and not _words(name) & _MODEL_WORDS
 
 

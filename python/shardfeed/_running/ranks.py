@@ -54,7 +54,11 @@ class Ranks:
         return {**vars(self), "of_strategy": None}
 
     def find(self) -> Place:
-        """Return the rank and world size that this process has now."""
+        """Return the rank and world size that this process has now.
+
+        Arguments take precedence over detected values, and the default is rank 0 of 1. If only world_size was passed,
+        it must be either the detected world size, which selects the detected rank, or 1, which selects rank 0.
+        """
         if self._process is not None and _of_torch() not in (None, self._process):
             raise ValueError(
                 f"This Loader was created with the mesh of rank {self._process[0]} of {self._process[1]}, and cannot "
@@ -62,17 +66,17 @@ class Ranks:
                 "original Loader's state_dict() into it."
             )
         rank, size = self._rank, self._world_size
-        group = self._detect()
+        detected = self._detect()
         has_argument = rank is not None or size is not None
-        if group is None and has_argument and self._last is not None:
+        if detected is None and has_argument and self._last is not None:
             return self._last  # the process group that supplied the other value may have been destroyed
-        known = group is not None or size is not None
-        group_rank, group_world_size = group or (0, 1)
-        size = size or group_world_size or 1
+        known = detected is not None or size is not None
+        detected_rank, detected_size = detected or (0, 1)
+        size = size or detected_size or 1
         if rank is None:
-            if size not in (1, group_world_size):
+            if size not in (1, detected_size):
                 raise ValueError(f"rank is required when world_size={size}. Pass a rank from 0 to {size - 1}.")
-            rank = integer("rank", group_rank, 0) if size == group_world_size else 0
+            rank = integer("rank", detected_rank, 0) if size == detected_size else 0
         if rank >= size:
             raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
         self._last = Place(rank, size, known)
@@ -87,6 +91,7 @@ class Ranks:
             return _of_jax() or _of_torchrun()
         if self._rank is not None or self._world_size is not None:
             return group
+        # With no arguments, prefer a framework's data-parallel rank to the global one.
         data_parallel = self.of_strategy or _of_accelerate() or _of_fabric()
         return data_parallel or group
 
@@ -124,13 +129,14 @@ def warn_if_launched() -> None:
     names = [size for size, _ in _MPI] + ["SLURM_STEP_NUM_TASKS"]
     # An sbatch script is a single process, even though it sees the SLURM_NTASKS of the whole job.
     is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
-    is_batch_script = is_outside_srun and not _count("SLURM_PROCID")
+    is_batch_script = is_outside_srun and not _env_int("SLURM_PROCID")
     if not is_batch_script and "SLURM_STEP_NUM_TASKS" not in os.environ:
         names.append("SLURM_NTASKS")
-    name = next((name for name in names if _count(name) > 1), "PMIX_RANK")
-    if _count(name):
+    # Find a variable that counts several processes. Failing that, a PMIX_RANK above 0 also implies several.
+    name = next((name for name in names if _env_int(name) > 1), "PMIX_RANK")
+    if _env_int(name):
         warn(
-            f"srun or mpirun started several processes ({name} is {_count(name)}), but each process will read the "
+            f"srun or mpirun started several processes ({name} is {_env_int(name)}), but each process will read the "
             "whole dataset. Call init_process_group or jax.distributed.initialize before the training loop, or pass "
             "rank and world_size to the Loader. If the processes are independent runs, pass rank=0, world_size=1."
         )
@@ -138,21 +144,23 @@ def warn_if_launched() -> None:
 
 def local_ranks() -> int:
     """Return the number of ranks on this machine. Without a launcher's variables, it is an estimate."""
-    declared = _count("LOCAL_WORLD_SIZE") or _count("LOCAL_SIZE")  # set by torchrun and DeepSpeed
+    declared = _env_int("LOCAL_WORLD_SIZE") or _env_int("LOCAL_SIZE")  # set by torchrun and DeepSpeed
     if declared:
         return declared
-    torch, jax = _of_torch(), _of_jax()
-    _, size = torch or jax or _of_torchrun() or (0, 1)
-    launchers = [(_count(total), _count(here)) for total, here in _MPI]
-    for total, here in [*launchers, (_count("SLURM_STEP_NUM_TASKS"), _slurm_tasks())]:
-        if here:
-            ranks_per_task = max(1, size // (total or size or 1))  # a task may start several ranks
-            return here * ranks_per_task
-    if torch:  # Lightning and mp.spawn start one rank for each GPU
-        return min(size, _gpus() or size)
-    if jax:
+    torch_group, jax_group = _of_torch(), _of_jax()
+    _, world_size = torch_group or jax_group or _of_torchrun() or (0, 1)
+    # For each launcher, its numbers of tasks (processes) in total and on this machine. They are 0 if it is not in use.
+    launchers = [(_env_int(total_name), _env_int(local_name)) for total_name, local_name in _MPI]
+    launchers.append((_env_int("SLURM_STEP_NUM_TASKS"), _slurm_tasks()))
+    for total_tasks, local_tasks in launchers:
+        if local_tasks:
+            ranks_per_task = max(1, world_size // (total_tasks or world_size or 1))  # a task may start several ranks
+            return local_tasks * ranks_per_task
+    if torch_group:  # Lightning and mp.spawn start one rank for each GPU
+        return min(world_size, _gpus() or world_size)
+    if jax_group:  # with a loopback coordinator, all ranks are local; otherwise, assume one per machine
         address = sys.modules["jax._src.distributed"].global_state.coordinator_address or ""
-        return size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
+        return world_size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
     return 1
 
 
@@ -167,7 +175,10 @@ def _gpus() -> int:
 
 
 def ranks_on_my_cores(local: int) -> float:
-    """Return how many of the local ranks share this process's cores. It is 1 if each rank is pinned to its own."""
+    """Return how many of the `local` ranks on this machine share this process's cores.
+
+    For example, with 8 ranks on 64 cores, the result is 8 if this process may use all cores, and 1 if pinned to 8.
+    """
     if not is_linux():  # only Linux reports CPU affinity
         return local
     my_cores = len(os.sched_getaffinity(0))
@@ -179,7 +190,7 @@ def _slurm_cores(local: int) -> int:
     """Return the number of cores that srun has given to the local ranks together, or 0."""
     if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
         return 0
-    return max(local * _count("SLURM_CPUS_PER_TASK"), _count("SLURM_CPUS_ON_NODE"))
+    return max(local * _env_int("SLURM_CPUS_PER_TASK"), _env_int("SLURM_CPUS_ON_NODE"))
 
 
 def _launcher_cores(local: int) -> int:
@@ -188,13 +199,15 @@ def _launcher_cores(local: int) -> int:
     The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
     """
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", "SLURM_STEP_TASKS_PER_NODE", *(here for _, here in _MPI)]
-    counts = {name: _slurm_tasks() if name.startswith("SLURM") else _count(name) for name in names}
+    counts = {name: _slurm_tasks() if name.startswith("SLURM") else _env_int(name) for name in names}
+    # The environment entries that mark a process as one of these ranks, such as b"LOCAL_WORLD_SIZE=8".
     rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
     cores, pid = 0, os.getppid()
     with suppress(OSError):  # the launcher may belong to a different user
         while rank_vars and pid > 0:
             cores = len(os.sched_getaffinity(pid))
-            if rank_vars.isdisjoint(Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")):
+            environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+            if rank_vars.isdisjoint(environment):  # this ancestor is the launcher
                 break
             # This ancestor is only a wrapper script for the rank, so continue with its parent.
             fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
@@ -244,6 +257,7 @@ def _of_jax() -> tuple[int, int] | None:
         # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
         if not getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True):
             return (state.process_id, state.num_processes) if state.num_processes > 1 else None
+    # The backends are running, or this may be a TPU, where there is no way to avoid starting them.
     jax = sys.modules["jax"]
     return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
 
@@ -262,15 +276,16 @@ def _of_torchrun() -> tuple[int, int] | None:
 
 def _slurm_tasks() -> int:
     """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
-    node = _count("SLURM_NODEID")
-    for tasks, nodes in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
-        node -= int(nodes or 1)
-        if node < 0:
+    node_index = _env_int("SLURM_NODEID")
+    nodes_seen = 0
+    for tasks, repeats in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
+        nodes_seen += int(repeats or 1)
+        if node_index < nodes_seen:
             return int(tasks)
     return 0
 
 
-def _count(name: str) -> int:
-    """Return the number in an environment variable, or 0."""
+def _env_int(name: str) -> int:
+    """Return the number in an environment variable, or 0 if it is unset or not a number."""
     text = os.environ.get(name, "")
     return int(text) if text.isdecimal() else 0

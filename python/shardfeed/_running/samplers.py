@@ -10,7 +10,8 @@ In the last case, the sampler may be random, so it cannot be run a second time t
 runs it ahead and buffers the indices. This is delayed until the epoch's first bad row, because a sampler that adapts to
 training can no longer influence buffered indices.
 
-Sets of rows are encoded as bytes: see _data/bad_rows.py.
+Sets of rows are encoded as bytes (_data/bad_rows.py). as_set builds one from a boolean mask, set_of builds one from
+indices, and ALL is the set of all rows.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ def nested_samplers(
 ) -> list[Any]:
     """Return a sampler and those that it wraps at any depth, each once, from the outside in.
 
-    wrapped_by returns the samplers that a sampler wraps directly, and may include None. It is a parameter because
-    Loader and DataLoader use different rules, on which their saved states depend. limit caps the number of results, in
-    case a property creates a new sampler on every access.
+    wrapped_by(sampler) returns the samplers directly inside a sampler; None entries are ignored. Loader and DataLoader
+    pass different functions, which cannot be unified without changing their saved states. limit caps the number of
+    results, in case a property creates a new sampler on every access.
     """
     found = [outer]
-    for sampler in found:
+    for sampler in found:  # also visits the samplers that are appended below
         for inner in wrapped_by(sampler):
             has_room = limit is None or len(found) < limit
             if inner is not None and has_room and not any(inner is each for each in found):
@@ -50,38 +51,38 @@ def nested_samplers(
     return found
 
 
-def known_rows(sampler: Any, rows: int) -> bytes | None:
+def known_rows(sampler: Any, row_count: int) -> bytes | None:
     """Return the rows that a list or built-in PyTorch sampler can yield in any epoch on any rank, or else None."""
-    if _is(sampler, "BatchSampler"):
-        return known_rows(sampler.sampler, rows)
-    if _is(sampler, "SubsetRandomSampler"):
-        return known_rows(sampler.indices, rows)
+    if _iterates_as(sampler, "BatchSampler"):
+        return known_rows(sampler.sampler, row_count)
+    if _iterates_as(sampler, "SubsetRandomSampler"):
+        return known_rows(sampler.indices, row_count)
     if type(sampler) in (list, tuple, range) or hasattr(sampler, "__array__"):
-        return _listed(sampler, rows)
-    if _is(sampler, "WeightedRandomSampler"):
+        return _listed(sampler, row_count)
+    if _iterates_as(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
-        return as_set(numpy.asarray(weights) > 0, rows)
+        return as_set(numpy.asarray(weights) > 0, row_count)
     for name, attribute in (
         ("RandomSampler", "data_source"),
         ("SequentialSampler", "data_source"),
         ("DistributedSampler", "dataset"),
     ):
-        if _is(sampler, name):
+        if _iterates_as(sampler, name):
             length = len(getattr(sampler, attribute))
-            return ALL if length >= rows else as_set(numpy.ones(length, bool), rows)
+            return ALL if length >= row_count else as_set(numpy.ones(length, bool), row_count)
     return None
 
 
-def _listed(indices: Any, rows: int) -> bytes | None:
+def _listed(indices: Any, row_count: int) -> bytes | None:
     """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
         if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):
             indices = [index for batch in indices for index in batch]
-        return set_of(indices, rows)
+        return set_of(indices, row_count)
     return None
 
 
-def _is(sampler: object, name: str) -> bool:
+def _iterates_as(sampler: object, name: str) -> bool:
     """Report whether sampler is an instance of the named PyTorch class, and does not override __iter__."""
     kind = getattr(sys.modules.get("torch.utils.data"), name, None)
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
@@ -90,10 +91,14 @@ def _is(sampler: object, name: str) -> bool:
 class SampledRows:
     """Iterates over one epoch of a sampler's batches, and records which rows they contain."""
 
-    def __init__(self, batches: Iterator[list[object]], rows: int) -> None:
-        self._batches, self._rows = batches, rows
-        self._seen = numpy.zeros(rows, bool)
-        self._left = min(max(_INDICES_PER_ROW * rows, _MIN_INDICES), _MAX_INDICES)  # the indices still to examine
+    def __init__(self, batches: Iterator[list[object]], row_count: int) -> None:
+        self._batches = batches
+        self._row_count = row_count
+        self._seen = numpy.zeros(row_count, bool)
+        self._indices_left = min(
+            max(_INDICES_PER_ROW * row_count, _MIN_INDICES), _MAX_INDICES
+        )  # the indices still to examine
+        # The batches that rows() has read ahead, followed by the exception that ended them, if any.
         self._ahead: deque[list[object] | Exception] = deque()
 
     def __iter__(self) -> SampledRows:
@@ -107,18 +112,20 @@ class SampledRows:
 
     def rows(self) -> bytes:
         """Run the sampler ahead, buffering its batches, and return the set of rows in this epoch."""
-        while self._left > 0:
+        while self._indices_left > 0:
             try:
                 self._ahead.append(self._draw())
             except Exception as error:  # includes StopIteration; __next__ raises it after the buffered batches
                 self._ahead.append(error)
-                self._left = 0
-        return as_set(self._seen, self._rows)
+                self._indices_left = 0
+        return as_set(self._seen, self._row_count)
 
     def _draw(self) -> list[object]:
+        """Take the sampler's next batch, and mark its valid indices as seen until the limit is reached."""
         batch = next(self._batches)
-        if self._left > 0:
-            self._left -= max(1, len(batch))
+        if self._indices_left > 0:
+            self._indices_left -= max(1, len(batch))
             numbers = [int(index) for index in batch if type(index) is int or isinstance(index, Integral)]
-            self._seen[[index for index in numbers if -self._rows <= index < self._rows]] = True
+            in_range = [index for index in numbers if -self._row_count <= index < self._row_count]
+            self._seen[in_range] = True
         return batch

@@ -2,6 +2,17 @@
 
 Times records each batch request of the training loop. It combines these times with those of the reader process (Go),
 and _pace/advice.py turns them into advice. "Native" means image processing that Go does in place of Python.
+
+A step is one wait for a batch, followed by one run of the training loop's body. The wait starts with Times.ask, and
+ends with Times.give or Times.give_nothing. The Pacer, which tunes the number of workers, adds up steps as Sums:
+
+  - wait, work: the time spent waiting for batches, and in the body of the training loop.
+  - blocked: the part of `wait` in which the main process was idle.
+  - need: the time to build the batches, divided by the number of workers. `computing` is the part that needed a CPU.
+  - shortfall: how long training would have waited even with the maximum prefetch depth.
+
+sums.share(seconds) is a time as a fraction of wait + work. A Report contains mostly such fractions, and is the input
+for the advice.
 """
 
 from __future__ import annotations
@@ -98,7 +109,8 @@ class Times:
         self._asked: float | None = None  # when the current wait began, or None if the loop is not waiting
         self.at_close: Stats | None = None  # a closed Loader's final statistics
         self._shown = 0  # the batch count at the last printed report
-        self._shown_rank = 0
+        self._shown_rank = 0  # this process's rank, for printed reports
+        # The function that prints the report after the first minute, while that report is still due.
         self._after_a_minute: weakref.ref[Callable[[str], None]] | None = None
 
     def __getstate__(self) -> dict[str, object]:
@@ -143,7 +155,8 @@ class Times:
         self.batches += 1
         self.pacer.add_step(now - asked, is_first)
         if self._after_a_minute is not None and self.wait + self.work >= _FIRST_REPORT:
-            report, self._after_a_minute = self._after_a_minute(), None
+            report = self._after_a_minute()  # None if the function has been garbage collected
+            self._after_a_minute = None
             if report is not None:
                 report("its first minute")
         return now
@@ -156,46 +169,52 @@ class Times:
             self.wait += waited
             self.pacer.latest.wait += waited if is_recent else 0
 
-    def stats(self, setup: Setup, go: Json | None = None) -> Stats:
-        """Return the statistics. go contains the reader process's statistics, or is None for a DataLoader."""
+    def stats(self, setup: Setup, go_stats: Json | None = None) -> Stats:
+        """Return the statistics. go_stats contains the reader process's statistics, or is None for a DataLoader."""
         stall = self._stall()
         report = self._report(stall)
         native = self.native.summary()
-        stages = self._stages_of_dataloader() if go is None else {name: go[name] for name in _STAGES}
+        stages = self._stages_of_dataloader() if go_stats is None else {name: go_stats[name] for name in _STAGES}
         wait = self.wait + stall.wait
-        if go is not None:
-            wait += go["opening"]
-            report.start += go["opening"]
-            report.batch_rows = go.get("batch_rows", 0)
+
+        # Merge the reader process's measurements with ours. "opening" is the time it took to open the data.
+        if go_stats is not None:
+            wait += go_stats["opening"]
+            report.start += go_stats["opening"]
+            report.batch_rows = go_stats.get("batch_rows", 0)
             if not self.runs_code:  # Go's workers make the batches
                 measured_in_go = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"
-                report = replace(report, **{name: go[name] for name in measured_in_go})
+                report = replace(report, **{name: go_stats[name] for name in measured_in_go})
             if setup.streams and sum(stages.values()) > self.user + self.collated:  # reading the Stream dominates
-                report = replace(report, blocked=report.wait, computing=go["computing"])
+                report = replace(report, blocked=report.wait, computing=go_stats["computing"])
             stages["user_code"] += self.user + self.collated
             stages["decode"] += self.decode
+
+        # Correct for what the measurements cannot show.
         if setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
             report.fetch = 0
         if self.runs_code and not is_linux():  # only Linux reports the CPU use of the workers' Go subprocesses
             report.computing = max(report.computing, stages["decode"] / (sum(stages.values()) or 1))
         if self.runs_code and max(stages["download"], stages["decode"], stages["gather"]) < stall.wait:
             stages["user_code"] += stall.wait  # no other stage has taken long enough to explain the current stall
-        stage = max(stages, key=stages.__getitem__).replace("_", " ")
+
+        # Build the advice. There is no cause if loading is not found to be a bottleneck.
+        slowest_stage = max(stages, key=stages.__getitem__).replace("_", " ")
         cause, advice = diagnose(report)
         if cause:
-            fix = suggest_fix(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
-            advice += f"; {fix}. The slowest loading stage is {stage}"
-        totals = {
-            "batches": self.batches,
-            "wait_share": wait / (wait + self.work or 1),
-            "workers": report.workers,
-            "prefetch": report.prefetch,
-        }
-        totals.update(recent_wait_share=report.wait, replacements=self.pacer.memory.replacements)
+            fix = suggest_fix(
+                cause, slowest_stage, report, replace(setup, for_images=self._for_images(slowest_stage, go_stats))
+            )
+            advice += f"; {fix}. The slowest loading stage is {slowest_stage}"
         return Stats(
-            totals,
+            batches=self.batches,
+            wait_share=wait / (wait + self.work or 1),
+            workers=report.workers,
+            prefetch=report.prefetch,
+            recent_wait_share=report.wait,
+            replacements=self.pacer.memory.replacements,
             **stages,
-            bottleneck=stage if cause else "none",
+            bottleneck=slowest_stage if cause else "none",
             advice=f"{advice}.",
             native=native,
             read_ahead=self.read_ahead.summary(),
@@ -220,12 +239,15 @@ class Times:
 
     def _report(self, stall: Sums) -> Report:
         """Summarize the measurements for diagnose, including the stall that is in progress."""
+        # The meter sorts steps into the very first one (start), the first steps of later iterations (gaps), and all
+        # others. pacer.latest has the newest steps, which the meter has not received yet.
         pacer, meter = self.pacer, self.pacer.meter
         start = meter.start or Sums()
         recent = meter.recent() + pacer.latest + stall
         after_startup = meter.gaps + meter.others + pacer.latest
         report = Report(pacer.workers, pacer.depth(), start=start.wait, gaps=after_startup.share(meter.gaps.wait))
         recent.shortfall += meter.shortfall(pacer.latest)
+
         # If every iteration had only one batch, there are no recent steps. Use the first steps instead, unless their
         # time was mostly worker startup.
         first_steps = meter.gaps if meter.gaps.steps else start
@@ -234,17 +256,20 @@ class Times:
             recent += first_steps
             recent.shortfall = recent.blocked = recent.wait
             report.gaps = 0
+
         has_little_data = self.batches < _FEW_BATCHES and not stall.wait
         report.is_short = self.runs_code and has_little_data  # Go measures its own stages, even for few batches
-        report.sampling = recent.share(recent.sampling) + report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
-        report.ended = round(recent.ended / max(1, recent.steps))
+        sampling_in_gaps = report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
+        report.sampling = recent.share(recent.sampling) + sampling_in_gaps
+        report.ended = round(recent.ended / max(1, recent.steps))  # the mean number of workers with no data left
         report.has_bursts = self.runs_code and recent.has_bursts(pacer.workers)
-        report.hides_demand = not tells_demand()
+        report.hides_demand = not tells_demand()  # the system does not report time spent waiting for a CPU
         report.wait = recent.share(recent.wait)
         report.blocked = recent.share(recent.blocked)
         report.shortfall = min(1, recent.share(recent.shortfall))
-        report.fetch = recent.need_of_step() * pacer.workers
+        report.fetch = recent.need_of_step() * pacer.workers  # the mean time for one worker to build a batch
         report.computing = recent.computing / (recent.need or 1)
+        # Memory is the limit if the workers have reached a cap that is lower than the one in the settings.
         report.lacks_memory = pacer.workers == pacer.most_workers < pacer.settings.most_workers()
         report.read_threads = self.read_ahead.threads
         report.read_batch_size = self.read_ahead.batch_rows
@@ -256,16 +281,17 @@ class Times:
         """Split a DataLoader's loading time into native transforms, gathering from a TensorDataset, and user code."""
         total = self.native.total
         decode = total.seconds if total else 0.0
+        # Fast-path samples that took no time in Go come from a TensorDataset.
         gather = self.user if total and total.samples and not decode else 0.0
         return {"user_code": max(0.0, self.user - decode - gather), "download": 0.0, "decode": decode, "gather": gather}
 
-    def _for_images(self, stage: str, go: Json | None) -> str:
+    def _for_images(self, stage: str, go_stats: Json | None) -> str:
         """Return an image-specific fix for the slowest stage, or "" if that stage did not process images."""
         native = self.native.summary()
         if stage == "decode":
-            if go and go["for_images"]:
-                return str(go["for_images"])
-            decodes_in_workers = go is None or self.decode > go["decode"]
+            if go_stats and go_stats["for_images"]:
+                return str(go_stats["for_images"])
+            decodes_in_workers = go_stats is None or self.decode > go_stats["decode"]
             return "store smaller images" if decodes_in_workers else ""
         has_images = self.native.total and self.native.total.has_images
         if stage != "user code" or native is None or not has_images:
