@@ -18,13 +18,14 @@ import (
 
 // stepSplitter divides the optimizer steps of a rank into batches. Its zero value leaves them whole.
 type stepSplitter struct {
-	accumulation.Shape
-	fullSteps   int // the number of full optimizer steps in an epoch
-	lastBatches int // the number of batches in the short step that follows them, or 0
-	size        int // the number of samples in a full batch
-	sampler     sampler.Distributed
+	accumulation.Shape                     // provides Batches, the number of batches in a full optimizer step
+	fullSteps          int                 // the number of full optimizer steps in an epoch
+	lastBatches        int                 // the number of batches in the short step that follows them, or 0
+	size               int                 // the number of samples in a full batch
+	sampler            sampler.Distributed // computes the optimizer steps
 }
 
+// divideUp returns a/b, rounded up.
 func divideUp(a, b int) int { return (a + b - 1) / b }
 
 // accumulates reports whether an optimizer step has several batches.
@@ -46,11 +47,11 @@ func (s stepSplitter) stepsOf(batches int) int {
 func (s stepSplitter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
-		number := s.stepOf(index)
-		cached := &recent[number%len(recent)]
+		stepIndex := s.stepOf(index)
+		cached := &recent[stepIndex%len(recent)]
 		step := cached.Load()
-		if step == nil || step.Index != number {
-			step = new(stepAt(number))
+		if step == nil || step.Index != stepIndex {
+			step = new(stepAt(stepIndex))
 			cached.Store(step)
 		}
 		return s.batchOf(*step, index)
@@ -60,23 +61,32 @@ func (s stepSplitter) batchesAt(stepAt func(int) batch.Step) func(index int) bat
 // batchOf extracts one batch from an optimizer step. index is the index of the batch within the epoch.
 func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 	samples := step.Samples
-	j := index % s.Batches // the index of the batch within the optimizer step
-	// start returns the offset in samples at which batch j begins.
-	start := func(j int) int { return j * len(samples) / s.Batches }
-	if step.Index >= s.fullSteps { // the short step at the end of the epoch
+	indexInStep := index % s.Batches
+	var from, to int              // the batch is samples[from:to]
+	if step.Index < s.fullSteps { // a full step is divided evenly
+		from = indexInStep * len(samples) / s.Batches
+		to = (indexInStep + 1) * len(samples) / s.Batches
+	} else { // the short step at the end of the epoch
 		// A rank with fewer rows than batches repeats its last row, as padding.
 		missing := max(0, s.lastBatches-len(samples))
 		samples = slices.Concat(samples, slices.Repeat(samples[len(samples)-1:], missing))
-		start = func(j int) int {
-			if j == s.lastBatches {
-				return len(samples)
-			}
-			return min(j*s.size, len(samples)-(s.lastBatches-j)) // leave at least one row for each later batch
-		}
+		from = s.startInShortStep(indexInStep, len(samples))
+		to = s.startInShortStep(indexInStep+1, len(samples))
 	}
-	from, to := start(j), start(j+1)
-	padded := max(0, to-max(from, step.Rows()))
+	firstPadding := max(from, step.Rows()) // the samples from step.Rows() on are padding
+	padded := max(0, to-firstPadding)
 	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
+}
+
+// startInShortStep returns the offset at which a batch begins in a short step with the given number of rows. Each
+// batch is as full as possible, but leaves one row for each later batch. For example, 6 rows in 3 batches of size 4
+// are divided into 4, 1 and 1.
+func (s stepSplitter) startInShortStep(indexInStep, rows int) int {
+	batchesLeft := s.lastBatches - indexInStep
+	if batchesLeft == 0 {
+		return rows
+	}
+	return min(indexInStep*s.size, rows-batchesLeft)
 }
 
 // splitCursor converts a cursor that counts batches to one that counts completed optimizer steps. within is the
@@ -84,6 +94,7 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 // of the saved run. A cursor without accumulation is returned unchanged.
 func splitCursor(c sampler.Cursor) (optimizer sampler.Cursor, within int, shape accumulation.Shape, err error) {
 	optimizer = c
+	// The saved Order string includes the accumulation settings. Separate them from the rest.
 	if shape, optimizer.Order, err = accumulation.Parse(c.Order); err != nil {
 		return c, 0, shape, err
 	}

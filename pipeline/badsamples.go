@@ -47,14 +47,16 @@ type skipper struct {
 	lostShards []lostShard
 }
 
+// newSkipper returns a skipper that reads from batches, and knows of no unreadable samples yet.
 func newSkipper(batches *batchReader) *skipper {
 	s := &skipper{openData: batches.openData, batches: batches, known: map[int]error{}, origins: map[string]bool{}}
 	s.allowed = allowedRows{openData: s.openData, plan: batches.plan}
 	s.replacer.Seed = s.cfg.Seed
+	// These orders read from all shards at once anyway, so replacements may come from any shard.
 	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
 	s.losses.Store(s.reader.NoLosses())
 	if s.cfg.World > 1 {
-		s.set.WarnOfUnmeasured()
+		s.set.WarnOfUnmeasured() // ranks may disagree on which rows of custom data are bad
 	}
 	return s
 }
@@ -67,18 +69,19 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 		return nil, step, err
 	}
 	for {
-		known := s.losses.Load()
-		replaced, err := s.replaceLost(ctx, step, known)
+		lossesBefore := s.losses.Load()
+		replaced, err := s.replaceLost(ctx, step, lossesBefore)
 		if err != nil {
 			return nil, step, err
 		}
-		b, err := s.readGood(ctx, replaced, known)
+		b, err := s.readGood(ctx, replaced, lossesBefore)
+		// If the read has discovered a lost shard, record it. That changes s.losses, which causes a retry below.
 		if lost := s.reader.Loss(err); lost != nil {
-			if refusal := s.addLoss(lost); refusal != nil {
-				return nil, step, fmt.Errorf("%w: %v", err, refusal)
+			if cannotSkip := s.addLoss(lost); cannotSkip != nil {
+				return nil, step, fmt.Errorf("%w: %v", err, cannotSkip)
 			}
 		}
-		if s.losses.Load() == known {
+		if s.losses.Load() == lossesBefore {
 			return b, replaced, err
 		}
 		// A shard was lost during the read. Retry, because its samples may have been replaced as if they were bad.
@@ -97,12 +100,15 @@ func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.L
 	return s.replacer.Replace(step, lost, func() (*view.Allowed, error) { return s.allowed.of(ctx, step) })
 }
 
-// readGood reads a step, and replaces or drops its single bad samples.
+// readGood reads a step, and replaces or drops its bad samples. The retrying is done by batch.ReplaceBadFrom, which
+// takes three callbacks: one that reads a step, one that lists the replacements for a sample, and one that counts a
+// bad sample.
 func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
 	if s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
 		return s.batches.read(ctx, step)
 	}
-	drops := s.cfg.DropBad && !skipping.EachOnce(ctx) // the trainer's evaluation needs a row in each batch
+	isEvaluation := skipping.EachOnce(ctx)
+	drops := s.cfg.DropBad && !isEvaluation // evaluation has its own way of dropping, which leaves no batch empty
 	var allowed *view.Allowed
 	// read returns a SampleError only for a sample that should be skipped. It also sets allowed at that point,
 	// so that steps without bad samples never compute it.
@@ -132,7 +138,7 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	}
 	replacements := func(_, sample int) iter.Seq[int] {
 		candidates := allowed.After(sample)
-		if s.cfg.Whole {
+		if s.cfg.Whole { // rows are read individually, so a bucket cannot shrink: prefer rows that fit it
 			candidates = s.allowed.after(allowed, sample)
 		}
 		return filterSamples(candidates, func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
@@ -140,11 +146,12 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	// Make replacements respect the bucket size limit. The limit goes in a separate context so that it does not
 	// reach user code, which may do its own replacing. It does not apply with Options.Whole, because Python's
 	// workers request arbitrary rows and require exactly one result for each.
-	limited := ctx
+	ctxWithLimit := ctx
 	if !s.cfg.Whole {
-		limited = grouplimit.With(ctx, func() *grouplimit.Limit { return allowed.Limit })
+		ctxWithLimit = grouplimit.With(ctx, func() *grouplimit.Limit { return allowed.Limit })
 	}
-	b, err := batch.ReplaceBadFrom(read, replacements, s.addBad)(limited, step)
+	readReplacing := batch.ReplaceBadFrom(read, replacements, s.addBad)
+	b, err := readReplacing(ctxWithLimit, step)
 	return b, unwrapNotBadSample(err)
 }
 
@@ -162,6 +169,7 @@ func unwrapNotBadSample(err error) error {
 	return err
 }
 
+// errCounted marks a sample of a lost shard, so that addBad does not count it a second time.
 var errCounted = errors.New("the sample belongs to a missing or corrupt file that has already been reported")
 
 // readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
@@ -197,8 +205,8 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	if _, ok := s.known[bad.Sample]; ok {
 		return nil
 	}
-	origin := s.reader.Origin(bad.Sample)
-	if s.origins[origin] {
+	origin := s.reader.Origin(bad.Sample) // "" unless the sample is from a stream
+	if s.origins[origin] {                // the row was counted in an earlier pass
 		s.known[bad.Sample] = bad.Err
 		return nil
 	}
@@ -242,13 +250,14 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	}
 	if s.cfg.DropBad {
 		s.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", lost.End-lost.First, lost))
-		s.lostShards = append(s.lostShards, lostShard{s.reader.NoLosses().With(lost), lost})
+		samples := s.reader.NoLosses().With(lost) // those of this shard alone
+		s.lostShards = append(s.lostShards, lostShard{samples: samples, cause: lost})
 	} else {
 		s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v",
 			lost.End-lost.First, lost))
 	}
 	s.losses.Store(after) // must follow the warning, because other reads start replacing these rows immediately
-	if p := s.batches.plan.Load(); p.steps > 0 && !s.own {
+	if p := s.batches.plan.Load(); p.steps > 0 && !s.isCustomData {
 		// Tell the cache about the replacement rows. Otherwise it would consider them unused and evict them
 		// first.
 		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on failure, the cache keeps using the previous steps

@@ -31,7 +31,7 @@ func (d *openData) follow(p *plan) error {
 	d.warnOfOrder(p)
 	advisor := newCacheAdvisor(d, p)
 	err := d.reader.Follow(p.lookAhead())
-	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
+	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok { // the first steps do not fit in the cache
 		needed := advisor.measure(footprint.NewMeter(advisor.tables), d.cfg.localRanks())
 		err = fmt.Errorf("%s; %s", refusal.Problem, advisor.advice(needed))
 	}
@@ -63,9 +63,9 @@ type cacheAdvisor struct {
 // cacheDemand is how much of the cache some ranks need.
 type cacheDemand struct {
 	ranks  int
-	meter  *footprint.Meter
-	peak   int64 // bytes that are read at the same time
-	budget cachedir.Budget
+	meter  *footprint.Meter // computes the demand; its Total is the size of all data that uses the cache
+	peak   int64            // bytes that are read at the same time
+	budget cachedir.Budget  // the cache size limit
 }
 
 // newCacheAdvisor returns the advisor for a plan. From now on, the tables report a shortage to it.
@@ -93,42 +93,46 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 // warn reports that a table has run out of cache space. If check has already warned about slow reading, that
 // warning is repeated only if the demand has grown by more than 25%.
 func (a *cacheAdvisor) warn(problem string) {
-	n, explanation := a.firstShortage()
-	if warned := a.warnedPeak.Load(); problem != footprint.Slow || n.peak > warned+warned/4 {
+	demand, explanation := a.firstShortage()
+	warnedPeak := a.warnedPeak.Load()
+	hasGrown := demand.peak > warnedPeak+warnedPeak/4
+	if problem != footprint.Slow || hasGrown {
 		a.data.cfg.Warn(problem + ": " + explanation)
 	}
 }
 
 // check warns if the cache is too small.
 func (a *cacheAdvisor) check() {
-	if !slices.ContainsFunc(a.fetched, func(t footprint.Table) bool { return !t.Complete() }) {
+	needsFetching := func(t footprint.Table) bool { return !t.Complete() }
+	if !slices.ContainsFunc(a.fetched, needsFetching) {
 		return
 	}
 	meter := footprint.NewMeter(a.tables)
-	if meter.Total <= a.fetched[0].Budget(meter.Total).Bytes {
+	if meter.Total <= a.fetched[0].Budget(meter.Total).Bytes { // the whole dataset fits
 		return
 	}
-	if n := a.measure(meter, a.data.cfg.localRanks()); n.peak > n.budget.Bytes {
-		a.warnedPeak.Store(n.peak)
-		a.data.cfg.Warn(footprint.Slow + ": " + a.explain(n))
+	if demand := a.measure(meter, a.data.cfg.localRanks()); demand.peak > demand.budget.Bytes {
+		a.warnedPeak.Store(demand.peak)
+		a.data.cfg.Warn(footprint.Slow + ": " + a.explain(demand))
 	}
 }
 
 // measure returns the cache demand of the given number of ranks on this machine in the first epoch.
 func (a *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
-	n := cacheDemand{ranks: ranks, meter: meter}
-	n.peak = n.meter.Peak(machineSteps(a.sampler, ranks), a.data.reader.Needs)
-	n.budget = a.fetched[0].Budget(n.meter.Total)
-	return n
+	demand := cacheDemand{ranks: ranks, meter: meter}
+	demand.peak = demand.meter.Peak(machineSteps(a.sampler, ranks), a.data.reader.Needs)
+	demand.budget = a.fetched[0].Budget(demand.meter.Total)
+	return demand
 }
 
 // machineSteps yields, for each step of the first epoch, the samples of all ranks on this machine. It assumes
 // that each machine runs the given number of consecutive ranks.
 func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
-		var nexts []func() (batch.Step, bool)
-		first := d.Rank - d.Rank%ranks
-		for d.Rank = first; d.Rank < min(first+ranks, max(1, d.World)); d.Rank++ {
+		var nexts []func() (batch.Step, bool) // for each rank, a function that returns its next step
+		firstRank := d.Rank - d.Rank%ranks
+		endRank := min(firstRank+ranks, max(1, d.World))
+		for d.Rank = firstRank; d.Rank < endRank; d.Rank++ { // d is a copy
 			next, stop := iter.Pull(d.Batches().Epoch(0, 0))
 			defer stop()
 			nexts = append(nexts, next)
@@ -147,28 +151,32 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 	}
 }
 
-// enough returns the recommended cache size for a peak demand, including space for prefetched shards.
-func (n cacheDemand) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
+// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for prefetched
+// shards, but at most 25% more than the whole dataset.
+func (d cacheDemand) recommendedSize(peak int64) int64 {
+	return min(2*peak, d.meter.Total+d.meter.Total/4)
+}
 
 // explain returns the part of a warning that states the required size, the limit and the advice.
-func (a *cacheAdvisor) explain(n cacheDemand) string {
+func (a *cacheAdvisor) explain(demand cacheDemand) string {
 	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
-		plural(n.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(n.peak), n.budget, a.advice(n))
+		plural(demand.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
 }
 
 // advice names a cache size that is large enough. It also names an order that fits the present size,
 // if there is one.
-func (a *cacheAdvisor) advice(n cacheDemand) string {
-	size := n.enough(n.peak)
-	if size <= n.budget.Bytes {
-		return "the cache also contains other data, so " + a.largerCache(n.budget.Bytes+size)
+func (a *cacheAdvisor) advice(demand cacheDemand) string {
+	size := demand.recommendedSize(demand.peak)
+	if size <= demand.budget.Bytes {
+		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
 	}
-	if order := a.fittingOrder(n); order != "" {
+	if order := a.fittingOrder(demand); order != "" {
 		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.largerCache(size), order)
 	}
 	return a.largerCache(size)
 }
 
+// largerCache returns the advice to raise the limit to bytes, using the setting that is currently in effect.
 func (a *cacheAdvisor) largerCache(bytes int64) string {
 	if a.data.cfg.CacheSize != 0 {
 		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", bytes, disk.FormatSize(bytes))
@@ -178,9 +186,9 @@ func (a *cacheAdvisor) largerCache(bytes int64) string {
 		"enough free space)", size)
 }
 
-// fittingOrder returns streaming:auto or the streaming order with the most lanes that fits the
-// budget, or "" if none does.
-func (a *cacheAdvisor) fittingOrder(n cacheDemand) string {
+// fittingOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
+// "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
+func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
 	if a.data.cfg.Sampler != nil {
 		return ""
 	}
@@ -192,14 +200,16 @@ func (a *cacheAdvisor) fittingOrder(n cacheDemand) string {
 		if err != nil {
 			return false
 		}
-		peak := n.meter.Peak(machineSteps(other.sampler, n.ranks), a.data.reader.Needs)
-		return n.enough(peak) <= n.budget.Bytes
+		peak := demand.meter.Peak(machineSteps(other.sampler, demand.ranks), a.data.reader.Needs)
+		return demand.recommendedSize(peak) <= demand.budget.Bytes
 	}
 	if a.data.cfg.Order != StreamingAuto && fits(StreamingAuto) {
 		return StreamingAuto
 	}
+	// Search among 1, 2, 4, ... lanes, up to the global batch size, for the first number that does not fit.
 	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }
-	tooMany := sort.Search(bits.Len(uint(a.sampler.Global)), func(exponent int) bool { return !fits(withLanes(exponent)) })
+	exponents := bits.Len(uint(a.sampler.Global))
+	tooMany := sort.Search(exponents, func(exponent int) bool { return !fits(withLanes(exponent)) })
 	if tooMany == 0 {
 		return ""
 	}

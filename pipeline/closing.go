@@ -34,6 +34,7 @@ func (a *activeReads) begin(ctx context.Context) context.Context {
 	return ctx
 }
 
+// end releases a context that begin has returned.
 func (a *activeReads) end(ctx context.Context) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -41,6 +42,7 @@ func (a *activeReads) end(ctx context.Context) {
 	delete(a.cancels, ctx)
 }
 
+// close cancels all current and future reads with ErrClosed.
 func (a *activeReads) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -168,6 +168,7 @@ func (c *Config) prepare() error {
 		return fault.Optionf("pipeline: Config.DropBad is set, but Options.SkipBad is %d; "+
 			"set Options.SkipBad to the number of rows that may be dropped", c.SkipBad)
 	}
+	// Build a decoder only to validate the image options.
 	if _, err := c.Images.Decoder(c.Seed); err != nil {
 		return err
 	}
@@ -186,8 +187,9 @@ func (c Config) accumulation() int { return max(1, c.Accumulation) }
 // checkAccumulation fails if Accumulation doesn't fit the other options.
 func (c Config) checkAccumulation() error {
 	world := max(1, c.World)
+	maxAccumulation := max(1, math.MaxInt32/world/max(1, c.BatchSize)) // keeps the global batch size within an int32
 	switch {
-	case c.Accumulation < 0 || c.Accumulation > max(1, math.MaxInt32/world/max(1, c.BatchSize)):
+	case c.Accumulation < 0 || c.Accumulation > maxAccumulation:
 		return fault.Optionf("pipeline: invalid Config.Accumulation %d: must be at least 1, "+
 			"and the global batch size must not exceed 2 billion", c.Accumulation)
 	case c.Accumulation <= 1:
@@ -203,7 +205,7 @@ func (c Config) checkAccumulation() error {
 	return nil
 }
 
-// orderName returns Order without its number of lanes.
+// orderName returns Order with its default, and without its number of lanes: "streaming:8" gives "streaming".
 func (c Config) orderName() string {
 	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
 	return name

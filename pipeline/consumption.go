@@ -65,16 +65,19 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid position (epoch %d, step %d, "+
 			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
-	optimizer, within, shape, err := splitCursor(c)
+	// With gradient accumulation, the position consists of whole optimizer steps and some extra batches. Each
+	// optimizer step has shape.Batches batches on each of shape.Ranks ranks.
+	optimizer, extraBatches, shape, err := splitCursor(c)
 	switch {
 	case err != nil:
 		return nil, err
-	case streamstate.Describes(optimizer.Order):
-		return consumedStreams(c)
-	case within > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
-		return consumedCounted(optimizer, unknown)
+	case streamstate.Describes(optimizer.Order): // the run has streams
+		return consumedWithStreams(c)
+	case extraBatches > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
+		return consumedWithoutStreams(optimizer, unknown)
 	}
-	return consumedCounted(optimizer, c.Global/shape.Batches*within)
+	rowsPerBatch := c.Global / shape.Batches // on all ranks together
+	return consumedWithoutStreams(optimizer, rowsPerBatch*extraBatches)
 }
 
 // hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
@@ -85,9 +88,9 @@ func hasValidPosition(c sampler.Cursor) bool {
 	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
 }
 
-// consumedCounted implements Consumed for a run without streams. c counts completed optimizer steps, and
-// within is the number of rows already delivered from the next optimizer step.
-func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
+// consumedWithoutStreams implements Consumed for a run without streams. c counts completed optimizer steps, and
+// extraRows is the number of rows already delivered from the next optimizer step, or unknown.
+func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, error) {
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, err
 	}
@@ -100,7 +103,8 @@ func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	if err != nil {
 		return nil, err
 	}
-	reads, err := saved.Read(c.Seed, c.Global, runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}, within)
+	position := runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
+	reads, err := saved.Read(c.Seed, c.Global, position, extraRows) // how much each source has been read up to there
 	if err != nil {
 		return nil, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
@@ -111,29 +115,31 @@ func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	return all, nil
 }
 
-// consumedStreams is Consumed for a run with streams.
-func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
+// consumedWithStreams is Consumed for a run with streams.
+func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	run, err := readRun(c)
 	if err != nil {
 		return nil, err
 	}
-	marks, err := run.Bookmarks(c.Bookmarks)
+	marks, err := run.Bookmarks(c.Bookmarks) // the saved file positions of the streams' lanes
 	if err != nil {
 		return nil, err
 	}
 	if err := run.checkRanks(); err != nil {
 		return nil, err
 	}
-	all := run.rows()
-	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
+	all := run.rows()                                                  // by source ID
+	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step) // the rows consumed, by source and lane
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 { // the source is a stream
 			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), passed[id])
-			all[id].Passes, all[id].LeftOut, all[id].TooLong = summary.Passes, summary.LeftOut, summary.TooLong
+			all[id].Passes = summary.Passes
+			all[id].LeftOut = summary.LeftOut
+			all[id].TooLong = summary.TooLong
 			all[id].Changed = slices.Contains(marks.Changed, id)
-		} else if rows := source.Rows(); rows > 0 && all[id].Rows != unknown {
-			all[id].Passes = all[id].Rows / rows
+		} else if rowsPerPass := source.Rows(); rowsPerPass > 0 && all[id].Rows != unknown {
+			all[id].Passes = all[id].Rows / rowsPerPass
 		} else {
 			all[id].Passes = unknown
 		}
@@ -142,7 +148,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 			all[id].Tokens, all[id].Padding = 0, 0
 		}
 	}
-	return presentFirst(all, run.Mixed), nil
+	return presentFirst(all, run.Mixed), nil // Mixed lists the sources of the current mixture
 }
 
 // presentFirst reorders all, which is indexed by source ID, so that the IDs in present come first.
@@ -177,6 +183,8 @@ func (r savedRun) checkRanks() error {
 
 // rows returns the rows, the tokens and the padding of each source.
 func (r savedRun) rows() []Consumption {
+	// Start with the row counts that follow from the position alone. If the ranks saved their own counts, use those
+	// instead: bring them up to the position, and add them up by taking the share of rank 0 of 1.
 	counts := tally.Unrecorded(r.taken(r.at))
 	if len(r.counts) > 0 {
 		r.counts.CatchUp(r.at, r.taken)

@@ -21,24 +21,36 @@ import (
 // Steps are recorded when they are prefetched. If Resume leaves the steps unchanged, prefetched steps are not
 // read again, so the pipeline must keep its existing counter.
 type counter struct {
-	*tally.History
-	data   *openData
-	plan   *plan
-	inUse  atomic.Pointer[plan] // the loader's equivalent of plan, whose cache of recent steps is reused
-	latest atomic.Pointer[epochSteps]
+	*tally.History // stores the counts, and provides Steps, Position, Record, Deliver and Resume
+	data           *openData
+	plan           *plan
+	inUse          atomic.Pointer[plan]       // the loader's equivalent of plan, whose cache of recent steps is reused
+	latest         atomic.Pointer[epochSteps] // computes the steps that are not in that cache
 
-	// uncounted is the start and the end of the steps that recount must count, or nil.
-	uncounted  atomic.Pointer[[2]tally.Position]
-	recounting sync.Mutex
+	uncounted  atomic.Pointer[stepRange] // the steps that recount must count, or nil
+	recounting sync.Mutex                // held while recount counts them
 }
 
-func newCounter(data *openData, of *plan) *counter {
-	const inPython = 256 // steps that Python's workers may hold
-	k := max(1, of.splitter.Batches)
-	taken := func(at tally.Position) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
-	history := tally.New(tally.Plan{Steps: of.steps, Accumulation: k, Taken: taken, Ahead: 2*data.cfg.Prefetch + inPython})
-	c := &counter{History: history, data: data, plan: of}
-	c.inUse.Store(of)
+// stepRange is the steps from start up to, but not including, end.
+type stepRange struct{ start, end tally.Position }
+
+// newCounter returns a counter for the steps of plan p.
+func newCounter(data *openData, p *plan) *counter {
+	const pythonSteps = 256 // steps that Python's workers may hold
+	batchesPerStep := max(1, p.splitter.Batches)
+	// taken returns the number of rows drawn from each source before a position.
+	taken := func(at tally.Position) []int {
+		optimizerStep := divideUp(at.Step, batchesPerStep)
+		return p.stream.rank.Taken(at.Epoch, optimizerStep)
+	}
+	history := tally.New(tally.Plan{
+		Steps:        p.steps,
+		Accumulation: batchesPerStep,
+		Taken:        taken,
+		Ahead:        2*data.cfg.Prefetch + pythonSteps,
+	})
+	c := &counter{History: history, data: data, plan: p}
+	c.inUse.Store(p)
 	return c
 }
 
@@ -52,7 +64,7 @@ func (c *counter) count(ctx context.Context, step batch.Step) error {
 	if c == nil {
 		return nil
 	}
-	validEpoch := step.Epoch == 0 || step.Epoch > 0 && !c.data.set.Endless()
+	validEpoch := c.data.hasEpoch(step.Epoch)
 	validIndex := step.Index >= 0 && step.Index < c.Steps
 	if !validEpoch || !validIndex {
 		return nil
@@ -75,8 +87,9 @@ type epochSteps struct {
 
 // step returns the plan's step at a position. The caller must not change it.
 func (c *counter) step(at tally.Position) batch.Step {
-	if kept := c.inUse.Load().recent.cell(at.Step).Load(); kept != nil && kept.Epoch == at.Epoch && kept.Index == at.Step {
-		return *kept
+	cached := c.inUse.Load().recent.cell(at.Step).Load() // the cell may contain a different step
+	if cached != nil && cached.Epoch == at.Epoch && cached.Index == at.Step {
+		return *cached
 	}
 	steps := c.latest.Load()
 	if steps == nil || steps.epoch != at.Epoch {
@@ -100,7 +113,7 @@ func (c *counter) recount(ctx context.Context) error {
 	if uncounted == nil {
 		return nil
 	}
-	for at := uncounted[0]; at.Before(uncounted[1]); at = c.After(at) {
+	for at := uncounted.start; at.Before(uncounted.end); at = c.After(at) {
 		if err := c.record(ctx, c.step(at)); err != nil {
 			return err
 		}
@@ -109,6 +122,7 @@ func (c *counter) recount(ctx context.Context) error {
 	return nil
 }
 
+// record adds the counts of a planned step to the history. For packed data, it first waits for the rows.
 func (c *counter) record(ctx context.Context, step batch.Step) error {
 	if slices.Contains(step.Samples, -1) { // the step precedes the run's last change, so its samples are unknown
 		return nil
@@ -129,16 +143,17 @@ func (c *counter) record(ctx context.Context, step batch.Step) error {
 func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
 	run := c.plan.stream
 	share := make(tally.Counts, len(run.Sources))
+	// With a single unpacked source, there is no need to look at the samples.
 	if len(run.Components) == 1 && !c.data.set.Packed() {
 		share[run.Components[0].ID].Rows = step.Rows()
 		return share, nil
 	}
-	for _, sample := range step.Samples[:step.Rows()] {
-		source, tokens, padding, err := c.data.set.TokenCounts(ctx, sample)
+	for _, sample := range step.Samples[:step.Rows()] { // padding rows do not count
+		component, tokens, padding, err := c.data.set.TokenCounts(ctx, sample)
 		if err != nil {
 			return nil, err
 		}
-		count := &share[run.Components[source].ID]
+		count := &share[run.Components[component].ID] // converts an index in the current mixture to a source ID
 		count.Rows++
 		count.Tokens += tokens
 		count.Padding += padding
@@ -177,53 +192,72 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 	if c == nil {
 		return func() *counter { return nil }, nil
 	}
-	now := next.cursor(0, 0)
-	if c.plan.cursor(0, 0) != now { // the steps differ
-		c = newCounter(c.data, next)
+	nextStart := next.cursor(0, 0) // two plans have the same steps if their initial cursors are equal
+	resumed := c
+	if c.plan.cursor(0, 0) != nextStart {
+		resumed = newCounter(c.data, next)
 	}
-	at := c.Position(epoch, step)
-	rank := c.data.cfg.Rank
-	world := max(1, c.data.cfg.World)
-	var counts tally.Counts // stays nil if an earlier release has saved the cursor without counts
-	var uncounted *[2]tally.Position
-	if saved == (sampler.Cursor{}) {
-		counts = tally.Counts{}
-	} else if run, err := readRun(saved); err != nil {
+	counts, staleSince, err := resumed.savedCounts(saved, nextStart)
+	if err != nil {
 		return nil, err
-	} else if len(run.counts) > 0 {
-		own := run.counts[0]
-		isOwn := len(run.counts) == 1 && own.Rank == rank && own.World == world
-		sameSteps := saved.Order == now.Order && saved.Global == now.Global
-		if own.Since != nil && isOwn && sameSteps {
-			// The counts are older than the cursor, but this rank can count the missing steps again.
-			uncounted = &[2]tally.Position{c.Position(own.Since.Epoch, own.Since.Step), at}
-			at = uncounted[0]
-		} else {
-			run.counts.CatchUp(run.at, run.taken)
-		}
-		counts = run.counts.ShareOf(rank, world)
+	}
+	resumeAt := resumed.Position(epoch, step)
+	countedUntil := resumeAt
+	var uncounted *stepRange
+	if staleSince != nil {
+		countedUntil = resumed.Position(staleSince.Epoch, staleSince.Step)
+		uncounted = &stepRange{start: countedUntil, end: resumeAt}
 	}
 	return func() *counter {
-		c.Resume(at, counts)
-		c.uncounted.Store(uncounted)
-		c.inUse.Store(next)
-		return c
+		resumed.Resume(countedUntil, counts)
+		resumed.uncounted.Store(uncounted)
+		resumed.inUse.Store(next)
+		return resumed
 	}, nil
+}
+
+// savedCounts returns this rank's share of the counts in saved. nextStart is the initial cursor of the plan that
+// continues the run.
+//
+// If the counts are older than the cursor, and this rank can count the missing steps again, staleSince is the
+// position of the first missing step. Otherwise it is nil.
+func (c *counter) savedCounts(saved, nextStart sampler.Cursor) (counts tally.Counts, staleSince *tally.Position, err error) {
+	if saved == (sampler.Cursor{}) { // a new run has consumed nothing
+		return tally.Counts{}, nil, nil
+	}
+	run, err := readRun(saved)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(run.counts) == 0 { // an earlier release saved the cursor, so the counts are unknown
+		return nil, nil, nil
+	}
+	rank := c.data.cfg.Rank
+	world := max(1, c.data.cfg.World)
+	first := run.counts[0]
+	savedByThisRank := len(run.counts) == 1 && first.Rank == rank && first.World == world
+	sameSteps := saved.Order == nextStart.Order && saved.Global == nextStart.Global
+	if first.Since != nil && savedByThisRank && sameSteps {
+		staleSince = first.Since
+	} else {
+		run.counts.CatchUp(run.at, run.taken) // advances any stale counts without reading rows
+	}
+	return run.counts.ShareOf(rank, world), staleSince, nil
 }
 
 // savedRun is the parsed cursor of a run with streams.
 type savedRun struct {
 	streamstate.State
 	rank   *sampler.EndlessRank // used only to compute row counts per source and lane
-	at     tally.Position
-	counts tally.RunCounts
+	at     tally.Position       // the saved position, in batches
+	counts tally.RunCounts      // the counts of each rank whose cursor is included
 
-	// These fields are the results of splitCursor.
-	optimizer sampler.Cursor
-	within    int
-	shape     accumulation.Shape
+	optimizer sampler.Cursor     // the saved position, in completed optimizer steps
+	within    int                // the batches completed in the next optimizer step
+	shape     accumulation.Shape // the gradient accumulation settings
 }
 
+// readRun parses the cursor of a run with streams. It opens no data.
 func readRun(c sampler.Cursor) (r savedRun, err error) {
 	if r.optimizer, r.within, r.shape, err = splitCursor(c); err != nil {
 		return r, err
@@ -235,7 +269,7 @@ func readRun(c sampler.Cursor) (r savedRun, err error) {
 	if err != nil {
 		return r, err
 	}
-	r.rank = order.Deal(c.Seed, 0, 1, sampler.Uneven)
+	r.rank = order.Deal(c.Seed, 0, 1, sampler.Uneven) // rank 0 of 1, which sees the rows of all ranks
 	r.at = tally.Position{Epoch: c.Epoch, Step: c.Step}
 	r.counts, err = tally.Parse(c.Bookmarks, len(r.Sources))
 	return r, err

@@ -23,7 +23,9 @@ import (
 // original Dataset's last Open or, if it was never opened, from their own first Open. Files that are added later
 // are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
-	// open returns the top of the tree of views. common has the defaults for the options of all tables.
+	// open returns the top of the tree of views. common has the defaults for the options of all tables. use says how
+	// later operations will read the tables: view.Direct if they only renumber rows, and higher values if they copy,
+	// bucket or pack them.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
 	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
@@ -38,7 +40,7 @@ func (d Dataset) Select(rows []int) Dataset {
 // Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
-	d = freeze(d).refusingStreams("split", splitStreams) // frozen once, for both sides
+	d = freeze(d).refusingStreams("split", splitStreamsAdvice) // frozen once, for both sides
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
 	}
@@ -52,23 +54,23 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // To keep other groups whole instead of shards, such as episodes, pass sizes. It lists the length of each group
 // of consecutive samples.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
-	d = freeze(d).refusingStreams("split", splitStreams)
+	d = freeze(d).refusingStreams("split", splitStreamsAdvice)
 	// Options can change how tiny files are joined into shards. Both sides must use the shards of
 	// the first Open, or they could overlap.
-	var kept atomic.Pointer[[]int]
+	var sharedSizes atomic.Pointer[[]int]
 	if sizes != nil {
-		kept.Store(&sizes)
+		sharedSizes.Store(&sizes)
 	}
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) {
-			if kept.Load() == nil {
+			if sharedSizes.Load() == nil {
 				units, err := s.Units()
 				if err != nil {
 					return nil, err
 				}
-				kept.CompareAndSwap(nil, &units)
+				sharedSizes.CompareAndSwap(nil, &units)
 			}
-			return s.SplitShards(fraction, seed, *kept.Load(), rest)
+			return s.SplitShards(fraction, seed, *sharedSizes.Load(), rest)
 		})
 	}
 	return side(false), side(true)
@@ -172,9 +174,16 @@ func (k KeptColumns) Names() []string { return strings.Split(k.text, "\x00")[1:]
 //
 // The padding at the end of a row counts as a document. See docs/guides/datasets.md.
 func (d Dataset) Pack(p Packing) Dataset {
-	packing := view.Packing{Length: p.Length, Column: p.Column, Strategy: p.Strategy, Pad: p.Pad, LossMask: p.LossMask, Flatten: p.Flatten}
-	packing.Keep = p.Keep.Names()
-	packing.TooLong = p.TooLong
+	packing := view.Packing{
+		Length:   p.Length,
+		Column:   p.Column,
+		Strategy: p.Strategy,
+		Pad:      p.Pad,
+		LossMask: p.LossMask,
+		Flatten:  p.Flatten,
+		Keep:     p.Keep.Names(),
+		TooLong:  p.TooLong,
+	}
 	use := view.Packed
 	if len(packing.Keep) > 0 {
 		use = view.Kept
@@ -210,7 +219,8 @@ func (d Dataset) BucketBy(b Bucketing) Dataset {
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
-const splitStreams = "divide the files and create a separate stream for each split"
+// splitStreamsAdvice is the advice for a user who tries to split a stream.
+const splitStreamsAdvice = "divide the files and create a separate stream for each split"
 
 // refusingStreams returns d, except that it fails to open if it has streams. The error names the
 // operation that needs counted rows, and what to do instead.
@@ -226,7 +236,7 @@ func freeze(d Dataset) Dataset {
 	return d.frozen()
 }
 
-// then is compose for one dataset.
+// then returns a Dataset that opens d and applies operation to it. It is compose for a single dataset.
 func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
@@ -245,6 +255,7 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 	}
 	open := func(common shards.Options, use view.Use) (*view.Set, error) {
 		parts := make([]*view.Set, len(sets))
+		// Each runs in parallel, but delivers the datasets' warnings in order.
 		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 			if sets[i].open == nil {
 				return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")

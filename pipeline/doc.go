@@ -54,7 +54,7 @@
 // Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
 // step. It reads no rows: package sampler computes any step from the seed, the epoch, the rank and
 // the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
-// streamplan.go keeps the bookmarks of streams. openData.arrange then hands the plan to the streams, and
+// streamplan.go keeps the bookmarks of streams. openData.arrangeStreams then hands the plan to the streams, and
 // openData.follow (cachesize.go) to the tables. From it, a table knows which shards to fetch next, and
 // which to evict: see shards.Table.Follow. All this happens in Open, which fails if the cache can't
 // hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.

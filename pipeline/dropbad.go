@@ -41,10 +41,12 @@ func (d *openData) checkDropBad() error {
 // recognizes it and reads an empty step instead.
 const noSample = -1
 
-// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped.
+// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped. read reads a step, and
+// returns a batch.SampleError for a sample that should be dropped.
 func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(context.Context, batch.Step) (*batch.Batch, error)) (*batch.Batch, error) {
 	readKept := func(ctx context.Context, kept batch.Step) (*batch.Batch, error) {
-		if kept.Padded == 1 && slices.Equal(kept.Samples, []int{noSample}) {
+		allDropped := kept.Padded == 1 && slices.Equal(kept.Samples, []int{noSample})
+		if allDropped {
 			kept = batch.Step{Epoch: kept.Epoch, Index: kept.Index}
 		}
 		return read(ctx, kept)
@@ -53,13 +55,14 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(c
 	causes := map[int]error{}
 	report := func(bad *batch.SampleError) error {
 		causes[bad.Sample] = s.causeOf(bad)
-		return s.addBad(bad)
+		return s.addBad(bad) // fails if Options.SkipBad is exceeded
 	}
-	b, err := batch.ReplaceBadFrom(readKept, padding, report)(skipping.WithEachOnce(ctx), step)
+	readWithoutBad := batch.ReplaceBadFrom(readKept, padding, report)
+	b, err := readWithoutBad(skipping.WithEachOnce(ctx), step)
 	if err != nil {
 		return nil, unwrapNotBadSample(err)
 	}
-	for _, sample := range step.Samples[:step.Rows()] {
+	for _, sample := range step.Samples[:step.Rows()] { // padding rows are not reported
 		if cause, ok := causes[sample]; ok {
 			b.Dropped = append(slices.Clip(b.Dropped), &batch.SampleError{Sample: sample, Err: cause})
 		}
@@ -75,7 +78,8 @@ type lostShard struct {
 
 // causeOf returns why a sample can't be read. For a lost sample, that is the error of its shard.
 func (s *skipper) causeOf(bad *batch.SampleError) error {
-	if !errors.Is(bad, errCounted) {
+	isLost := errors.Is(bad, errCounted) // the placeholder error for all samples of lost shards
+	if !isLost {
 		return bad.Err
 	}
 	s.mu.RLock()

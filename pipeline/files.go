@@ -38,33 +38,42 @@ type files struct {
 	kept   *snapshot // the listing that it always reads; nil unless it is frozen
 }
 
-func (f files) dataset() Dataset { return Dataset{f.open, f.frozen} }
+// dataset wraps f as a Dataset.
+func (f files) dataset() Dataset { return Dataset{open: f.open, frozen: f.frozen} }
 
+// isFrozen reports whether f always reads the same files. Its listing may not have been made yet.
+func (f files) isFrozen() bool { return f.kept != nil }
+
+// frozen returns a frozen copy of f. The receiver is a value, so the original is unchanged.
 func (f files) frozen() Dataset {
-	if f.kept == nil {
+	if !f.isFrozen() {
 		f.kept = new(snapshot)
 		f.kept.Store(f.latest.Load())
 	}
 	return f.dataset()
 }
 
+// open opens the files, and records their listing for later opens.
 func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 	opts := f.options(common)
-	if f.kept != nil && f.kept.Load() != nil {
+	if f.isFrozen() && f.kept.Load() != nil {
 		opts.Snapshot = *f.kept.Load()
 	}
 	set, err := view.Files(f.path, opts, use)
 	if err != nil {
 		return nil, err
 	}
-	seen := set.Tables()[0].Snapshot()
-	if f.kept == nil {
-		f.latest.Store(&seen)
+	listing := set.Tables()[0].Snapshot()
+	if !f.isFrozen() {
+		f.latest.Store(&listing)
 		return set, nil
 	}
-	f.latest.CompareAndSwap(nil, &seen)
-	first := f.kept.CompareAndSwap(nil, &seen)
-	if !first && opts.Snapshot == nil { // another goroutine was faster, and may have seen other files
+	// A frozen copy stores its listing only where there is none yet.
+	f.latest.CompareAndSwap(nil, &listing)
+	storedListing := f.kept.CompareAndSwap(nil, &listing)
+	listedFiles := opts.Snapshot == nil
+	if listedFiles && !storedListing {
+		// A concurrent open stored its listing first, and may have seen other files. Retry with that listing.
 		set.Close()
 		return f.open(common, use)
 	}
@@ -73,13 +82,15 @@ func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 
 // options returns f.opts, with each zero field taken from common.
 func (f files) options(common shards.Options) shards.Options {
-	all := f.opts
-	for field, v := range reflect.ValueOf(&all).Elem().Fields() {
+	merged := f.opts
+	for field, v := range reflect.ValueOf(&merged).Elem().Fields() {
 		if field.IsExported() && v.IsZero() {
 			v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
 		}
 	}
-	all.Context = common.Context
-	all.Alloc = common.Alloc
-	return orderedopen.Hooks(all)
+	// The context and the allocator always come from the pipeline.
+	merged.Context = common.Context
+	merged.Alloc = common.Alloc
+	// Sources are opened in parallel. Wrap the callbacks, such as Warn, so that they are called in source order.
+	return orderedopen.Hooks(merged)
 }

@@ -15,10 +15,10 @@ import (
 // openData is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
 // so none of them needs the Pipeline itself. It doesn't change after Open or New.
 type openData struct {
-	cfg    Config       // the configuration, with defaults applied
-	set    *view.Set    // the dataset after all operations, such as Select and Mix
-	reader *view.Reader // copies the rows of set into batches
-	own    bool         // whether the pipeline was created by New, from custom Data
+	cfg          Config       // the configuration, with defaults applied
+	set          *view.Set    // the dataset after all operations, such as Select and Mix
+	reader       *view.Reader // copies the rows of set into batches
+	isCustomData bool         // whether the pipeline was created by New, from custom Data
 
 	transforms *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
 }
@@ -34,44 +34,69 @@ func (d *openData) firstTable() *shards.Table {
 // hasBuckets reports whether the samples of the plan are buckets of rows.
 func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
 
-// hasForeign reports whether a stream's transform runs in another process: see Streaming.Foreign.
-func (d *openData) hasForeign() bool {
+// hasEpoch reports whether an epoch exists. An endless stream has only epoch 0.
+func (d *openData) hasEpoch(epoch int) bool {
+	if d.set.Endless() {
+		return epoch == 0
+	}
+	return epoch >= 0
+}
+
+// hasForeignTransform reports whether a stream's transform runs in another process: see Streaming.Foreign.
+func (d *openData) hasForeignTransform() bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
-// arrange configures each stream for a plan: its order, how many rows it buffers, and where it resumes. A stream
+// arrangeStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes. A stream
 // is read in lanes, each of which is a sequence of files. The global batch is divided into slots that draw their
 // rows from the lanes: see sampler.Endless.
-func (d *openData) arrange(to *plan) {
-	if to.stream == nil {
+func (d *openData) arrangeStreams(p *plan) {
+	if p.stream == nil {
 		return
 	}
 	workers := d.cfg.Workers
-	if d.hasForeign() {
+	if d.hasForeignTransform() {
 		workers *= 2 // so that the other processes find their next rows ready
 	}
 	if d.transforms == nil {
 		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	stepsInFlight := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4)
-	if d.set.Keeps() { // with Packing.Keep, rows may be large, so buffer no more than the loader can request
-		stepsInFlight = to.splitter.stepsOf(d.cfg.Prefetch)
-	}
-	for s, part := range to.stream.streams() {
-		lanes := to.stream.Sources[part.ID].Lanes
-		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
-		rowsInFlight := stepsInFlight * to.sampler.Global * part.Weight / to.stream.weights()
-		// slack is the number of rows that a lane must keep available, because they are requested out of order.
-		slack := rowsInFlight/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
-		if d.set.Keeps() && len(to.stream.Components) == 1 { // without a mixture, no slot gets far ahead
-			slack -= 3 * to.stream.Slots / lanes
+	for s, component := range p.stream.streams() { // a component is the stream's entry in the mixture
+		source := p.stream.Sources[component.ID]
+		order := stream.Order{
+			Seed:         sampler.Rand(d.cfg.Seed, 0, component.ID).Uint64(),
+			Lanes:        source.Lanes,
+			EarlierLanes: source.EarlierLanes,
+			FullRows:     source.FullRows,
+			Sequential:   d.cfg.Order == "sequential",
+			Files:        component.Files,
+			Folder:       component.Folder,
 		}
-		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
-		order.EarlierLanes = to.stream.Sources[part.ID].EarlierLanes
-		order.FullRows = to.stream.Sources[part.ID].FullRows
+		slack := d.laneSlack(p, component.ID, component.Weight)
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
-		s.Resume(to.stream.starts[part.ID])
+		s.Resume(p.stream.starts[component.ID])
 	}
+}
+
+// laneSlack returns the number of rows that each lane of a stream must keep available, because they are requested out
+// of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
+func (d *openData) laneSlack(p *plan, sourceID, weight int) int {
+	lanes := p.stream.Sources[sourceID].Lanes
+	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
+
+	batchesInFlight := d.cfg.Prefetch
+	if !hasLargeRows { // small rows can afford a safety margin
+		batchesInFlight += d.cfg.Prefetch/2 + 4
+	}
+	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
+	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
+
+	slotDrift := p.stream.slack(sourceID, p.stream.starts[sourceID]) // includes a margin of 4 rows per slot
+	if hasLargeRows && len(p.stream.Components) == 1 {
+		// Without a mixture, no slot gets far ahead, so save memory by reducing that margin to 1 row per slot.
+		slotDrift -= 3 * p.stream.Slots / lanes
+	}
+	return rowsInFlight/lanes + slotDrift
 }
 
 // imageFileName matches the names of image files.
@@ -79,13 +104,13 @@ var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
 // fileOf returns the name of the file that stores one column of a sample, for error messages.
 func (d *openData) fileOf(sample int, column string) string {
-	name := d.reader.ValueFile(column, sample)
-	if name != "" {
-		return name
+	if valueFile := d.reader.ValueFile(column, sample); valueFile != "" { // the value has a file of its own
+		return valueFile
 	}
-	name = d.reader.File(sample)
-	if column != "image" && imageFileName().MatchString(name) { // it may be the file of another column
-		return "the row of " + name
+	rowFile := d.reader.File(sample)
+	if column != "image" && imageFileName().MatchString(rowFile) {
+		// The row is named after an image file, which may belong to a different column. Do not blame that file.
+		return "the row of " + rowFile
 	}
-	return name
+	return rowFile
 }

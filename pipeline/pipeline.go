@@ -29,19 +29,19 @@ type Pipeline struct {
 	cancel  context.CancelFunc    // frees the contexts of the sources; nil after New
 
 	// The plan says which samples each step has.
-	fresh    *plan // the plan for a run that starts from the beginning
-	current  currentPlan
-	resuming sync.Mutex // held while Resume replaces current
+	fresh    *plan       // the plan for a run that starts from the beginning
+	current  currentPlan // the plan in use: fresh, or one from Resume
+	resuming sync.Mutex  // held while Resume replaces current
 
 	// The loader's workers call skipper, which replaces bad samples and uses batches to read the rows.
 	loader  *loader.Loader[*batch.Batch]
 	skipper *skipper
 	batches batchReader
-	active  activeReads
+	active  activeReads // lets Close cancel running reads
 
-	// Only streams use these.
-	describing  sync.Mutex
-	undescribed *switchableAllocator // the tables' allocator until describeStreams has succeeded, and then nil
+	// The columns of streams are found in a separate step, describeStreams, which may run after Open has returned.
+	describing  sync.Mutex           // held while Describe runs that step
+	undescribed *switchableAllocator // the tables' allocator while that step is pending, and otherwise nil
 }
 
 // Opening.
@@ -61,28 +61,40 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if ctx, err = inflight.With(ctx); err != nil { // all sources share one limit on downloads in flight
 		return nil, err
 	}
-	ctx, p.cancel = context.WithCancel(cores.With(ctx, cores.OfRank(cfg.localRanks())))
+	ctx = cores.With(ctx, cores.OfRank(cfg.localRanks())) // decode with only this rank's share of the cores
+	ctx, p.cancel = context.WithCancel(ctx)
 	tableAlloc := &switchableAllocator{p.cfg.Alloc}
 	opts := p.cfg.Options
-	opts.Context = timing.With(ctx, &p.batches.times.below)
+	opts.Context = timing.With(ctx, &p.batches.times.below) // the tables report their times for Stats
 	opts.Alloc = tableAlloc
-	if p.set, err = d.then(view.Direct, p.cfg.restrict).open(opts, view.Direct); err != nil {
+	restricted := d.then(view.Direct, p.cfg.restrict) // d with Config.Select as its last operation
+	p.set, err = restricted.open(opts, view.Direct)
+	if err != nil {
 		p.cancel()
 		return nil, err
 	}
-	if p.reader, err = view.NewReader(p.set, tableAlloc); err == nil {
-		err = p.describe(ctx, tableAlloc)
-	}
-	if err == nil {
-		err = p.assemble()
-	}
-	if err == nil && p.Steps() > 0 {
-		err = p.follow(p.fresh)
-	}
-	if err != nil {
+	if err := p.prepareReading(ctx, tableAlloc); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
+}
+
+// prepareReading completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
+// tables which shards to prefetch.
+func (p *Pipeline) prepareReading(ctx context.Context, tableAlloc *switchableAllocator) (err error) {
+	if p.reader, err = view.NewReader(p.set, tableAlloc); err != nil {
+		return err
+	}
+	if err := p.describe(ctx, tableAlloc); err != nil {
+		return err
+	}
+	if err := p.assemble(); err != nil {
+		return err
+	}
+	if p.Steps() > 0 {
+		return p.follow(p.fresh)
+	}
+	return nil
 }
 
 // New returns a pipeline for a custom dataset. To pad, split, mix or pack the data, use [Own] instead.
@@ -97,7 +109,7 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are not supported by New; " +
 			"omit them, or use Open to read files")
 	}
-	p.own = true
+	p.isCustomData = true
 	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
 		return nil, err
 	}
@@ -163,7 +175,7 @@ func (p *Pipeline) describe(ctx context.Context, tableAlloc *switchableAllocator
 		return p.addImages(tableAlloc)
 	}
 	p.undescribed = tableAlloc
-	if p.hasForeign() {
+	if p.hasForeignTransform() {
 		return nil
 	}
 	return p.describeStreams(ctx)
@@ -174,7 +186,8 @@ func (p *Pipeline) describeStreams(ctx context.Context) error {
 	if err := p.reader.Describe(ctx); err != nil {
 		return err
 	}
-	if p.set.Packed() || p.reader.Columns == nil { // only the transforms may see images
+	// Decode no images if the rows are packed, or are opaque bytes from another process (and so have no columns).
+	if p.set.Packed() || p.reader.Columns == nil {
 		p.columns = p.reader.Columns
 		p.batches.kinds = kindsOf(p.columns)
 	} else if err := p.addImages(p.undescribed); err != nil {
@@ -233,20 +246,20 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Transform != nil {
 		p.batches.processors = append(p.batches.processors, processor{p.cfg.transform, &p.batches.times.transform})
 	}
-	ahead := loader.Config{Workers: p.cfg.Workers, AutoWorkers: p.cfg.AutoWorkers, Prefetch: p.cfg.Prefetch, PrefetchBytes: p.cfg.PrefetchBytes}
-	if p.cfg.Prefetch == 0 {
+	loaderConfig := loader.Config{Workers: p.cfg.Workers, AutoWorkers: p.cfg.AutoWorkers, Prefetch: p.cfg.Prefetch, PrefetchBytes: p.cfg.PrefetchBytes}
+	if p.cfg.Prefetch == 0 { // start with the default depth, and let the loader increase it
 		p.cfg.Prefetch = p.defaultPrefetch()
-		ahead.MinPrefetch = p.cfg.Prefetch
+		loaderConfig.MinPrefetch = p.cfg.Prefetch
 	}
-	if p.set.HasStreams() {
-		ahead.Prefetch = p.cfg.Prefetch
+	if p.set.HasStreams() { // streams size their buffers by the depth, so it must stay fixed
+		loaderConfig.Prefetch = p.cfg.Prefetch
 	}
-	p.arrange(p.fresh)
+	p.arrangeStreams(p.fresh)
 	if p.fresh.stream != nil {
 		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
 	}
 	p.skipper = newSkipper(&p.batches)
-	p.loader = loader.New(&p.current, p.fetch, ahead)
+	p.loader = loader.New(&p.current, p.fetch, loaderConfig)
 	return nil
 }
 
@@ -273,40 +286,42 @@ func (p *Pipeline) Prefetch() loader.Config {
 	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
 }
 
+// defaultPrefetch returns the number of batches to read ahead if Config.Prefetch is 0.
 func (p *Pipeline) defaultPrefetch() int {
 	if p.set.Keeps() { // with Packing.Keep, a batch may be hundreds of megabytes, but is cheap to build
 		return 4
 	}
 	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
 	// With many small batches ahead, the loop and the workers seldom wait for each other.
-	small := 8 << 20
+	targetBytes := 8 << 20
 	if p.set.Packed() { // its batches are large, but quickly made
-		small = 32 << 20
+		targetBytes = 32 << 20
 	}
-	n := max(2*p.cfg.Workers, min(32, batchesIn(small)))
+	batches := max(2*p.cfg.Workers, min(32, batchesIn(targetBytes)))
 	onlyDecodesImages := len(p.batches.processors) > 0 && p.cfg.Transform == nil
 	if onlyDecodesImages { // one batch of images already keeps all cores busy
-		n = min(n, max(4, batchesIn(1<<30)))
+		batches = min(batches, max(4, batchesIn(1<<30)))
 	}
-	return n
+	return batches
 }
 
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
 	const unknown = 1 << 19 // the fallback estimate: roughly one decoded image
 	table := p.firstTable()
-	if table == nil || p.hasBuckets() || p.undescribed != nil {
+	columnsPending := p.undescribed != nil
+	if table == nil || p.hasBuckets() || columnsPending {
 		return unknown
 	}
 	bytes, ragged := 8, false
 	for _, c := range p.columns {
 		bytes += c.RowBytes()
 		ragged = ragged || c.Ragged()
-		if c.Kind == "size" {
+		if c.Kind == "size" { // this column accompanies images of varying size
 			bytes += unknown
 		}
 	}
-	if ragged {
+	if ragged { // variable-length columns have no fixed size, so add the average stored size of a row
 		bytes += int(table.Bytes()) / max(1, table.Len())
 	}
 	return bytes
@@ -326,7 +341,9 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 		ctx := p.active.begin(ctx)
 		defer p.active.end(ctx)
 		p.Seek(first, skip)
-		p.batches.counter.Load().delivering(p.loader.Epochs(ctx, first, skip, end))(yield)
+		batches := p.loader.Epochs(ctx, first, skip, end)
+		counted := p.batches.counter.Load().delivering(batches) // with streams, counts each batch for Consumed
+		counted(yield)
 	}
 }
 
@@ -356,9 +373,12 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
 	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
-		steps, within := plan.splitter.Steps(c.Step)
+		// Streams also save the counts for Consumed, and their file positions (bookmarks).
+		optimizerSteps, extraBatches := plan.splitter.Steps(c.Step)
 		counts := p.batches.counter.Load().countsAfter(after)
-		c = c.WithBookmarks(counts, plan.stream.bookmarks(c.Epoch, steps, within > 0, len(c.Order)+len(counts)))
+		otherBytes := len(c.Order) + len(counts) // the rest of the cursor limits the size of the bookmarks
+		bookmarks := plan.stream.bookmarks(c.Epoch, optimizerSteps, extraBatches > 0, otherBytes)
+		c = c.WithBookmarks(counts, bookmarks)
 	}
 	return c
 }
@@ -386,31 +406,33 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resuming.Lock()
 	defer p.resuming.Unlock()
-	next, at, err := resumer{&p.openData, p.fresh}.continueBatches(c)
+	nextPlan, position, err := resumer{&p.openData, p.fresh}.continueBatches(c)
 	if err != nil {
 		return 0, 0, err
 	}
-	commitCounts, err := p.batches.counter.Load().prepareResume(c, next, at.Epoch, at.Step)
+	// The counts for Consumed are checked now, but committed only once nothing else can fail.
+	commitCounts, err := p.batches.counter.Load().prepareResume(c, nextPlan, position.Epoch, position.Step)
 	if err == nil {
-		err = p.adopt(next)
+		err = p.adopt(nextPlan)
 	}
 	if err != nil {
 		return 0, 0, err
 	}
 	p.batches.counter.Store(commitCounts())
-	return at.Epoch, at.Step, nil
+	return position.Epoch, position.Step, nil
 }
 
 // adopt replaces the pipeline's plan, and tells the streams and the cache. If it fails, the old plan stays.
 func (p *Pipeline) adopt(next *plan) error {
-	p.arrange(next)
+	p.arrangeStreams(next)
 	before := p.current.Swap(next)
-	if p.own || next.steps == 0 || next.sampler.Order.String() == before.sampler.Order.String() {
+	// The cache needs no update if there are no files or no steps, or if the order is the same.
+	if p.isCustomData || next.steps == 0 || next.sampler.Order.String() == before.sampler.Order.String() {
 		return nil
 	}
 	err := p.follow(next)
-	if err != nil {
-		p.arrange(before)
+	if err != nil { // the new order does not fit in the cache, for example: roll back
+		p.arrangeStreams(before)
 		p.current.Store(before)
 		_ = p.follow(before) // it has worked before
 	}

@@ -22,12 +22,12 @@ import (
 type plan struct {
 	recent recentSteps // used only with streams
 
-	runState runstate.State // the sampling order and its history, as cursors record them
-	sampler  sampler.Distributed
-	batches  batch.Plan
-	steps    int          // batches per epoch, after Config.DropLast and Config.Accumulation
-	splitter stepSplitter // for Config.Accumulation
-	stream   *streamPlan  // is set instead of runState if there are streams
+	runState runstate.State      // the sampling order and its history, as cursors record them
+	sampler  sampler.Distributed // this rank's share of the order, in optimizer steps
+	batches  batch.Plan          // groups the sampler's samples into steps; its Size is this rank's batch size
+	steps    int                 // batches per epoch, after Config.DropLast and Config.Accumulation
+	splitter stepSplitter        // for Config.Accumulation
+	stream   *streamPlan         // is set instead of runState if there are streams
 }
 
 // newPlan returns the plan for a run that starts from the beginning.
@@ -63,7 +63,15 @@ func checkPlanOptions(c Config) error {
 // runData returns a set together with the options that determine its order.
 func (c Config) runData(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
-	return runstate.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
+	return runstate.Data{
+		Set:         s,
+		Order:       c.Order,
+		Sampler:     c.Sampler,
+		Global:      global,
+		World:       c.World,
+		Selected:    c.Select != nil,
+		Accumulates: c.Accumulation > 1,
+	}
 }
 
 // planOf returns the plan for a run state.
@@ -77,10 +85,12 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{runState: run, sampler: d, batches: d.Batches()}
+	// DropLast is applied to a copy, only to count the steps. Epoch then stops after that many.
 	counted := p.batches
 	counted.DropLast = c.DropLast
 	p.steps = counted.Steps()
-	p.splitSteps(c, false)
+	const endless = false // only streams can be endless
+	p.splitSteps(c, endless)
 	return p, nil
 }
 
@@ -94,7 +104,7 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail)
+	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
 	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
 	if c.DropLast {
 		p.steps = order.Len() / d.Global
@@ -104,28 +114,36 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 }
 
 // splitSteps applies Config.Accumulation to a new plan, which then gives batches instead of optimizer steps.
+//
+// An epoch consists of full optimizer steps, and possibly one short step with the remaining samples. All ranks must
+// divide the short step into the same number of batches. For example, take 60 samples, 2 ranks, a batch size of 4 and
+// an Accumulation of 3. There are 2 full steps of 24 samples, and a short one of 12, which is 2 batches on each rank.
+// So the epoch has 2*3 + 2 = 8 batches.
 func (p *plan) splitSteps(c Config, endless bool) {
 	if c.Accumulation <= 1 {
 		return
 	}
 	d := p.sampler
-	k := c.Accumulation
+	batchesPerStep := c.Accumulation
 	world := max(1, c.World)
-	rest := d.Order.Len() % d.Global // the samples in the short optimizer step that ends the epoch
-	p.splitter = stepSplitter{fullSteps: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
-	keepsShortStep := !c.DropLast || p.steps > p.splitter.fullSteps // DropLast keeps a step that padding has filled
+	shortStepRows := d.Order.Len() % d.Global // the samples in the short optimizer step that ends the epoch
+	p.splitter = stepSplitter{fullSteps: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, batchesPerStep), sampler: d}
+	optimizerSteps := p.steps
+	keepsShortStep := !c.DropLast || optimizerSteps > p.splitter.fullSteps // DropLast keeps a step that padding has filled
 	if keepsShortStep {
-		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // the smallest batch size of any rank
-		p.splitter.lastBatches = min(k, divideUp(p.mostRows(rest), smallest))
+		smallestShare := sampler.PerRank(d.Global, world, world-1) // the last rank's rows in a full step
+		smallestBatch := divideUp(smallestShare, batchesPerStep)
+		p.splitter.lastBatches = min(batchesPerStep, divideUp(p.mostRows(shortStepRows), smallestBatch))
 	}
-	if d.Tail == sampler.Uneven && p.steps == p.splitter.fullSteps { // the rank has no row in the short step
+	if d.Tail == sampler.Uneven && optimizerSteps == p.splitter.fullSteps {
+		// This rank has no row in the short step, so it needs padding to get as many batches as the others.
 		p.splitter.sampler.Tail = sampler.Pad
 	}
-	p.steps = p.splitter.fullSteps*k + p.splitter.lastBatches
+	p.steps = p.splitter.fullSteps*batchesPerStep + p.splitter.lastBatches
 	p.batches.Size = p.splitter.size
-	p.splitter.Shape = accumulation.Shape{Batches: k, Ranks: world}
+	p.splitter.Shape = accumulation.Shape{Batches: batchesPerStep, Ranks: world}
 	if !endless {
-		p.splitter.Epoch = p.steps
+		p.splitter.Epoch = p.steps // the epoch length in batches, which cursors record
 	}
 }
 
@@ -153,7 +171,7 @@ func (p *plan) mostRows(rows int) int {
 // streams.
 func (p *plan) cursor(epoch, done int) sampler.Cursor {
 	c := p.sampler.Cursor(epoch, done)
-	c.Order = p.splitter.Order(c.Order)
+	c.Order = p.splitter.Order(c.Order) // adds the accumulation settings, if any
 	return c
 }
 
@@ -217,7 +235,7 @@ func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 			cached.steps, cached.at = p.Indexed(epoch)
 		}
 		steps, at := cached.steps, cached.at
-		if at == nil {
+		if at == nil { // the epoch has no steps, or they can only be computed in sequence
 			return p.Epoch(epoch, skip)
 		}
 		return func(yield func(batch.Step) bool) {
@@ -244,6 +262,7 @@ func (r *recentSteps) keeping(at func(index int) batch.Step) func(index int) bat
 	}
 }
 
+// cell returns the cache entry for a step index. Indices that differ by a multiple of len(r) share an entry.
 func (r *recentSteps) cell(index int) *atomic.Pointer[batch.Step] {
 	return &r[uint(index)%uint(len(r))]
 }

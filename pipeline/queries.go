@@ -54,6 +54,7 @@ func (p *Pipeline) Table() *shards.Table { return p.firstTable() }
 // sample numbers from a batch, and does not require Config.Origins. For a stream, samples from an earlier batch
 // may have to be read and transformed again.
 func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin, error) {
+	// A stream knows the origin of a row only once it has produced that row.
 	if err := p.reader.Await(ctx, samples); err != nil {
 		return nil, err
 	}

@@ -22,15 +22,15 @@ import (
 type batchReader struct {
 	*openData
 	plan       *currentPlan
-	processors []processor // decoding images and Config.Transform, if there are any
-	counter    atomic.Pointer[counter]
-	times      stageTimes
-	kinds      map[string]string // the kind of each column before the processors run, such as "image"
-	traits     traits.Traits
+	processors []processor             // decoding images and Config.Transform, if there are any
+	counter    atomic.Pointer[counter] // counts rows and tokens for Consumed; nil (and a no-op) without streams
+	times      stageTimes              // for Pipeline.Stats
+	kinds      map[string]string       // the kind of each column before the processors run, such as "image"
+	traits     traits.Traits           // metadata from the files, such as time units, to attach to each batch
 }
 
 // resolve expands the buckets of a step (see Dataset.Bucket) into their rows. For unpacked data, it also records
-// the step in the counter.
+// the step in the counter. Packed steps are recorded in await instead, because counting tokens requires the rows.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
 		if err := r.counter.Load().count(ctx, step); err != nil {
@@ -43,11 +43,11 @@ func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step,
 // read returns the batch of a resolved step.
 func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := r.gather(ctx, step)
-	for _, s := range r.processors {
+	for _, next := range r.processors {
 		if err != nil {
 			return nil, err
 		}
-		b, err = s.run(ctx, b)
+		b, err = next.run(ctx, b)
 	}
 	return b, err
 }
@@ -57,33 +57,37 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 	if err := r.await(ctx, step); err != nil {
 		return nil, err
 	}
-	spent := &r.times.gather
-	if r.own { // the time is spent in Data.Read, which counts as user code
-		spent = &r.times.transform
+	clock := &r.times.gather
+	if r.isCustomData { // the time is spent in Data.Read, which counts as user code
+		clock = &r.times.transform
 	}
-	defer spent.Start().Stop()
+	defer clock.Start().Stop()
 	sources, err := r.reader.Sources(ctx, step.Samples)
 	if err != nil {
 		return nil, err
 	}
 	b, err := r.reader.Read(ctx, step)
-	if err == nil && b.Kinds == nil {
+	if err != nil {
+		// If a sample in an archive is missing a file or field, add the name of the archive.
+		if bad, ok := errors.AsType[*batch.SampleError](err); ok && errors.Is(bad, fault.ErrIncomplete) {
+			bad.Err = fmt.Errorf("%s: %w", r.reader.File(bad.Sample), bad.Err)
+		}
+		return b, err
+	}
+	if b.Kinds == nil { // the batch does not describe its own columns yet
 		b.Kinds = r.kinds
 		b.Traits = r.traits
 	}
-	if err == nil && sources != nil {
+	if sources != nil {
 		b.Sources = sources
 	}
-	if err == nil && r.cfg.Origins {
+	if r.cfg.Origins {
 		if err := r.setOrigins(ctx, b, step.Samples); err != nil {
 			b.Release()
 			return nil, err
 		}
 	}
-	if bad, ok := errors.AsType[*batch.SampleError](err); ok && errors.Is(bad, fault.ErrIncomplete) {
-		bad.Err = fmt.Errorf("%s: %w", r.reader.File(bad.Sample), bad.Err)
-	}
-	return b, err
+	return b, nil
 }
 
 // kindsOf returns the Kinds of batches with these columns.
@@ -95,7 +99,7 @@ func kindsOf(columns []shards.Column) map[string]string {
 	return kinds
 }
 
-// await waits until the streams have the rows of a step.
+// await waits until the streams have the rows of a step. For packed data, it also records the step in the counter.
 func (r *batchReader) await(ctx context.Context, step batch.Step) error {
 	if r.set.Endless() && step.Epoch != 0 {
 		return fault.Optionf("pipeline: cannot read epoch %d of an endless stream, which has only epoch 0; "+
@@ -121,7 +125,7 @@ func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []
 	}
 	if slices.Equal(b.Samples, samples) {
 		b.Origins = origins
-	} else { // the program's Data has dropped or moved rows
+	} else { // Data.Read has dropped or moved rows, so match the origins to them by sample number
 		inheritMetadata(b, rowMetadata{Origins: origins}, samples)
 	}
 	return nil
@@ -130,7 +134,7 @@ func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []
 // processor changes a batch after its rows are gathered.
 type processor struct {
 	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
-	spent *timing.Clock
+	spent *timing.Clock                                             // accumulates the time spent in apply
 }
 
 // run applies the processor, and releases the input batch unless the processor returns that same batch.
@@ -148,13 +152,13 @@ func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, 
 func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 	kinds := kindsOf(images.Columns)
 	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
-		b, column, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
+		b, failedColumn, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
 		if err == nil {
 			b.Kinds = kinds
 			b.Traits = files.Traits
 		}
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, column), column, bad.Err)
+			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, failedColumn), failedColumn, bad.Err)
 		}
 		return b, err
 	}
@@ -164,8 +168,9 @@ func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 // imageEpoch returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,
 // it is a random number for each optimizer step, so that the repeats get different crops.
 func (r *batchReader) imageEpoch(step batch.Step) int {
-	if !r.reader.Draws() {
+	if mayRepeatSamples := r.reader.Draws(); !mayRepeatSamples {
 		return step.Epoch
 	}
-	return int(sampler.Rand(r.cfg.Seed, step.Epoch, r.plan.Load().splitter.stepOf(step.Index)).Int32())
+	optimizerStep := r.plan.Load().splitter.stepOf(step.Index)
+	return int(sampler.Rand(r.cfg.Seed, step.Epoch, optimizerStep).Int32())
 }

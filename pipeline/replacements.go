@@ -20,14 +20,14 @@ type allowedRows struct {
 	plan *currentPlan
 
 	mu     sync.Mutex
-	recent []allowedEpoch
+	recent []allowedEpoch // the cache, oldest first
 	warned once.Keys
 }
 
-// allowedEpoch has the rows that a sampler allows in an epoch.
+// allowedEpoch is a cache entry with the rows that a sampler allows in an epoch. Its key is external and epoch.
 type allowedEpoch struct {
 	external *skipping.Sampler // a sampler outside the pipeline, such as Python's, or nil
-	epoch    int
+	epoch    int               // always 0 without Config.Sampler
 	rows     *view.Allowed
 }
 
@@ -37,63 +37,79 @@ type limitedOrder interface{ Limit() *grouplimit.Limit }
 // keptEpochs is the number of cached epochs. It covers the current epoch and those that are being prefetched.
 const keptEpochs = 4
 
-// of returns the allowed rows for a step.
+// of returns the allowed rows for a step. The first of these that applies determines them:
+//
+//  1. An external sampler in ctx, if it provides a bitset of its samples.
+//  2. Config.Sampler, whose samples may differ in each epoch.
+//  3. The dataset itself, which allows all selected rows except those with a weight of 0.
 func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed, err error) {
-	key := allowedEpoch{external: skipping.SamplerOf(ctx)}
-	var bits skipping.Bits
-	if key.external != nil {
-		if bits, err = key.external.Allowed(ctx, step.Index); err != nil {
+	var entry allowedEpoch
+	var externalSamples skipping.Bits
+	if external := skipping.SamplerOf(ctx); external != nil {
+		if externalSamples, err = external.Allowed(ctx, step.Index); err != nil {
 			return nil, err
+		}
+		if len(externalSamples) > 0 {
+			entry.external = external
 		}
 	}
 	// An empty Config.Sampler is only a placeholder for an external one.
-	hasSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
-	if hasSampler {
-		key.epoch = step.Epoch
-	}
-	if len(bits) == 0 {
-		key.external = nil
+	hasConfigSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
+	if hasConfigSampler {
+		entry.epoch = step.Epoch
 	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if i := slices.IndexFunc(a.recent, func(e allowedEpoch) bool { return e.external == key.external && e.epoch == key.epoch }); i >= 0 {
+	sameKey := func(e allowedEpoch) bool { return e.external == entry.external && e.epoch == entry.epoch }
+	if i := slices.IndexFunc(a.recent, sameKey); i >= 0 {
 		return a.recent[i].rows, nil
 	}
-	var sampled *view.Allowed
-	if key.external != nil {
-		sampled = a.sampled(bits.Has, skipping.From(bits.From).After)
-	} else if hasSampler {
-		own := a.plan.Load().sampler.Allowed()
-		has := func(sample int) bool { return own.Has(step.Epoch, sample) }
-		sampled = a.sampled(has, func(sample int) iter.Seq[int] { return own.After(step.Epoch, sample) })
-		if groups, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
-			sampled.Limit = groups.Limit()
-		}
+	var sampled *view.Allowed // stays nil in case 3
+	if entry.external != nil {
+		samplesAfter := skipping.From(externalSamples.From).After // iterates over the bitset
+		sampled = a.sampled(externalSamples.Has, samplesAfter)
+	} else if hasConfigSampler {
+		sampled = a.ofConfigSampler(step.Epoch)
 	}
-	if key.rows, err = a.reader.Allowed(ctx, sampled); err != nil {
+	// The reader handles case 3, and expands any buckets into their rows.
+	if entry.rows, err = a.reader.Allowed(ctx, sampled); err != nil {
 		return nil, err
 	}
 	evicted := max(0, len(a.recent)+1-keptEpochs)
-	a.recent = append(a.recent[evicted:], key)
-	return key.rows, nil
+	a.recent = append(a.recent[evicted:], entry)
+	return entry.rows, nil
+}
+
+// ofConfigSampler returns the samples that Config.Sampler allows in an epoch.
+func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
+	allEpochs := a.plan.Load().sampler.Allowed()
+	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
+	after := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
+	sampled := a.sampled(has, after)
+	if order, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
+		sampled.Limit = order.Limit()
+	}
+	return sampled
 }
 
 // after yields the rows that may replace a bad row. It is for callers that cannot shrink a bucket, so it also
 // yields rows that exceed the bucket's size limit, as a last resort.
 func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
-	if allowed.BucketRows == nil {
+	if hasBuckets := allowed.BucketRows != nil; !hasBuckets {
 		return allowed.After(row)
 	}
-	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), func() {
+	warnOfOversize := func() {
 		a.warned.Do("limit", func() {
 			a.cfg.Warn("a bucket exceeds its size limit because no valid row is short enough to replace a bad row; " +
 				"select only the valid rows before calling bucket")
 		})
-	})
+	}
+	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)
 }
 
-// sampled describes the samples that the program's sampler allows. It leaves out numbers beyond the data.
+// sampled builds a view.Allowed from a sampler's functions: has tests a sample, and after yields its replacements.
+// Replacements beyond the end of the dataset are left out.
 func (a *allowedRows) sampled(has func(int) bool, after func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < a.set.Len() }
 	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(after(sample), exists) }}

@@ -32,16 +32,18 @@ type resumer struct {
 // continueBatches returns the plan that continues a run, and the position in it. Both c and at count batches, so
 // it converts them to and from the optimizer steps that continuation counts.
 func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
-	saved, within, shape, err := splitCursor(c)
+	// For example, with 3 batches per optimizer step (shape.Batches), a cursor after 7 batches becomes a saved
+	// cursor after 2 optimizer steps, and 1 extra batch.
+	saved, extraBatches, shape, err := splitCursor(c)
 	if err != nil {
 		return nil, c, err
 	}
-	if within > 0 {
+	if extraBatches > 0 {
 		next, at, err = r.continueStep(c, saved, shape)
 	} else {
 		next, at, err = r.continuation(saved)
 	}
-	betweenAccumulatedSteps := within == 0 && shape.Batches > 1
+	betweenAccumulatedSteps := extraBatches == 0 && shape.Batches > 1
 	globalChanged := saved.Global != r.fresh.sampler.Global
 	if err != nil && betweenAccumulatedSteps && globalChanged {
 		err = fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, shape.Batches)
@@ -49,10 +51,10 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 	if err != nil || !next.splitter.accumulates() {
 		return next, at, err
 	}
-	if at.Epoch != saved.Epoch {
-		within = 0
+	if at.Epoch != saved.Epoch { // the run continues with the next epoch
+		extraBatches = 0
 	}
-	at.Step = min(at.Step*next.splitter.Batches+within, next.steps)
+	at.Step = min(at.Step*next.splitter.Batches+extraBatches, next.steps)
 	return next, at, nil
 }
 
@@ -60,32 +62,34 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 // interrupted step must consist of the same batches as before, so the accumulation settings and the dataset must
 // be unchanged.
 func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
-	before := saved.Step * shape.Batches
-	after := before + shape.Batches
-	if shape.Epoch > 0 {
-		after = min(after, shape.Epoch)
+	// Find the optimizer step's boundaries, in batches, to suggest them in error messages.
+	stepStart := saved.Step * shape.Batches
+	stepEnd := stepStart + shape.Batches
+	if shape.Epoch > 0 { // the number of batches in an epoch, or 0 if it is endless
+		stepEnd = min(stepEnd, shape.Epoch)
 	}
-	where := fmt.Sprintf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d)",
+	problem := fmt.Sprintf("sampler: the state was saved in the middle of an optimizer step (after batch %d of epoch %d)",
 		c.Step, c.Epoch)
-	nearest := fmt.Sprintf("resume from the end of an optimizer step, such as after batch %d or %d", before, after)
+	advice := fmt.Sprintf("resume from the end of an optimizer step, such as after batch %d or %d", stepStart, stepEnd)
 	world := max(1, r.cfg.World)
 	global := r.fresh.sampler.Global
 	if shape.Batches != r.cfg.accumulation() || shape.Ranks != world || c.Global != global {
 		const text = "%s, gradient accumulation steps %d and global batch size %d"
-		then := fmt.Sprintf(text, plural(shape.Ranks, "rank"), shape.Batches, c.Global)
-		now := fmt.Sprintf(text, plural(world, "rank"), r.cfg.accumulation(), global)
+		savedSettings := fmt.Sprintf(text, plural(shape.Ranks, "rank"), shape.Batches, c.Global)
+		currentSettings := fmt.Sprintf(text, plural(world, "rank"), r.cfg.accumulation(), global)
 		return nil, c, fmt.Errorf("%s: the saved run used %s, but this run uses %s; restore the original settings, or %s",
-			where, then, now, nearest)
+			problem, savedSettings, currentSettings, advice)
 	}
 	if !r.cfg.AllowChanges {
 		return r.continuation(saved)
 	}
+	// Changes cannot take effect within an optimizer step, so continue with a copy that disallows them.
 	strict := resumer{new(*r.openData), r.fresh}
 	strict.cfg.AllowChanges = false
 	next, at, err := strict.continuation(saved)
 	if err != nil {
 		return nil, c, fault.Optionf("%s, so Config.AllowChanges has no effect, and the run cannot resume: %w; "+
-			"if the dataset has changed, %s", where, err, nearest)
+			"if the dataset has changed, %s", problem, err, advice)
 	}
 	return next, at, nil
 }
@@ -98,7 +102,7 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	if r.set.HasStreams() {
 		return r.resumeStreams(c)
 	}
-	if streamstate.Describes(c.Order) {
+	if savedWithStreams := streamstate.Describes(c.Order); savedWithStreams {
 		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
 			"the original dataset contained a stream, but the current one does not; " +
 			"use the original dataset, or keep the stream in the mixture with weight 0")
@@ -106,16 +110,20 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
 	}
+	// An order is "recorded" if it depends on more than the options, such as on automatically chosen lanes.
 	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(r.fresh.sampler.Cursor(0, 0).Order) {
 		return r.resumeRunState(c)
 	}
 	at, mismatch := r.resumeSame(c)
-	if mismatch == nil || r.cfg.Sampler != nil || r.cfg.Select != nil {
+	supportsChanges := r.cfg.Sampler == nil && r.cfg.Select == nil
+	if mismatch == nil || !supportsChanges {
 		return r.fresh, at, mismatch
 	}
+	// The cursor does not match as it is, but the dataset may have changed in a supported way.
 	next, at, err := r.resumeRunState(c)
 	singleSourceChanged := errors.Is(err, runstate.ErrOther) && !r.fresh.runState.Mixes()
-	if errors.Is(err, runstate.ErrUnknown) || singleSourceChanged {
+	unrecognizedOrder := errors.Is(err, runstate.ErrUnknown)
+	if unrecognizedOrder || singleSourceChanged {
 		err = mismatch // the error from resumeSame is more informative
 	}
 	return next, at, err
@@ -136,11 +144,14 @@ func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 		if err := r.set.Compare(data, r.cfg.Warn); err != nil {
 			return c, err
 		}
-		c.Order, d.Data = order, ""
+		// The datasets match, so remove their descriptions from both sides before d.Resume compares the rest.
+		c.Order = order
+		d.Data = ""
 	}
-	otherRows := c.Order != d.Order.String() && r.oldRows() != ""
-	if c, err = d.Resume(withinEpoch(c, d)); err != nil && otherRows {
-		err = fmt.Errorf("%w: %s", err, r.oldRows())
+	mayBeFromOldRelease := c.Order != d.Order.String() && r.oldReleaseAdvice() != ""
+	c, err = d.Resume(withinEpoch(c, d))
+	if err != nil && mayBeFromOldRelease {
+		err = fmt.Errorf("%w: %s", err, r.oldReleaseAdvice())
 	}
 	return c, err
 }
@@ -155,7 +166,8 @@ func (r resumer) onlyDroppedRowsRemain(c sampler.Cursor, length int) bool {
 // withinEpoch clamps the step of c to the end of an epoch of d.
 func withinEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
 	if c.Global > 0 {
-		c.Step = min(c.Step, (d.Order.Len()-1)/c.Global+1) // divideUp may overflow
+		stepsPerEpoch := (d.Order.Len()-1)/c.Global + 1 // rounds up without overflowing
+		c.Step = min(c.Step, stepsPerEpoch)
 	}
 	return c
 }
@@ -177,7 +189,7 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 		err = r.checkChanges(next.Changes)
 	}
 	if err != nil {
-		if advice := r.oldRows(); advice != "" {
+		if advice := r.oldReleaseAdvice(); advice != "" {
 			err = fmt.Errorf("%w: %s", err, advice)
 		}
 		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", err)
@@ -200,8 +212,8 @@ func (r resumer) checkChanges(changes []string) error {
 // resumeAt converts the sample position at to a cursor in plan next. It fails if the position is not a step
 // boundary under the new global batch size. The warnings are emitted only on success.
 func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
-	c.Order = next.sampler.Cursor(0, 0).Order
-	if next.stream != nil { // for streams, the position is already aligned to the new global batch
+	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already checked the order, so make Resume accept it
+	if next.stream != nil {                   // for streams, the position is already aligned to the new global batch
 		c.Global = next.sampler.Global
 	}
 	c.Epoch = at.Epoch
@@ -216,8 +228,8 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPositio
 	return next, c, nil
 }
 
-// oldRows returns advice if an earlier release read different rows from the same files, or "".
-func (r resumer) oldRows() string {
+// oldReleaseAdvice returns advice if an earlier release read different rows from the same files, or "".
+func (r resumer) oldReleaseAdvice() string {
 	if r.firstTable() == nil {
 		return ""
 	}
@@ -239,10 +251,10 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 // streamstate.
 func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
 	fullSteps := length / c.Global
-	rest := length % c.Global
-	tailDropsRest := c.Tail == sampler.Drop && rest < max(1, r.cfg.World)
+	remainder := length % c.Global
+	tailDropsRest := c.Tail == sampler.Drop && remainder < max(1, r.cfg.World)
 	dropsRest := r.dropsShortStep(c, length) || tailDropsRest
-	endsWithFullStep := rest == 0 || (dropsRest && fullSteps > 0)
+	endsWithFullStep := remainder == 0 || (dropsRest && fullSteps > 0)
 	if c.Step > fullSteps || (c.Step == fullSteps && endsWithFullStep) {
 		return runstate.EpochPosition{Epoch: c.Epoch + 1}
 	}
@@ -253,9 +265,9 @@ func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition
 // global batch size. The step is kept if padding completes it.
 func (r resumer) dropsShortStep(c sampler.Cursor, length int) bool {
 	world := max(1, r.cfg.World)
-	rest := length % c.Global
-	padding := (world - rest%world) % world
-	filled := c.Tail == sampler.Pad && padding > 0 && rest+padding >= c.Global
+	remainder := length % c.Global
+	padding := (world - remainder%world) % world
+	filled := c.Tail == sampler.Pad && padding > 0 && remainder+padding >= c.Global
 	return r.cfg.DropLast && !filled
 }
 
@@ -276,21 +288,7 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	// keepsLanes returns "" if the number of lanes of a source may change now. Otherwise it returns advice.
-	keepsLanes := func(id int) string {
-		// All ranks must reach the same decision, so inspect the bookmarks (the saved positions of the lanes)
-		// only if the cursor includes those of every rank.
-		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
-		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
-		if isOld || hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
-			return "train with this version until every parallel reader has produced a row, save the state, " +
-				"and resume from it with Config.AllowChanges"
-		}
-		if !r.cfg.AllowChanges {
-			return "resume with Config.AllowChanges from a state saved at the end of an optimizer step"
-		}
-		return ""
-	}
+	keepsLanes := func(id int) string { return r.laneChangeObstacle(id, c, saved, marks, counts) }
 	data := r.cfg.runData(r.set)
 	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: keepsLanes}, c)
 	if err == nil {
@@ -307,5 +305,29 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err != nil {
 		return nil, c, err
 	}
-	return plan, at, plan.stream.load(marks, counts, at, r.cfg)
+	err = plan.stream.load(marks, counts, at, r.cfg) // determines the file position at which each lane resumes
+	return plan, at, err
+}
+
+// laneChangeObstacle returns "" if the number of lanes of the source with the given ID may change now. Otherwise it
+// returns advice on how to make that possible. saved, marks and counts are the parsed parts of c.
+//
+// A change requires Config.AllowChanges, and bookmarks (the saved positions of the lanes) with the details that older
+// releases did not record.
+func (r resumer) laneChangeObstacle(id int, c sampler.Cursor, saved streamstate.State, marks streamstate.Bookmarks, counts tally.RunCounts) string {
+	const adviceToTrainFirst = "train with this version until every parallel reader has produced a row, save the state, " +
+		"and resume from it with Config.AllowChanges"
+	hasStarted := c.Epoch > 0 || c.Step > 0
+	if hasStarted && !marks.AreRecent() {
+		return adviceToTrainFirst
+	}
+	// All ranks must reach the same decision, so inspect individual bookmarks only if the cursor has those of every rank.
+	hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
+	if hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
+		return adviceToTrainFirst
+	}
+	if !r.cfg.AllowChanges {
+		return "resume with Config.AllowChanges from a state saved at the end of an optimizer step"
+	}
+	return ""
 }

@@ -28,21 +28,23 @@ type SavedOrder struct {
 // ParseOrder parses the Order of a cursor. It does not validate the string; [Pipeline.Resume] does. An
 // unrecognized string is treated as the name of an order.
 func ParseOrder(text string) SavedOrder {
-	shape, optimizer, err := accumulation.Parse(text)
+	// Strip the gradient accumulation settings, if there are any.
+	settings, remainder, err := accumulation.Parse(text)
 	if err != nil {
 		return SavedOrder{Accumulation: 1, Optimizer: text}
 	}
-	order := SavedOrder{Accumulation: shape.Batches, Optimizer: optimizer}
-	if streamstate.Describes(optimizer) {
+	order := SavedOrder{Accumulation: settings.Batches, Optimizer: remainder}
+	if hasStreams := streamstate.Describes(remainder); hasStreams {
 		order.Recorded = true
 		return order
 	}
-	name, _, _ := strings.Cut(optimizer, " over ")
-	order.Data = optimizer[len(name):]
-	if runstate.IsRecorded(optimizer) {
-		state, err := runstate.Parse(optimizer)
+	// The remainder is "<order>" or "<order> over <dataset>". Data includes the " over ".
+	name, _, _ := strings.Cut(remainder, " over ")
+	order.Data = remainder[len(name):]
+	if runstate.IsRecorded(remainder) {
+		state, err := runstate.Parse(remainder)
 		order.Recorded = true
-		order.Staged = err == nil && len(state.Stages) > 1
+		order.Staged = err == nil && len(state.Stages) > 1 // each change to the dataset starts a new stage
 	}
 	return order
 }

@@ -39,6 +39,7 @@ type Stats struct {
 // fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
 // waited less than 5% of the time. A wait that is still in progress is included.
 func (s Stats) Bottleneck() (stage, advice string) {
+	// The diagnosis normally uses the recent measurements in s.Pace. s is a copy, so it can be adjusted first.
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
 	if s.Pace.Gaps == 0 && tooFewRecentSteps { // fall back to the totals
 		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in s.Wait.
@@ -49,30 +50,42 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	if s.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
 		s.Pace.Fetch = 0
 	}
-	cause, text := pace.Diagnose(s.Pace)
+	cause, diagnosis := pace.Diagnose(s.Pace)
 	if cause == pace.None {
-		return "none", text + "."
+		return "none", diagnosis + "."
 	}
+	stage = s.slowestStage()
+	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.adviceFor(cause, stage), stage)
+}
+
+// slowestStage returns the name of the stage that has taken the most time.
+func (s Stats) slowestStage() string {
 	switch max(s.Download, s.Decode, s.Gather, s.Transform) {
 	case s.Gather:
-		stage = "gather"
+		return "gather"
 	case s.Download:
-		stage = "download"
+		return "download"
 	case s.Decode:
-		stage = "decode"
-	default:
-		stage = "user code"
+		return "decode"
 	}
-	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", text, s.adviceFor(cause, stage), stage)
+	return "user code"
 }
 
 // manyRows is the number of concurrent row reads beyond which more workers do not speed up a file system.
 const manyRows = 32
 
 // adviceFor returns advice on which options to change, given the cause of the waiting and the slowest stage.
+// The causes are:
+//
+//   - pace.Gaps: the training loop waits between epochs.
+//   - pace.SlowSamples: occasional slow samples empty the prefetch queue.
+//   - pace.Waiting: the workers are blocked, usually on I/O.
+//
+// Any other cause is treated as a shortage of CPU time.
 func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 	// needed estimates the number of workers that would eliminate the wait.
 	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
+	// The rows in flight are the workers times the average batch size, which is Samples/Steps.
 	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
 	switch {
 	case cause == pace.Gaps:
@@ -89,7 +102,7 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 		return "increase Config.Workers and Streaming.Lanes"
 	case cause == pace.Waiting && stage == "gather" && manyRowsInFlight:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
-	case cause == pace.Waiting && s.Pace.Room < needed:
+	case cause == pace.Waiting && s.Pace.Room < needed: // the prefetch depth does not allow that many workers
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*needed)
 	case cause == pace.Waiting && s.auto:
 		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+
@@ -97,19 +110,19 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 	case cause == pace.Waiting:
 		return "set Config.AutoWorkers (concurrency is limited by Config.Prefetch and, for a database, by SetMaxOpenConns)"
 	}
-	more := "use more cores and increase Config.Workers to match"
-	if share := cores.OfRank(s.localRanks); s.Pace.Workers < share {
-		more = fmt.Sprintf("increase Config.Workers to %d", share)
+	moreWorkers := "use more cores and increase Config.Workers to match"
+	if rankCores := cores.OfRank(s.localRanks); s.Pace.Workers < rankCores {
+		moreWorkers = fmt.Sprintf("increase Config.Workers to %d", rankCores)
 	}
 	switch {
 	case stage == "user code":
-		return more + ", or precompute the deterministic preprocessing steps"
+		return moreWorkers + ", or precompute the deterministic preprocessing steps"
 	case stage == "decode" && s.ImageAdvice() != "":
-		return more + ", or " + s.ImageAdvice()
+		return moreWorkers + ", or " + s.ImageAdvice()
 	case stage == "decode":
-		return more + ", or run shardfeed convert once"
+		return moreWorkers + ", or run shardfeed convert once"
 	}
-	return more + ", or read fewer columns (Options.Columns) in larger batches"
+	return moreWorkers + ", or read fewer columns (Options.Columns) in larger batches"
 }
 
 // Stats returns the statistics since Open. It may be called at any time.
@@ -125,7 +138,7 @@ func (p *Pipeline) Stats() Stats {
 // stageTimes has the time spent in the stages.
 type stageTimes struct {
 	gather, images, transform timing.Clock
-	below                     timing.Meter // what package shards measures
+	below                     timing.Meter // the times that the tables report, such as for downloading
 
 	// Some times are estimates. These fields store the last reported values, so that the reports never decrease.
 	mu                         sync.Mutex
@@ -138,29 +151,32 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	gathering := t.gather.Sum() // read before the times that are subtracted from it, so the result is never too high
-	below := &t.below
-	opening := below.Sum(timing.Opening)
-	blocked := below.Sum(timing.Blocked)
+	tables := &t.below
+	opening := tables.Sum(timing.Opening)
+	blocked := tables.Sum(timing.Blocked)
 	// Divide the wait for the cache between Download and Decode, in the ratio of the work that filled it.
-	network := min(1, float64(below.Sum(timing.Downloading))/float64(max(1, below.Sum(timing.Filling))))
-	forCache := opening + blocked
-	estimate := time.Duration(network * float64(forCache))
-	t.cacheDownload = min(max(t.cacheDownload, estimate), forCache-t.cacheDecode) // neither part may decrease
-	t.cacheDecode = forCache - t.cacheDownload
+	downloadShare := min(1, float64(tables.Sum(timing.Downloading))/float64(max(1, tables.Sum(timing.Filling))))
+	cacheWait := opening + blocked
+	estimate := time.Duration(downloadShare * float64(cacheWait))
+	// Clamp the estimate so that neither part decreases.
+	maxDownload := cacheWait - t.cacheDecode
+	t.cacheDownload = min(max(t.cacheDownload, estimate), maxDownload)
+	t.cacheDecode = cacheWait - t.cacheDownload
 	s := Stats{Stats: loop, Download: t.cacheDownload}
 	s.Wait += opening
 	s.Images = t.images.Sum()
 	s.Decode = t.cacheDecode + s.Images
-	own := set.OwnTime() // gathering calls Data.Read
-	t.copying = max(t.copying, gathering-blocked-own)
+	// The gather clock includes the waits for the cache and the calls to Data.Read, which belong to other stages.
+	customRead := set.OwnTime()
+	t.copying = max(t.copying, gathering-blocked-customRead)
 	s.Gather = t.copying
-	s.Transform = t.transform.Sum() + own
+	s.Transform = t.transform.Sum() + customRead
 	s.streams = set.HasStreams()
 	for _, stream := range set.Streams() {
 		if !stream.Foreign { // the process that runs a foreign transform measures it
 			s.Transform += time.Duration(stream.Transforming.Load())
 		}
-		if stream.Head().Remote() {
+		if stream.Head().Remote() { // the stream's files are remote
 			s.Download += time.Duration(stream.Reading.Load())
 		} else {
 			s.Decode += time.Duration(stream.Reading.Load())

@@ -77,6 +77,7 @@ func Stream(path string, s Streaming) Dataset {
 	}}
 }
 
+// check validates the numeric fields.
 func (s Streaming) check() error {
 	switch {
 	case s.Length < 0 || s.Length >= sampler.LaneRows:
@@ -90,8 +91,10 @@ func (s Streaming) check() error {
 	return nil
 }
 
+// config converts s for package stream. common provides the defaults for s.Options.
 func (s Streaming) config(path string, common shards.Options) stream.Config {
-	cfg := stream.Config{Path: path, Options: files{opts: s.Options}.options(common), Lanes: s.Lanes, Window: s.Window}
+	opts := files{opts: s.Options}.options(common) // apply the defaults in the same way as for Files
+	cfg := stream.Config{Path: path, Options: opts, Lanes: s.Lanes, Window: s.Window}
 	if s.Transform == nil {
 		return cfg
 	}
@@ -118,11 +121,12 @@ type Rows struct {
 	input *stream.TransformBatch
 }
 
-func rowsOf(c *stream.TransformBatch) Rows {
-	rows := Rows{Batch: c.Batch, Packed: c.Stream().Packed(), input: c}
+// rowsOf wraps the input of a transform in its public type.
+func rowsOf(in *stream.TransformBatch) Rows {
+	rows := Rows{Batch: in.Batch, Packed: in.Stream().Packed(), input: in}
 	if rows.Packed {
-		rows.Keep = c.Stream().TokenColumns()
-		rows.Optional = c.Stream().Optional()
+		rows.Keep = in.Stream().TokenColumns()
+		rows.Optional = in.Stream().Optional()
 	}
 	return rows
 }
@@ -181,7 +185,7 @@ func (p *Pipeline) Endless() bool { return p.set.Endless() }
 func (p *Pipeline) Describe(ctx context.Context) error {
 	p.describing.Lock()
 	defer p.describing.Unlock()
-	if p.undescribed == nil {
+	if p.undescribed == nil { // the columns are already known
 		return nil
 	}
 	return p.describeStreams(ctx)

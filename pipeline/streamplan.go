@@ -22,6 +22,9 @@ import (
 //   - A lane is a sequence of a stream's files that are read one at a time.
 //   - A slot is a share of the global batch. Several slots may draw rows from the same lane.
 //   - A bookmark is the saved file position from which a lane can resume.
+//   - A lane's "passed" rows are those that all of its slots have moved beyond. Its "reached" rows extend to its
+//     fastest slot.
+//   - A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 type streamPlan struct {
 	streamstate.Run
 	rank *sampler.EndlessRank
@@ -42,8 +45,8 @@ func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Component] 
 	}
 }
 
-// weights returns the sum of the weights of the components.
-func (s *streamPlan) weights() (sum int) {
+// totalWeight returns the sum of the weights of the components.
+func (s *streamPlan) totalWeight() (sum int) {
 	for _, component := range s.Components {
 		sum += component.Weight
 	}
@@ -73,9 +76,9 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) stri
 		next++
 		taken = s.rank.Passed(epoch, next)
 	}
-	ahead := s.rank.Ahead(epoch, next)
-	var choices []streamstate.Choice
-	upToDate := map[int]bool{} // the IDs of the streams that provide new bookmarks
+	ahead := s.rank.Ahead(epoch, next) // later rows that were delivered early, by faster slots
+	var choices []streamstate.Choice   // each bookmark in several forms, which differ in size and detail
+	upToDate := map[int]bool{}         // the IDs of the streams that provide new bookmarks
 	for source, component := range s.streams() {
 		id := component.ID
 		// Call IsUnchecked before Changed, because the background check for changes may finish in between.
@@ -86,29 +89,37 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) stri
 		if !upToDate[id] {
 			continue
 		}
-		hasBegun := slices.Max(taken[id]) > 0 || slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })
+		hasRowsAhead := slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })
+		sourceHasBegun := slices.Max(taken[id]) > 0 || hasRowsAhead
 		first, end := s.rank.LanesOf(id)
 		for lane := first; lane < end; lane++ {
 			at := bookmark.Progress{Passed: passed[id][lane], Taken: taken[id][lane], Ahead: ahead[id][lane]}
-			for _, forms := range source.Bookmarks(lane, at, hasBegun) {
+			for _, forms := range source.Bookmarks(lane, at, sourceHasBegun) {
 				choices = append(choices, streamstate.Choice{ID: id, Forms: forms})
 			}
 		}
 	}
-	// For all other streams, carry over the bookmarks that were loaded on resume.
+	marks.Marks = s.carriedOverMarks(upToDate)
+	marks.Choose(choices, otherBytes) // adds one form of each choice, according to the space available
+	return marks.String()
+}
+
+// carriedOverMarks returns the bookmarks that were loaded on resume and that this rank must save again, because
+// their streams are not in upToDate.
+func (s *streamPlan) carriedOverMarks(upToDate map[int]bool) (marks []streamstate.Bookmark) {
 	for _, mark := range s.loaded.Marks {
 		if upToDate[mark.ID] {
 			continue
 		}
 		first, end := s.rank.LanesOf(mark.ID)
 		isOwnLane := first <= mark.Lane && mark.Lane < end
+		// Deal is the number of lane changes before the bookmark was made. Older lanes belong to no current rank.
 		predatesLaneChange := mark.Deal < len(s.Sources[mark.ID].EarlierLanes)
 		if isOwnLane || predatesLaneChange {
-			marks.Marks = append(marks.Marks, mark)
+			marks = append(marks, mark)
 		}
 	}
-	marks.Choose(choices, otherBytes)
-	return marks.String()
+	return marks
 }
 
 // load makes a bookmark.Start for each stream from the bookmarks and counts of a cursor. at is the
@@ -118,36 +129,39 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 	s.starts = map[int]bookmark.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
-	counted := len(counts) > 0 && counts.Conflict() == nil
+	// Each rank saves its counts with its bookmarks, so the counts show which ranks the cursor covers. Counts are
+	// stale if they are older than the cursor's position.
+	hasCounts := len(counts) > 0 && counts.Conflict() == nil
 	coverage := bookmark.Coverage{
-		LacksRank: counted && counts.MissingRanks() != nil,
-		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
+		LacksRank: hasCounts && counts.MissingRanks() != nil,
+		Stale:     slices.ContainsFunc(counts, func(saved tally.RankCounts) bool { return saved.Since != nil }),
 	}
-	hasAllCounts := counted && !coverage.LacksRank && !coverage.Stale
+	hasAllCounts := hasCounts && !coverage.LacksRank && !coverage.Stale
 	if hasAllCounts { // every rank has reported its changes, so no stream remains "possibly changed"
 		s.loaded.Allowed = nil
 	}
-	isOwn := func(w tally.RankCounts) bool { return w.Rank == cfg.Rank && w.World == max(1, cfg.World) }
-	isOfOthers := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isOwn)
+	isThisRank := func(saved tally.RankCounts) bool { return saved.Rank == cfg.Rank && saved.World == max(1, cfg.World) }
+	usesOtherRanksCursor := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isThisRank)
 	for _, component := range s.streams() {
 		id := component.ID
 		start := bookmark.Start{Marks: marks.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
-		start.OwnOnly = marks.OwnOnly && !isOfOthers
-		start.Deals = len(s.Sources[id].EarlierLanes)
+		start.OwnOnly = marks.OwnOnly && !usesOtherRanksCursor // whether bookmarks of other ranks are unnecessary
+		start.Deals = len(s.Sources[id].EarlierLanes)          // how often the number of lanes has changed
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
 		start.Coverage = coverage
 		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
 		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
-		start = start.RewindToBookmarks()
+		start = start.RewindToBookmarks() // matters if steps were skipped after the state was saved
 		changedBefore := slices.Contains(marks.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
 		if changedBefore {
 			start.Coverage.Tolerance = s.slack(id, start)
 		}
 		s.starts[id] = start
-		if err := checkStart(start, changedBefore, slices.Contains(s.loaded.Allowed, id)); err != nil {
+		allowedBefore := slices.Contains(s.loaded.Allowed, id)
+		if err := checkStart(start, changedBefore, allowedBefore); err != nil {
 			return fmt.Errorf("sampler: cannot resume %s: %w", component.Label(), err)
 		}
 	}
@@ -160,28 +174,33 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 // start.Changed is set, the change is new: the packed length, a file or the number of lanes differs, and the
 // lanes have not handled that yet.
 func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
-	what := "the stream has changed during this run"
+	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
+		return nil
+	}
+	const hasChanged = "the stream has changed during this run"
+	var reason string // why the bookmarks are required
 	var err error
 	switch {
-	case start.OwnOnly || start.AllowChanges:
 	case changedBefore:
-		err = start.CanGoOn()
+		reason = hasChanged
+		err = start.CanGoOn() // a lane cannot replay across a change, so each one that was read needs a bookmark
 	case start.Changed:
-		err = start.CanChange()
-	case allowedBefore: // the bookmarks of its own lanes suffice
-		what = "the stream may have changed when the run was previously resumed"
-		start.OwnOnly = true
+		reason = hasChanged
+		err = start.CanChange() // every lane must be able to switch to the changed stream exactly
+	case allowedBefore:
+		reason = "the stream may have changed when the run was previously resumed"
+		start.OwnOnly = true // the bookmarks of this rank's lanes suffice
 		err = start.CanGoOn()
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", reason, err)
 	}
 	return nil
 }
 
 // hasLostShare reports whether some rank's counts of a source are incomplete.
 func hasLostShare(counts tally.RunCounts, id int) bool {
-	return slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return id < len(w.Counts) && w.Counts[id].Lost })
+	return slices.ContainsFunc(counts, func(rank tally.RankCounts) bool { return id < len(rank.Counts) && rank.Counts[id].Lost })
 }
 
 // JoinCursors merges the cursors that all ranks saved after the same step. With the merged cursor, each lane of
@@ -197,7 +216,7 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	joined := cursors[0]
 	for i, c := range cursors {
 		bookmarks = append(bookmarks, c.Bookmarks)
-		c.Bookmarks = joined.Bookmarks
+		c.Bookmarks = joined.Bookmarks // all other fields must be equal
 		if c != joined {
 			return sampler.Cursor{}, fmt.Errorf("pipeline: saved state %d (epoch %d, "+
 				"step %d) is from a different step or run than saved state 0 (epoch %d, step %d); "+

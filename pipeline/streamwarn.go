@@ -14,36 +14,38 @@ import (
 // of which is a sequence of files. A lane resumes from a bookmark, its saved file position. Without one, it has
 // to replay (read and transform again) its earlier rows.
 
-// seekStreams is Pipeline.Seek for the pipeline's current plan.
+// seekStreams prepares the streams for an iteration that starts after skip batches of an epoch. It lets failed lanes
+// retry, and issues all warnings in this file. The last of them is about replays that are long or may be inexact.
 func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	plan := current.stream
 	if plan == nil {
 		return
 	}
-	validEpoch := epoch == 0 || epoch > 0 && !d.set.Endless()
-	if !validEpoch || skip < 0 {
+	if !d.hasEpoch(epoch) || skip < 0 {
 		return
 	}
-	finished, _ := current.splitter.Steps(skip)
-	passed := plan.rank.Passed(epoch, finished)
-	replayed := 0
-	mayDiffer := false // whether a change could have been recorded only in a missing rank's cursor
+	optimizerSteps, _ := current.splitter.Steps(skip)
+	passed := plan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
+	replayed := 0                                     // the rows that this rank's lanes must replay
+	// mayDiffer is set if a lane replays while some rank's cursor is missing. Only that cursor might show that the
+	// stream has changed, in which case the replay yields different rows.
+	mayDiffer := false
 	for s, component := range plan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
 			continue
 		}
-		lanes := passed[component.ID]
-		d.warnOfFewFiles(s, component, len(lanes))
+		passedByLane := passed[component.ID]
+		d.warnOfFewFiles(s, component, len(passedByLane))
 		d.warnOfSorting(current, s, component)
-		s.CompareBookmarks()
+		s.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
 		start := plan.starts[component.ID]
 		if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
 			continue
 		}
 		first, end := plan.rank.LanesOf(component.ID)
 		for lane := first; lane < end; lane++ {
-			rows := s.Replay(lane, lanes[lane])
+			rows := s.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
 			replayed += rows
 			if rows > 0 && start.Coverage.LacksRank && !start.OwnOnly {
 				mayDiffer = true
@@ -63,13 +65,15 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 // longReplay is the length of a replay, in batches, above which a warning is issued.
 const longReplay = 16
 
-// leastEvenness is the stream.Evenness, in percent, below which files count as too uneven for their lanes.
+// leastEvenness is the lowest acceptable stream.Evenness: the percentage of the data that is read before the lane
+// with the least data starts to repeat.
 const leastEvenness = 80
 
 // warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
 func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, lanes int) {
 	files := plural(len(component.Files), "file")
-	if s.Lanes > lanes && lanes == len(component.Files) {
+	requestedLanes := s.Lanes
+	if requestedLanes > lanes && lanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("%s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
 			component.Label(), files, plural(lanes, "parallel reader"), s.Lanes))
 	}
@@ -92,16 +96,19 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		return
 	}
 	plan := current.stream
-	count := plan.Sources[component.ID].Lanes
-	global := current.sampler.Global
-	if !lanes.TooFew(count*plan.weights()/component.Weight, global) {
+	sourceLanes := plan.Sources[component.ID].Lanes
+	globalBatch := current.sampler.Global
+	// The source fills only a share of each batch, so scale its lanes up to a whole batch.
+	scaledLanes := sourceLanes * plan.totalWeight() / component.Weight
+	if !lanes.TooFew(scaledLanes, globalBatch) {
 		return
 	}
+	// The stream calls this function if the rows that it reads turn out to be sorted.
 	s.WatchSorting(func(column string) {
 		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q, so batches will be poorly shuffled "+
 			"(only %s for a global batch size of %d). Create smaller, shuffled shards with shardfeed convert --shuffle, "+
 			"or use a Dataset (in Go, pipeline.Files), which shuffles all rows",
-			component.Label(), column, plural(count, "parallel reader"), global))
+			component.Label(), column, plural(sourceLanes, "parallel reader"), globalBatch))
 	})
 }
 
@@ -111,44 +118,45 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	var worst streamstate.Component
 	var shared []streamstate.Component
-	var worstTimes float64        // how many times its fair share this rank reads of the worst source
-	var worstWaste, waste float64 // the extra rows read, as a fraction of this rank's rows
+	var worstFactor float64            // how many times its fair share this rank reads of the worst source
+	var worstWaste, totalWaste float64 // the extra rows read, as a fraction of this rank's rows
 	for _, component := range plan.streams() {
 		lanes := plan.Sources[component.ID].Lanes
 		first, end := plan.rank.LanesOf(component.ID)
-		times := float64(end-first) * float64(world) / float64(lanes)
-		if times < 1.5 {
+		// For example, if 8 ranks share 2 lanes, each reads 1/2 of the data instead of 1/8: a factor of 4.
+		readFactor := float64(end-first) * float64(world) / float64(lanes)
+		if readFactor < 1.5 {
 			continue
 		}
 		shared = append(shared, component)
-		own := (times - 1) * float64(component.Weight) / float64(plan.weights())
-		waste += own
-		if own > worstWaste {
+		sourceWaste := (readFactor - 1) * float64(component.Weight) / float64(plan.totalWeight())
+		totalWaste += sourceWaste
+		if sourceWaste > worstWaste {
 			worst = component
-			worstTimes = times
-			worstWaste = own
+			worstFactor = readFactor
+			worstWaste = sourceWaste
 		}
 	}
-	if waste < 0.1 {
+	if totalWaste < 0.1 {
 		return
 	}
 	advice := "split the data into more files of similar size and start a new run"
 	if d.cfg.Order == "sequential" {
 		advice = "start a new run with shuffling enabled"
-	} else if lanes := lanesToShare(world, shared); lanes > plan.Sources[worst.ID].Lanes {
+	} else if betterLanes := lanesToShare(world, shared); betterLanes > plan.Sources[worst.ID].Lanes {
 		advice = fmt.Sprintf("set Streaming.Lanes to %d for each stream, "+
 			"so that each document is transformed %s (when resuming, also set Config.AllowChanges)",
-			lanes, plural(world/lanes, "time"))
+			betterLanes, plural(world/betterLanes, "time"))
 	}
 	var overall string
 	if len(plan.Components) > 1 {
-		overall = fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*waste)
+		overall = fmt.Sprintf(" of this source (%.0f%% more rows overall)", 100*totalWaste)
 	}
-	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
+	laneText := plural(plan.Sources[worst.ID].Lanes, "lane")
 	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
 		"so this rank reads and transforms %.3g times its share%s; "+
 		"the batches are not affected, but to avoid the duplicate work, %s",
-		world, lanes, worst.Label(), plural(len(worst.Files), "file"), worstTimes, overall, advice))
+		world, laneText, worst.Label(), plural(len(worst.Files), "file"), worstFactor, overall, advice))
 }
 
 // mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.

@@ -68,10 +68,11 @@ type ownData struct {
 	cfg Config
 }
 
+// Read calls the program's Read, and takes ownership of its batch.
 func (d ownData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	given := step
-	given.Samples = slices.Clone(step.Samples) // Read may change them in place
-	b, err := d.Data.Read(ctx, given)
+	stepCopy := step
+	stepCopy.Samples = slices.Clone(step.Samples) // Read may change them in place
+	b, err := d.Data.Read(ctx, stepCopy)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +88,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	if err != nil {
 		return nil, err
 	}
-	if out == in {
+	if out == in { // Transform has modified the batch in place
 		c.setStep(out, step, "Config.Transform")
 		rowsMoved := !slices.Equal(out.Samples, step.Samples)
 		if rowsMoved && reflect.DeepEqual(metadataOf(out), before) { // the metadata was not moved with the rows
@@ -99,6 +100,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 		}
 		return out, nil
 	}
+	// Transform has returned a new batch. adoptBatch rejects a nil one.
 	if out != nil && hasAmbiguousPadding(out, step) {
 		c.Warn("Config.Transform returned rows without sample indices, so the last rows are assumed to be padding; " +
 			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
@@ -125,18 +127,20 @@ func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 // inheritTraits copies the file format from the input of a transform to its output. For unchanged columns,
 // it also copies the time units and encodings.
 func inheritTraits(out, in *batch.Batch) {
-	if out.Traits.Units != nil {
+	if out.Traits.Units != nil { // the output already has traits of its own
 		return
 	}
 	if !out.Traits.FromStructs {
 		out.Traits.Format = in.Traits.CombinedFormat()
 	}
-	if len(in.Traits.Units)+len(in.Traits.Encodings) == 0 || in.Slab == nil {
+	hasColumnTraits := len(in.Traits.Units)+len(in.Traits.Encodings) > 0
+	hasData := in.Slab != nil // without the input's memory, the columns cannot be compared
+	if !hasColumnTraits || !hasData {
 		return
 	}
-	kept := traits.New()
-	kept.Unnumbered = out.Traits.Unnumbered
-	kept.Format = out.Traits.Format
+	inherited := traits.New()
+	inherited.Unnumbered = out.Traits.Unnumbered
+	inherited.Format = out.Traits.Format
 	for _, f := range in.Layout.Fields() {
 		unit := in.Traits.Units[f.Name]
 		encodings := in.Traits.Encodings[f.Name].WithFormat(traits.Unknown)
@@ -145,11 +149,11 @@ func inheritTraits(out, in *batch.Batch) {
 		}
 		sameField := slices.ContainsFunc(out.Layout.Fields(), f.Equal)
 		if sameField && bytes.Equal(out.Column(f.Name).Data, in.Column(f.Name).Data) {
-			kept.Add(f.Name, unit, encodings)
+			inherited.Add(f.Name, unit, encodings)
 		}
 	}
-	if len(kept.Units)+len(kept.Encodings) > 0 {
-		out.Traits = kept
+	if len(inherited.Units)+len(inherited.Encodings) > 0 {
+		out.Traits = inherited
 	}
 }
 
@@ -160,7 +164,7 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
 	}
 	alloc := c.Alloc
-	if alloc == batch.Heap { // the program may have chosen better memory
+	if alloc == batch.Heap { // no special memory is required, so let the batch stay where the program put it
 		alloc = nil
 	}
 	b, err := b.Move(alloc) // this also copies a batch that serves several steps
@@ -175,10 +179,12 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	return b, nil
 }
 
-// setStep gives a batch the epoch, index and padding of a step.
+// setStep gives a batch the epoch, index and padding of a step. It warns if the padding rows cannot be located.
 func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
-	switch ok := b.Place(step); {
-	case ok:
+	paddingLocated := b.Place(step)
+	switch {
+	case paddingLocated:
+		return
 	case b.Traits.Unnumbered:
 		c.Warn(fmt.Sprintf("%s changed the number of rows without providing their sample indices, "+
 			"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", from))
@@ -195,6 +201,7 @@ type rowMetadata struct {
 	Nulls   map[string][]batch.Null
 }
 
+// metadataOf copies the row metadata of b, so that it survives changes to b.
 func metadataOf(b *batch.Batch) rowMetadata {
 	metadata := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
 	for column, nulls := range metadata.Nulls {
@@ -210,30 +217,32 @@ func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 	if !hasMetadata || out.Traits.Unnumbered {
 		return
 	}
-	rows := match.Rows(out.Samples, samples)
-	for i, row := range rows {
+	// Find the original position of each row of out, or -1. If the samples [5, 6, 7] became [7, 5], that is [2, 0].
+	originalRows := match.Rows(out.Samples, samples)
+	for i, row := range originalRows {
 		if row >= 0 {
 			continue
 		}
-		if len(rows) != len(samples) {
-			return
+		if len(originalRows) != len(samples) {
+			return // the row cannot be traced, so inherit nothing
 		}
-		rows[i] = i // unknown sample number, but the same row count: assume that the row has not moved
+		originalRows[i] = i // unknown sample number, but the same row count: assume that the row has not moved
 	}
 	if out.Sources == nil && len(in.Sources) == len(samples) {
-		out.Sources = pick(in.Sources, rows)
+		out.Sources = pick(in.Sources, originalRows)
 	}
 	if out.Origins == nil && len(in.Origins) == len(samples) {
-		out.Origins = pick(in.Origins, rows)
+		out.Origins = pick(in.Origins, originalRows)
 	}
 	if out.Nulls == nil && in.Nulls != nil {
 		out.Nulls = map[string][]batch.Null{}
 		for column, nulls := range in.Nulls {
-			out.Nulls[column] = pick(nulls, rows)
+			out.Nulls[column] = pick(nulls, originalRows)
 		}
 	}
 }
 
+// pick returns values[row] for each of rows.
 func pick[T any](values []T, rows []int) []T {
 	picked := make([]T, len(rows))
 	for i, row := range rows {

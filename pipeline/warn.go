@@ -13,67 +13,103 @@ import (
 
 // warnOfOrder warns if the order wastes downloads or padding.
 func (d *openData) warnOfOrder(p *plan) {
-	c, name := d.cfg, d.cfg.orderName()
-	if buckets, sorted := d.set.Sorted(); buckets && !sorted && p.batches.Size > 1 {
-		c.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
+	d.warnOfUnevenBuckets(p)
+	order := d.cfg.orderName()
+	readsShardByShard := order == "streaming" || order == "interleaved"
+	// cause names an operation, such as "calling weighted", after which neighboring samples lie in different shards.
+	if cause := d.set.Scattered(); cause != "" && readsShardByShard {
+		d.warnOfLostLocality(cause, order)
+		return // the advice of warnOfSharedDownloads would not help
+	}
+	d.warnOfSharedDownloads(order)
+}
+
+// warnOfUnevenBuckets warns if a batch combines several buckets (see Dataset.Bucket) of unrelated lengths.
+func (d *openData) warnOfUnevenBuckets(p *plan) {
+	hasBuckets, sortedByLength := d.set.Sorted()
+	bucketsPerBatch := p.batches.Size
+	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {
+		d.cfg.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
 			"set Config.BatchSize to 1 and use gradient accumulation")
-	}
-	if cause := d.set.Scattered(); cause != "" && (name == "streaming" || name == "interleaved") {
-		c.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
-			"so each machine reads or downloads most shards even with sampling order %q; "+
-			"if the dataset is too large for one machine, use only split(), concat(), pack() and "+
-			"select() with ascending indices, and call mix() last", cause, name))
-		return
-	}
-	machines := 1 + (c.World-1)/c.localRanks() // an upper bound, since the number of local ranks may be unknown
-	if machines < 2 || c.Sampler != nil || name == "sequential" {
-		return
-	}
-	remote := 0 // the number of remote shards, excluding streams
-	for i, t := range d.set.Tables() {
-		isHead := func(s *stream.Stream) bool { return s.Head() == t }
-		if !t.Remote() || slices.ContainsFunc(d.set.Streams(), isHead) {
-			continue
-		}
-		remote += max(len(t.Rows()), len(t.Units()))
-		if name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
-			c.Warn(fmt.Sprintf("source %d: the largest file or row group exceeds one machine's share of the rows, "+
-				"but must be downloaded in full; for multi-node training, create smaller shards with shardfeed convert", i))
-		}
-	}
-	if remote > 1 && name != "streaming" {
-		c.Warn(fmt.Sprintf(`with sampling order %q, each machine downloads far more than its share of the %d shards; `+
-			`for multi-node training, use Config.Order="streaming:auto"`, name, remote))
 	}
 }
 
-// warnOfLanes warns if "streaming:auto" reads too few shards at a time (lanes) to shuffle sorted data well.
+// warnOfLostLocality warns that the operation named by cause prevents the order from reading shard by shard.
+func (d *openData) warnOfLostLocality(cause, order string) {
+	d.cfg.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
+		"so each machine reads or downloads most shards even with sampling order %q; "+
+		"if the dataset is too large for one machine, use only split(), concat(), pack() and "+
+		"select() with ascending indices, and call mix() last", cause, order))
+}
+
+// warnOfSharedDownloads warns if several machines download the same remote data. The "streaming" order avoids that,
+// unless the files are too large to divide among the machines.
+func (d *openData) warnOfSharedDownloads(order string) {
+	machines := 1 + (d.cfg.World-1)/d.cfg.localRanks() // an upper bound, since the number of local ranks may be unknown
+	userChoseExactOrder := d.cfg.Sampler != nil || order == "sequential"
+	if machines < 2 || userChoseExactOrder {
+		return
+	}
+	remoteShards := 0
+	for i, t := range d.set.Tables() {
+		if !t.Remote() || d.belongsToStream(t) {
+			continue
+		}
+		// A download unit may contain several shards or part of one. Count whichever division is finer.
+		rowsPerShard, rowsPerUnit := t.Rows(), t.Units()
+		remoteShards += max(len(rowsPerShard), len(rowsPerUnit))
+		if order == "streaming" && t.Len() > 0 && hasOversizedUnit(t, machines) {
+			d.cfg.Warn(fmt.Sprintf("source %d: the largest file or row group exceeds one machine's share of the rows, "+
+				"but must be downloaded in full; for multi-node training, create smaller shards with shardfeed convert", i))
+		}
+	}
+	if remoteShards > 1 && order != "streaming" {
+		d.cfg.Warn(fmt.Sprintf(`with sampling order %q, each machine downloads far more than its share of the %d shards; `+
+			`for multi-node training, use Config.Order="streaming:auto"`, order, remoteShards))
+	}
+}
+
+// belongsToStream reports whether t is the "head" of a stream: the table of first rows that represents the stream in
+// the dataset's list of tables.
+func (d *openData) belongsToStream(t *shards.Table) bool {
+	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Head() == t })
+}
+
+// warnOfLanes warns if "streaming:auto" has chosen too few lanes to shuffle sorted data well. The number of lanes is
+// the number of shards that are read at a time.
 func (d *openData) warnOfLanes(p *plan) {
 	if d.set.HasStreams() {
 		return
 	}
-	chosen := p.runState.Lanes()
-	global := p.sampler.Global
-	if chosen == 0 || d.set.Len() == 0 {
+	totalLanes := p.runState.Lanes() // 0 unless the order is "streaming:auto"
+	globalBatch := p.sampler.Global
+	if totalLanes == 0 || d.set.Len() == 0 {
 		return
 	}
-	what := "the dataset"
-	if !lanes.TooFew(chosen, global) {
-		what, chosen = p.runState.Starved(global)
-	}
-	if what != "" {
+	warn := func(subject string, laneCount int) {
 		d.cfg.Warn(fmt.Sprintf("batches may be poorly shuffled: sampling order %q reads only %s of %s at a time "+
 			"for a global batch size of %d. If the data is sorted (for example, by class), "+
 			"create smaller, shuffled shards with shardfeed convert --shuffle",
-			StreamingAuto, plural(chosen, "shard"), what, global))
+			StreamingAuto, plural(laneCount, "shard"), subject, globalBatch))
+	}
+	if lanes.TooFew(totalLanes, globalBatch) {
+		warn("the dataset", totalLanes)
+		return
+	}
+	// The total suffices, but one source of a mixture may be "starved": it has too few lanes for its share of the batch.
+	starvedSource, sourceLanes := p.runState.Starved(globalBatch)
+	if starvedSource != "" {
+		warn(starvedSource, sourceLanes)
 	}
 }
 
-// tooCoarse reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
+// hasOversizedUnit reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
 // share of the data by more than 128 MiB.
-func tooCoarse(t *shards.Table, machines int) bool {
-	excess := float64(slices.Max(t.Units()))/float64(t.Len()) - 1/float64(machines)
-	return excess*float64(t.Bytes()) > 128<<20
+func hasOversizedUnit(t *shards.Table, machines int) bool {
+	largestUnitShare := float64(slices.Max(t.Units())) / float64(t.Len())
+	machineShare := 1 / float64(machines)
+	excessBytes := (largestUnitShare - machineShare) * float64(t.Bytes())
+	return excessBytes > 128<<20
 }
 
 // plural returns a text such as "1 rank" or "2 ranks".

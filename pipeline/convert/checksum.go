@@ -32,6 +32,7 @@ type section struct {
 	offset, size int64
 }
 
+// hashOf returns a hash of the Go representation of values.
 func hashOf(values ...any) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
 }
@@ -56,8 +57,10 @@ func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 		sumsDir = ""
 	}
 	sums := make([]string, len(pieces))
-	err := parallel.For(ctx, len(pieces), 4, func(ctx context.Context, k int) (err error) {
-		i := (k + len(pieces)*part/parts) % len(pieces)
+	const readers = 4
+	firstPiece := len(pieces) * part / parts
+	err := parallel.For(ctx, len(pieces), readers, func(ctx context.Context, k int) (err error) {
+		i := (firstPiece + k) % len(pieces)
 		sums[i], err = sharedSum(ctx, pieces[i], sumsDir)
 		return err
 	})
@@ -66,18 +69,21 @@ func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 
 // piecesOf splits large local files and groups small ones.
 func piecesOf(files []shards.OriginFile) (pieces [][]section) {
-	room := int64(0)
+	bytesLeft := int64(0) // the space left in the last piece
 	for _, f := range files {
-		for offset := int64(0); f.Path != "" && offset < f.Size; {
-			if room <= 0 {
+		if f.Path == "" { // a remote file is identified by its version instead
+			continue
+		}
+		for offset := int64(0); offset < f.Size; {
+			if bytesLeft <= 0 {
 				pieces = append(pieces, nil)
-				room = pieceBytes
+				bytesLeft = pieceBytes
 			}
-			size := min(room, f.Size-offset)
+			size := min(bytesLeft, f.Size-offset)
 			last := len(pieces) - 1
 			pieces[last] = append(pieces[last], section{f, offset, size})
 			offset += size
-			room -= max(size, fileBytes)
+			bytesLeft -= max(size, fileBytes)
 		}
 	}
 	return pieces
@@ -91,6 +97,7 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 	if sumsDir == "" {
 		return sumOf(ctx, piece)
 	}
+	// The key includes each file's stamp, which changes when the file is written, so stale sums are not reused.
 	key := ""
 	for _, s := range piece {
 		stamp, err := disk.Stamp(s.file.Path)
@@ -100,9 +107,10 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 		key = hashOf(key, s.file.Name, s.offset, s.size, stamp)
 	}
 	name := filepath.Join(sumsDir, key)
-	noted, _ := os.ReadFile(name)
-	if len(noted) == 2*crc32.Size { // otherwise the file is missing or still being written
-		return string(noted), nil
+	stored, _ := os.ReadFile(name)
+	const sumLength = 2 * crc32.Size // in hexadecimal digits
+	if len(stored) == sumLength {    // otherwise the file is missing or still being written
+		return string(stored), nil
 	}
 	sum, err := sumOf(ctx, piece)
 	if err != nil {

@@ -19,15 +19,15 @@ import (
 // "attempt" is one run of a part, and package output records its progress. The contents of a shard depend only
 // on the table and the options, so all attempts at a part write identical shards.
 type conversion struct {
-	job       output.Job
-	table     *shards.Table
-	reader    *shards.TypedReader // reads the table with its Arrow types; used only if plan.Typed is set
-	keys      []coltype.Type      // the column types seen so far in this part
-	splits    []split
-	shardRows int // the rows in a shard
-	stepRows  int // the rows that are copied at once
-	plan      identity
-	progress  func(done, total int)
+	job         output.Job
+	table       *shards.Table       // the source
+	reader      *shards.TypedReader // reads the table with its Arrow types; used only if plan.Typed is set
+	columnTypes []coltype.Type      // the column types seen so far in this part
+	splits      []split             // the subsets to write, such as test and train
+	shardRows   int                 // the rows in a shard
+	stepRows    int                 // the rows that are copied at once
+	plan        identity            // the input and options, on which all parts must agree
+	progress    func(done, total int)
 }
 
 // planName is the file in a finished output that has the identity of its conversion: see output.Job.Receipt.
@@ -37,7 +37,8 @@ const planName = ".plan"
 // nothing after an error. With several parts, finished work stays, and a part can resume.
 func newJob(out string, opts Options) output.Job {
 	j := output.Job{Out: out, Suffix: ".parts", Receipt: planName, Repeatable: true}
-	j.Config = upload.Config{Part: opts.Part, Parts: max(1, opts.Parts), Resume: opts.Parts > 1, Temporary: opts.Parts <= 1}
+	hasSeveralParts := opts.Parts > 1
+	j.Config = upload.Config{Part: opts.Part, Parts: max(1, opts.Parts), Resume: hasSeveralParts, Temporary: !hasSeveralParts}
 	if len(opts.Split) > 0 {
 		j.Tables = append(slices.Sorted(maps.Keys(opts.Split)), "train")
 	}
@@ -50,10 +51,16 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	// Agree is called with the plan of the part that started first.
 	c.job.Agree = func(stored json.RawMessage) error { return c.plan.check(stored, c.job.Target().Name()) }
 	return c.job.Run(ctx, output.Writer{
+		// Write produces this part's shards.
 		Write: func(a output.Attempt, recorded output.Part) error { return c.write(ctx, a, recorded) },
-		Join:  func(a output.Attempt, parts []output.Part) ([]byte, error) { return c.job.Plan, c.fit(ctx, a, parts) },
+		// Join runs once all parts are done. It returns the plan as the "receipt", which is stored in the output.
+		Join: func(a output.Attempt, parts []output.Part) ([]byte, error) {
+			return c.job.Plan, c.unifySchemas(ctx, a, parts)
+		},
+		// Accept is called if the output is already complete, and checks that it is from the same conversion.
 		Accept: func(receipt []byte) error {
 			if err := c.plan.check(receipt, c.job.Out); err != nil {
 				return fmt.Errorf("the output already exists: %w", err)
@@ -63,9 +70,9 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// fit gives the output of all parts the same schema. With JSON input the schemas may differ, because they are
+// unifySchemas gives the output of all parts the same schema. With JSON input the schemas may differ, because they are
 // inferred from the values.
-func (c *conversion) fit(ctx context.Context, a output.Attempt, parts []output.Part) error {
+func (c *conversion) unifySchemas(ctx context.Context, a output.Attempt, parts []output.Part) error {
 	if !c.plan.Typed {
 		return nil
 	}
@@ -73,18 +80,21 @@ func (c *conversion) fit(ctx context.Context, a output.Attempt, parts []output.P
 }
 
 // write writes this part's output tables, skipping those that an earlier attempt has recorded as finished.
+//
+// Each finished table is recorded as one "segment", with a note that lists the column types seen up to then.
 func (c *conversion) write(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
 	if recorded.Done {
 		tables = nil
 	}
-	if n := len(recorded.Segments); n > 0 && c.plan.Typed {
+	if segments := len(recorded.Segments); segments > 0 && c.plan.Typed {
+		// Continue with the column types that the earlier attempt had reached.
 		var last output.Keys
-		if err := json.Unmarshal(recorded.Segments[n-1], &last); err != nil {
+		if err := json.Unmarshal(recorded.Segments[segments-1], &last); err != nil {
 			return fmt.Errorf("the progress records in %s are corrupt: %w; "+
 				"remove that path and run this part of the conversion again", recorded.Name, err)
 		}
-		c.keys = last.Keys
+		c.columnTypes = last.Keys
 	}
 	finished := min(len(tables), len(recorded.Segments))
 	if err := c.copy(ctx, a, tables[finished:]); err != nil {
@@ -99,17 +109,18 @@ func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []output
 	for _, t := range tables {
 		total += t.end - t.first
 	}
-	read := []*shards.Table{c.table}
+	sources := []*shards.Table{c.table}
 	if c.plan.Typed {
-		read = c.reader.Tables()
+		sources = c.reader.Tables()
 	}
-	for _, table := range read {
+	// Announce the upcoming rows, so that the sources can prefetch their files.
+	for _, table := range sources {
 		if err := table.Follow(singleEpoch(c.steps(tables))); err != nil {
 			return err
 		}
 	}
 	c.progress(0, total)
-	index := 0
+	index := 0 // numbers the steps across all tables, as they were announced
 	for _, t := range tables {
 		w := tableWriter{conversion: c, dir: filepath.Join(a.Dir(t.segment), output.TableName)}
 		for step := range c.steps([]outputTable{t}) {
@@ -124,7 +135,7 @@ func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []output
 		if err := w.close(); err != nil {
 			return err
 		}
-		note, err := json.Marshal(output.Keys{Keys: c.keys})
+		note, err := json.Marshal(output.Keys{Keys: c.columnTypes})
 		if err == nil {
 			err = a.Add(t.segment, t.split.name, note)
 		}

@@ -90,16 +90,16 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	if err := opts.Validate(); err != nil {
 		return j, err
 	}
-	given := dir
+	dirAsGiven := dir
 	if upload.IsURL(dir) {
 		dir = strings.TrimSuffix(dir, "/")
 	} else if dir, err = filepath.Abs(dir); err != nil {
 		return j, err
 	}
 	j = newJob(dir, opts)
-	_, err = j.Target().Check(ctx) // other processes may have finished this conversion
+	_, err = j.Target().Check(ctx) // a finished conversion is not an error, since other parts may have completed it
 	if _, occupied := errors.AsType[output.Occupied](err); occupied && !upload.IsURL(dir) {
-		return j, fmt.Errorf("output %s already exists; specify a different directory", given)
+		return j, fmt.Errorf("output %s already exists; specify a different directory", dirAsGiven)
 	}
 	return j, err
 }
@@ -130,16 +130,19 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.splits, err = splitRows(table.Len(), opts.Split, opts.Shuffle, opts.Seed); err != nil {
 		return nil, err
 	}
+	// Choose the number of rows per shard.
 	if err := c.measure(ctx, opts.Rows, cmp.Or(opts.Size, 128e6)); err != nil {
 		return nil, err
 	}
 	if c.reader, err = table.TypedReader(); err != nil {
 		return nil, err
 	}
-	c.plan.Typed = c.reader != nil
+	c.plan.Typed = c.reader != nil // not every table can be read with its Arrow types
 	if c.plan.Typed {
 		defer c.reader.Close()
 	}
+	// Also store the JSON keys that are not columns of batches. identify computes the hashes on which all parts must
+	// agree, and turns off Typed or HiddenKeys if the first part was written without them.
 	c.plan.HiddenKeys = true
 	if c.job.Parts > 1 || remote {
 		if err := c.identify(ctx, opts); err != nil {

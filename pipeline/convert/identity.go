@@ -37,6 +37,7 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	if opts.Shuffle || len(opts.Split) > 0 {
 		c.plan.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
 	}
+	// measure has already hashed the columns and shards into Layout. Add the categories.
 	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
 	c.plan.Listing = listingOf(origin.Files)
 	c.plan.Stamp, err = origin.Stamp()
@@ -45,17 +46,18 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	}
 
 	first, sumsDir, err := c.firstPlan(ctx)
-	if first != (identity{}) {
+	isFirstPart := first == (identity{})
+	if !isFirstPart { // write the same format as the first part
 		c.plan.Typed = c.plan.Typed && first.Typed
 		c.plan.HiddenKeys = first.HiddenKeys
 	}
 	switch {
 	case err != nil:
 		return err
-	case first == identity{}: // this part is the first
+	case isFirstPart: // there is nothing to compare with, so hash the contents below
 	case first.Listing != c.plan.Listing:
 		return nil // Files stays empty, so identity.check refuses this part
-	case first.Stamp == c.plan.Stamp:
+	case first.Stamp == c.plan.Stamp: // the very same files, unchanged
 		c.plan.Files = first.Files
 		return nil
 	}
@@ -72,7 +74,7 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir str
 	if err != nil {
 		return first, "", err
 	}
-	if status.Receipt != nil {
+	if status.Receipt != nil { // the output is complete, and its receipt is the identity
 		first, err = parseIdentity(status.Receipt, c.job.Out)
 		return first, "", err
 	}
@@ -84,7 +86,7 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir str
 		}
 		sumsDir = filepath.Join(dir, ".sums")
 	}
-	if status.Plan != nil {
+	if status.Plan != nil { // a part has started
 		first, err = parseIdentity(status.Plan, dir)
 	}
 	return first, sumsDir, err
@@ -108,7 +110,8 @@ func (id identity) check(stored []byte, dir string) error {
 	if err != nil {
 		return err
 	}
-	changes := id.fingerprint().Changes(first.fingerprint(), "empty")
+	const labelForNoValue = "empty"
+	changes := id.fingerprint().Changes(first.fingerprint(), labelForNoValue)
 	if changes == nil {
 		return nil
 	}
@@ -116,6 +119,7 @@ func (id identity) check(stored []byte, dir string) error {
 		"run all parts with the same source and options, or %s", dir, changes[0], job.StartAgain(dir))
 }
 
+// fingerprint returns the fields that must match, keyed by the phrases that name them in error messages.
 func (id identity) fingerprint() job.Fingerprint {
 	return job.Fingerprint{
 		Plan:   map[string]string{"the list of options": id.Options, "the setting that preserves Arrow types": strconv.FormatBool(id.Typed)},

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash"
 	"iter"
 	"slices"
 
@@ -16,8 +17,34 @@ import (
 
 // This file lays out a conversion: how many rows go in each shard, and which shards this process writes.
 
-// measure sets c.shardRows, c.stepRows and c.plan.Layout. It reads some rows to learn how large they are.
+// measure reads a few rows to learn how large they are. It then sets the number of rows per shard (c.shardRows) and
+// per read (c.stepRows), and a hash of the resulting layout (c.plan.Layout). If rowsPerShard is 0, it is derived from
+// bytesPerShard.
 func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) error {
+	rows := c.probeRows()
+	if err := c.announceProbes(rows); err != nil {
+		return err
+	}
+	layout := sha256.New()
+	totalBytes, err := c.readProbes(ctx, rows, layout)
+	if err != nil {
+		return err
+	}
+	rowBytes := max(1, totalBytes/max(1, len(rows)))
+	c.shardRows = cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
+	const stepBytes, maxStepRows = 4 << 20, 4096
+	c.stepRows = min(max(1, stepBytes/rowBytes), maxStepRows)
+
+	fmt.Fprintln(layout, c.table.Columns(), c.table.Len(), c.shardRows, c.job.Parts)
+	for _, s := range c.splits { // the first and the middle row stand for the split's order
+		fmt.Fprintln(layout, s.name, s.rows, s.at(0), s.at(s.rows/2))
+	}
+	c.plan.Layout = fmt.Sprintf("%.16x", layout.Sum(nil))
+	return nil
+}
+
+// probeRows returns the rows that measure reads.
+func (c *conversion) probeRows() []int {
 	const probes, rowsPerProbe = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
 	var rows []int
 	for probe := range probes {
@@ -27,7 +54,12 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 			rows = append(rows, row)
 		}
 	}
-	err := c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
+	return rows
+}
+
+// announceProbes tells the table that rows will be read one per step, so that it can prefetch their files.
+func (c *conversion) announceProbes(rows []int) error {
+	return c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
 		for i := range rows {
 			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
 				return
@@ -36,18 +68,19 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 		// This extra step is never read. It lists the sampled rows again, so that the cache does not evict them.
 		yield(batch.Step{Index: len(rows), Samples: rows})
 	}))
-	if err != nil {
-		return err
-	}
-	sum, bytes := sha256.New(), 0
-	each := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
+}
+
+// readProbes reads rows, adds their data to sum, and returns their total size.
+func (c *conversion) readProbes(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
+	oneRowPerStep := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
 	// Read rows concurrently, within a memory limit, because each may be a separate file on a slow mount.
 	const memoryLimit = 32 << 20
 	storedRowBytes := 1 + c.table.Bytes()/int64(max(1, c.table.Len()))
 	workers := min(32, 1+memoryLimit/storedRowBytes)
-	for b, err := range loader.New(each, c.table.Read, loader.Config{Workers: int(workers), Prefetch: int(workers)}).Epoch(ctx, 0, 0) {
+	reader := loader.New(oneRowPerStep, c.table.Read, loader.Config{Workers: int(workers), Prefetch: int(workers)})
+	for b, err := range reader.Epoch(ctx, 0, 0) {
 		if err != nil {
-			return cmp.Or(errors.Unwrap(err), err) // strip the step number that the loader adds
+			return 0, cmp.Or(errors.Unwrap(err), err) // strip the step number that the loader adds
 		}
 		for i := range c.table.Fields() {
 			column := b.Layout.At(b.Slab, i)
@@ -55,15 +88,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 			bytes += len(column.Data)
 		}
 	}
-	rowBytes := max(1, bytes/max(1, len(rows)))
-	c.shardRows = cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
-	c.stepRows = min(max(1, 4<<20/rowBytes), 4096) // about 4 MiB per step
-	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.shardRows, c.job.Parts)
-	for _, s := range c.splits {
-		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
-	}
-	c.plan.Layout = fmt.Sprintf("%.16x", sum.Sum(nil))
-	return nil
+	return bytes, nil
 }
 
 // singleEpoch returns a plan that has these steps in its first epoch, and no others.
@@ -92,26 +117,27 @@ type outputTable struct {
 // outputTables returns the tables that this process writes. In object storage, each table is one shard. In a
 // local directory, a table contains all of this process's shards of a split, which requires fewer syncs.
 func (c *conversion) outputTables() (all []outputTable) {
-	total := 0
+	totalShards := 0
 	for _, s := range c.splits {
-		total += c.shardCount(s)
+		totalShards += c.shardCount(s)
 	}
 	// This process writes shards first to end-1. The loop keeps both numbers relative to the current split.
-	first := total * c.job.Part / c.job.Parts
-	end := total * (c.job.Part + 1) / c.job.Parts
+	// For example, the range [2, 4) misses a first split with 1 shard, and becomes [1, 3) for the second split.
+	first := totalShards * c.job.Part / c.job.Parts
+	end := totalShards * (c.job.Part + 1) / c.job.Parts
 	for i := range c.splits {
 		s := &c.splits[i]
-		n := c.shardCount(*s)
-		shardsPerTable := n
+		splitShards := c.shardCount(*s)
+		shardsPerTable := splitShards
 		if upload.IsURL(c.job.Out) {
 			shardsPerTable = 1
 		}
-		for shard := max(first, 0); shard < min(end, n); shard += shardsPerTable {
-			endShard := min(shard+shardsPerTable, end, n)
+		for shard := max(first, 0); shard < min(end, splitShards); shard += shardsPerTable {
+			endShard := min(shard+shardsPerTable, end, splitShards)
 			endRow := min(endShard*c.shardRows, s.rows)
 			all = append(all, outputTable{split: s, segment: len(all), first: shard * c.shardRows, end: endRow})
 		}
-		first, end = first-n, end-n
+		first, end = first-splitShards, end-splitShards
 	}
 	return all
 }

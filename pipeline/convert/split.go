@@ -12,25 +12,28 @@ import (
 // split is a subset of the rows, such as the test set. at(i) returns the source row number of its row i.
 type split struct {
 	name string // the name of its directory, or "" if the data is not split
-	rows int
+	rows int    // the number of rows
 	at   func(i int) int
 }
 
 // splitRows divides n rows among splits. Each entry of shares gets that fraction of the rows at random, and
 // "train" gets the rest. Rows keep their original order unless shuffle is set.
 func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]split, error) {
-	order := sampler.Sequential(n)
+	// random decides which rows go to which split. outputOrder is the order in which rows are written. For both,
+	// Epoch returns a function that maps a position to a row.
+	outputOrder := sampler.Sequential(n)
 	random := sampler.Shuffled(n)
 	if shuffle {
-		order = random
+		outputOrder = random
 	}
 	if len(shares) == 0 {
-		return []split{{"", n, order.Epoch(seed, 0)}}, nil
+		return []split{{"", n, outputOrder.Epoch(seed, 0)}}, nil
 	}
 	var splits []split
-	var taken []int
+	var taken []int // the rows assigned so far; each split takes the next rows of random
 	for _, name := range slices.Sorted(maps.Keys(shares)) {
-		rows := make([]int, min(n-len(taken), int(math.Round(shares[name]*float64(n)))))
+		wanted := int(math.Round(shares[name] * float64(n)))
+		rows := make([]int, min(wanted, n-len(taken)))
 		for i := range rows {
 			rows[i] = random.Epoch(seed, 0)(len(taken) + i)
 		}
@@ -40,7 +43,7 @@ func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]s
 		}
 		splits = append(splits, split{name, len(rows), func(i int) int { return rows[i] }})
 	}
-	train, err := sampler.Exclude(order, taken)
+	train, err := sampler.Exclude(outputOrder, taken)
 	if err != nil {
 		return nil, err
 	}

@@ -15,38 +15,39 @@ import (
 // the same table concurrently. In that case, the first to finish wins.
 type tableWriter struct {
 	*conversion
-	dir    string
-	exists bool // whether the other process has won
+	dir      string
+	lostRace bool // whether the other process has won
 
 	// At most one of these is set.
 	typed *typed.Writer  // preserves Arrow types; used if plan.Typed is set
 	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
-// copy appends the rows of a step.
+// copy appends the rows of a step. If the table turns out to exist already, it discards this process's output.
 func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	if w.plan.Typed {
 		err = w.reader.Read(ctx, step, func(rows typed.Rows) error { return w.write(ctx, rows) })
-	} else if !w.exists {
+	} else if !w.lostRace {
 		err = w.copyFlat(ctx, step)
 	}
 	if errors.Is(err, fs.ErrExist) {
-		w.exists = true
+		w.lostRace = true
 		return w.abort()
 	}
 	return err
 }
 
-// write appends typed rows, widening the column types (w.keys) if the rows require it.
+// write appends typed rows, widening the column types (w.columnTypes) if the rows require it.
 func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
 	if err == nil {
-		w.keys, err = coltype.WidenKeys(w.keys, types)
+		w.columnTypes, err = coltype.WidenKeys(w.columnTypes, types)
 	}
-	if err != nil || w.exists { // even if the other process has won, w.keys is needed for the progress record
+	if err != nil || w.lostRace { // even if the other process has won, w.columnTypes is needed for the progress record
 		return err
 	}
-	keys := coltype.Fields(w.keys, false)
+	keys := coltype.Fields(w.columnTypes, false)
+	// Create the writer for the first rows. Afterwards, update it in case the column types have widened.
 	if w.typed == nil {
 		w.typed, err = typed.Create(w.dir, typed.Config{Keys: keys, RowsPerShard: w.shardRows, Format: w.table.Traits().CombinedFormat()})
 	} else {
@@ -58,6 +59,7 @@ func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	return w.typed.Write(rows, 0, rows.Len)
 }
 
+// copyFlat appends the rows of a step with the flat writer, which it creates on first use.
 func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error) {
 	if w.flat == nil {
 		if w.flat, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.shardRows}); err != nil {
@@ -67,9 +69,10 @@ func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error)
 	return w.flat.Copy(ctx, w.table, step)
 }
 
+// close completes the table. It is not an error if another process has finished it first.
 func (w *tableWriter) close() (err error) {
 	switch {
-	case w.exists:
+	case w.lostRace: // copy has already aborted the writer
 	case w.typed != nil:
 		err = w.typed.Close()
 	default:
@@ -81,6 +84,7 @@ func (w *tableWriter) close() (err error) {
 	return err
 }
 
+// abort discards what has been written.
 func (w *tableWriter) abort() error {
 	switch {
 	case w.typed != nil:

@@ -11,6 +11,7 @@ import (
 // Allowed describes the rows that an epoch may read. Only these may replace an unreadable row, so that held-out
 // rows never enter training.
 type Allowed struct {
+	// Has reports whether a row is allowed.
 	Has func(row int) bool
 	// After yields the rows that may replace a single bad one, the best first.
 	After func(row int) iter.Seq[int]
@@ -29,15 +30,17 @@ func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error
 	if sampled != nil {
 		return sampled, nil
 	}
-	from := skipping.From(r.set.allowedFrom)
-	return &Allowed{Has: func(row int) bool { return from(row) == row }, After: from.After}, nil
+	nextAllowed := skipping.From(r.set.allowedFrom) // the conversion adds the method After
+	isAllowed := func(row int) bool { return nextAllowed(row) == row }
+	return &Allowed{Has: isAllowed, After: nextAllowed.After}, nil
 }
 
 // allowedInBuckets returns the rows of the allowed buckets.
 func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allowed, error) {
-	rows := make(skipping.Bits, r.rows.n/8+1)
-	bucketRows := make([]int32, r.rows.n)
-	for bucket := range skipping.From(r.set.allowedFrom).After(-1) {
+	rows := make(skipping.Bits, r.rows.n/8+1)                    // a bitset of the allowed rows
+	bucketRows := make([]int32, r.rows.n)                        // for each row, the number of rows in its bucket
+	allowedBuckets := skipping.From(r.set.allowedFrom).After(-1) // all of them, starting at bucket 0
+	for bucket := range allowedBuckets {
 		if sampled != nil && !sampled.Has(bucket) {
 			continue
 		}
@@ -61,17 +64,21 @@ func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allow
 
 // bucketLimit returns the limit of the buckets. Each source of a mixture may have its own size.
 func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
-	var lengths, sizes []float64
+	var lengths []float64 // by row
+	var sizes []float64   // by source
 	for _, buckets := range r.set.collect(hasPlan) {
-		own, size, err := buckets.plan.Lengths(ctx)
+		sourceLengths, size, err := buckets.plan.Lengths(ctx)
 		if err != nil {
 			return nil, err
 		}
-		lengths = append(lengths, own...)
+		lengths = append(lengths, sourceLengths...)
 		sizes = append(sizes, size)
 	}
 	return &grouplimit.Limit{
-		Size:   func(row int) float64 { return sizes[interval(r.rows.childStarts, row)] },
+		Size: func(row int) float64 {
+			source := intervalIndex(r.rows.childStarts, row)
+			return sizes[source]
+		},
 		Length: func(row int) float64 { return lengths[row] },
 	}, nil
 }
@@ -82,8 +89,9 @@ func (s *Set) allowedFrom(sample int) int {
 	switch {
 	case sample >= s.n:
 		return skipping.None
-	case s.rowWeights != nil:
-		for other := range s.rowWeights.After(0, sample-1) {
+	case s.drawableSamples != nil: // a weighted set
+		const anyEpoch = 0                                               // the weights are the same in all epochs
+		for other := range s.drawableSamples.After(anyEpoch, sample-1) { // only the first result matters
 			if other >= sample {
 				return other
 			}
@@ -93,12 +101,15 @@ func (s *Set) allowedFrom(sample int) int {
 	case s.children == nil: // all samples are allowed, because unselected rows have no sample number
 		return sample
 	}
-	for i := interval(s.childStarts, sample); i < len(s.children); i++ {
+	// The set is a join. Search the child that contains the sample, and then the later children.
+	for i := intervalIndex(s.childStarts, sample); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {
 			continue
 		}
-		if own := s.children[i].allowedFrom(max(0, sample-s.childStarts[i])); own != skipping.None {
-			return s.childStarts[i] + own
+		start := s.childStarts[i]
+		inChild := s.children[i].allowedFrom(max(0, sample-start))
+		if inChild != skipping.None {
+			return start + inChild
 		}
 	}
 	return skipping.None

@@ -15,6 +15,7 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 	return all
 }
 
+// batchTraits returns the traits that apply to the table's rows in a batch.
 func (t *table) batchTraits() rowtraits.Traits {
 	if t.isTransformed() { // the columns come from the transform, not from the files
 		return rowtraits.Traits{}

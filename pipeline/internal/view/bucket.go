@@ -19,9 +19,9 @@ import (
 
 // Bucketing is pipeline.Bucketing.
 type Bucketing struct {
-	Size    float64
-	Column  string
-	Lengths []float64
+	Size    float64   // the limit for a bucket's number of rows times the length of its longest row
+	Column  string    // a column of lists to measure, or of precomputed lengths
+	Lengths []float64 // the length of each row, as an alternative to Column
 }
 
 // Bucket returns a set of buckets, each of which has a size of at most b.Size after padding.
@@ -35,15 +35,15 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 		return nil, s.errorf("invalid bucket size %v: must be a finite number greater than 0", b.Size)
 	case b.Lengths != nil && b.Column != "":
 		return nil, s.errorf("cannot bucket by both an array of lengths and column %q; specify only one of them", b.Column)
-	case b.Lengths != nil && s.draw != nil:
+	case b.Lengths != nil && s.isWeightedOrMixed():
 		return nil, s.errorf("cannot bucket a weighted or mixed dataset by an array of lengths; " +
 			"specify a length column, or call bucket first")
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
 		return nil, s.errorf("expected one length per row, but got %d lengths for %d rows", len(b.Lengths), s.Len())
-	case s.children != nil && s.draw != nil: // bucket each source of a mixture separately
+	case s.children != nil && s.isWeightedOrMixed(): // bucket each source of a mixture separately
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
 	}
-	if err := s.describeOwn(); err != nil {
+	if err := s.discoverOwnColumns(); err != nil {
 		return nil, err
 	}
 	hasLengthColumn := b.Column != "" && s.tables()[0].hasNumbers(b.Column)
@@ -55,14 +55,15 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	if err != nil {
 		return nil, err
 	}
+	// Custom data may change, so remember which column to check against the planned lengths when it is read.
 	for _, t := range s.tables() {
 		if t.isOwn() && b.Lengths == nil {
-			t.ownSource().bucketedBy = cmp.Or(b.Column, t.tokens)
+			t.ownSource().bucketedBy = cmp.Or(b.Column, t.tokenColumn)
 		}
 	}
 	buckets.buckets = true
 	buckets.sorted = true
-	buckets.scattered = "calling bucket"
+	buckets.scatteredBy = "calling bucket"
 	return buckets, nil
 }
 
@@ -79,14 +80,14 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 			strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
 	}
 	tokens := int(b.Size)
-	fixed := s.fixedFor("bucket")
+	fixed := s.freezeDrawFor("bucket")
 	cfg := fixed.groupConfig(groups.Buckets, tokens)
 	rounding := "" // rounding changes the buckets, so it is part of the cache key and of cursors
 	if multiple := cfg.Options.PadMultiple; multiple > 1 {
 		rounding = fmt.Sprintf(" in multiples of %d", multiple)
 	}
 	cfg.Version += rounding
-	buckets, err := fixed.planned(cfg)
+	buckets, err := fixed.planGroups(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -94,45 +95,53 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	return buckets, nil
 }
 
-// openLengths chooses the list column whose lengths determine the buckets, and sets t.tokens and t.lengths.
+// openLengths chooses the list column whose lengths determine the buckets. It sets t.tokenColumn to the column's name,
+// and makes sure that t.lengths is a table that can measure it. If column is "", it guesses the column.
 func (t *table) openLengths(column string) error {
-	columns := slices.Clone(t.Columns())
-	if files, ok := t.Table.(*shards.Table); ok {
-		for i, c := range columns {
-			if c.Kind == "value" && slices.Contains(files.OneLength(), c.Name) { // a generic value that is really a fixed-length list
-				columns[i].Kind = "number"
-			}
-		}
+	columns := t.measurableColumns()
+	isCandidate := isList
+	if column == "" && slices.ContainsFunc(columns, isRagged) { // when guessing, prefer lists of varying length
+		isCandidate = isRagged
 	}
-	for i, c := range columns {
-		if t.isOwn() && (c.Kind == "string" || c.Kind == "json") { // text in custom data is measured in bytes
-			columns[i].Kind = "binary"
-		}
-	}
-	fits := isList
-	if column == "" && slices.ContainsFunc(columns, isRagged) {
-		fits = isRagged
-	}
-	err := t.chooseTokens(column, columns, fits)
-	if err == nil {
-		column = t.tokens
+	chooseErr := t.chooseTokens(column, columns, isCandidate)
+	if chooseErr == nil {
+		column = t.tokenColumn
 	}
 	i := columnIndex(t.Columns(), column)
-	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
-	foundList := err == nil && isList(t.Columns()[i])
-	if foundList || isText {
-		return err
+	if chooseErr == nil && isList(t.Columns()[i]) {
+		return nil
 	}
-	// With Options.Whole, a list may appear as a generic value. Reopen the column without that option.
-	if t.opts.Whole && column != "" {
-		var flat Table
-		if flat, err = t.openLists(column); err == nil {
-			t.lengths = flat
-		}
+	// With Options.Whole, a list may appear as a generic value. If that is possible here, reopen the column without
+	// that option.
+	isTextOrImage := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
+	mayBeHiddenList := t.opts.Whole && column != "" && !isTextOrImage
+	if !mayBeHiddenList {
+		return chooseErr
+	}
+	lists, err := t.openLists(column)
+	if err == nil {
+		t.lengths = lists
 	}
 	return err
 }
 
+// measurableColumns returns a copy of the table's columns, with each kind changed to reflect how it is measured.
+func (t *table) measurableColumns() []shards.Column {
+	columns := slices.Clone(t.Columns())
+	files, hasFiles := t.Table.(*shards.Table)
+	for i, c := range columns {
+		isFixedLengthList := hasFiles && c.Kind == "value" && slices.Contains(files.OneLength(), c.Name)
+		isCustomText := t.isOwn() && (c.Kind == "string" || c.Kind == "json")
+		if isFixedLengthList {
+			columns[i].Kind = "number"
+		} else if isCustomText {
+			columns[i].Kind = "binary"
+		}
+	}
+	return columns
+}
+
+// isRagged reports whether a column contains lists of varying length.
 func isRagged(c shards.Column) bool { return isList(c) && c.Ragged() }
 
 // Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
@@ -140,7 +149,10 @@ func (s *Set) Sorted() (buckets, sorted bool) { return s.buckets, s.sorted }
 
 // Neighbours is an order that shuffles whole steps of neighbouring samples. The buckets of a
 // step then need little padding together, and take equally long on all ranks.
-type Neighbours struct{ N, Global int }
+type Neighbours struct {
+	N      int // the number of samples
+	Global int // the global batch size
+}
 
 // Len implements sampler.Order.
 func (o Neighbours) Len() int { return o.N }
@@ -154,6 +166,7 @@ func (o Neighbours) String() string {
 func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 	// The samples are divided into consecutive blocks of Global samples, plus one short block at a random
 	// place. The full blocks are shuffled, and the short block is read last.
+	// For example, with N = 10, Global = 4 and shortBlock = 1, the blocks are the samples 0-3, 4-5 and 6-9.
 	fullSteps := o.N / o.Global
 	blockAt := sampler.Shuffled(fullSteps).Epoch(seed, epoch)
 	shortBlock := sampler.Rand(seed, epoch, o.N).IntN(fullSteps + 1)
@@ -170,21 +183,22 @@ func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// expandBuckets replaces the buckets of a step by their rows.
+// expandBuckets replaces the buckets of a step by their rows. The result's Groups marks the boundaries: buckets of 2
+// and 3 rows give [0, 2, 5].
 func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step, error) {
-	rows := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
-	for k, sample := range step.Samples {
-		all, err := r.appendRows(ctx, rows.Samples, sample)
+	expanded := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
+	for k, bucket := range step.Samples {
+		rows, err := r.appendRows(ctx, expanded.Samples, bucket)
 		if err != nil {
 			return step, err
 		}
 		if k >= step.Rows() { // the whole bucket is padding
-			rows.Padded += len(all) - len(rows.Samples)
+			expanded.Padded += len(rows) - len(expanded.Samples)
 		}
-		rows.Samples = all
-		rows.Groups = append(rows.Groups, len(all))
+		expanded.Samples = rows
+		expanded.Groups = append(expanded.Groups, len(rows))
 	}
-	return rows, nil
+	return expanded, nil
 }
 
 // appendRows appends the rows of a bucket.
@@ -194,7 +208,9 @@ func (r *Reader) appendRows(ctx context.Context, rows []int, bucket int) ([]int,
 	if err != nil {
 		return nil, err
 	}
-	first := r.rows.childStarts[slices.Index(r.rows.children, leaf.child)]
+	// The plan numbers rows within one source, but r.rows numbers those of all sources end to end.
+	source := slices.Index(r.rows.children, leaf.child)
+	first := r.rows.childStarts[source]
 	for _, p := range pieces {
 		rows = append(rows, first+p.Document)
 	}

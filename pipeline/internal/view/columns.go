@@ -16,6 +16,7 @@ import (
 // This file checks that all sources of a dataset have compatible columns, and finds a common type and a padding
 // value for each column of the batches.
 
+// describeColumn returns the name and type of a column, for messages.
 func describeColumn(c shards.Column) string {
 	if c.Kind == "number" {
 		return c.Field.String()
@@ -23,10 +24,12 @@ func describeColumn(c shards.Column) string {
 	return c.Name + " " + c.Kind
 }
 
+// columnIndex returns the index of the named column, or -1.
 func columnIndex(columns []shards.Column, name string) int {
 	return slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 }
 
+// isList reports whether each row of a column is an array of numbers or booleans.
 func isList(c shards.Column) bool {
 	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
 }
@@ -42,7 +45,8 @@ func asNumbers(c shards.Column) shards.Column {
 
 // hasTokens reports whether a column contains lists of integers.
 func hasTokens(c shards.Column) bool {
-	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
+	isInteger := c.Kind == "number" && c.Type < batch.Float16
+	return isInteger && len(c.Shape) == 1
 }
 
 // matchColumns compares the columns of every table with those of the first, and fails if they are incompatible.
@@ -50,82 +54,91 @@ func hasTokens(c shards.Column) bool {
 // the columns for which skip returns true.
 func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 	tables := r.typedTables()
-	head := tables[0]
-	differ := func(a *table, has string, b *table, other string) error {
+	reference := tables[0]
+	// differenceError builds an error of the form "a has X, but b has Y".
+	differenceError := func(a *table, has string, b *table, other string) error {
 		advice := "select matching columns with Options.Columns, or convert one of the sources"
 		if r.set.packing != nil {
 			advice += "; " + keep.FillAdvice
-		} else if columnIndex(head.offered(), inputIDs) >= 0 {
+		} else if columnIndex(reference.offeredColumns(), inputIDs) >= 0 {
 			advice += "; if you intend to pack the sources, pack each one before combining them"
 		}
 		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "+advice, a.number, a.name, has, b.number, b.name, other)
 	}
-	labelled := map[string]*table{} // the first table with classes, by column
-	headPaths := head.Paths()
+	firstWithClasses := map[string]*table{} // the first table with classes, by column
+	referencePaths := reference.Paths()
 	for _, t := range tables {
 		paths := t.Paths()
-		others := map[string]int{}
-		for i, c := range t.offered() {
+		// unmatched maps the names of t's columns to their indices. Each match with the reference removes one.
+		unmatched := map[string]int{}
+		for i, c := range t.offeredColumns() {
 			if !skip(t, c.Name) {
-				others[c.Name] = i
+				unmatched[c.Name] = i
 			}
 		}
-		for _, want := range head.offered() {
-			if skip(head, want.Name) {
+		for _, want := range reference.offeredColumns() {
+			if skip(reference, want.Name) {
 				continue
 			}
-			i, ok := others[want.Name]
+			i, ok := unmatched[want.Name]
 			if !ok {
-				missing := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.offered()))
-				return columnMismatch{differ(t, missing, head, "that column"), want.Name}
+				missing := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.offeredColumns()))
+				return columnMismatch{differenceError(t, missing, reference, "that column"), want.Name}
 			}
-			c := t.offered()[i]
-			at := len(t.columns) // the index of the column in r.Columns
+			c := t.offeredColumns()[i]
+			commonIndex := len(t.columns) // the index of the column in r.Columns
 			if r.set.packing != nil {
 				c = asNumbers(c)
 			}
 			t.columns = append(t.columns, i)
-			if t == head {
+			if t == reference {
 				r.Columns = append(r.Columns, c)
 			}
-			both, ok := r.commonColumn(r.Columns[at], c)
+			common, ok := r.reconcileColumn(t, c, commonIndex)
 			if !ok {
-				both, ok = r.adoptTensor(t, c, at)
+				return columnMismatch{differenceError(t, describeColumn(c), reference, describeColumn(want)), c.Name}
 			}
-			if !ok {
-				both, ok = r.adoptType(t, c, at)
-			}
-			if !ok {
-				return columnMismatch{differ(t, describeColumn(c), head, describeColumn(want)), c.Name}
-			}
-			r.Columns[at] = both
-			if first := labelled[c.Name]; first == nil && c.Classes != nil {
-				labelled[c.Name] = t
+			r.Columns[commonIndex] = common
+			// All tables that have class names for this column must have the same ones.
+			if first := firstWithClasses[c.Name]; first == nil && c.Classes != nil {
+				firstWithClasses[c.Name] = t
 			} else if c.Classes != nil {
-				classes := first.offered()[first.columns[at]].Classes
+				classes := first.offeredColumns()[first.columns[commonIndex]].Classes
 				if conflict(c.Classes, classes) {
 					got := fmt.Sprintf("the classes %q in column %q", c.Classes[:min(20, len(c.Classes))], c.Name)
-					return differ(t, got, first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
+					return differenceError(t, got, first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
 				}
 			}
 			// With Options.Whole, all rows are rebuilt into the structs of the first table, so the paths must agree.
 			rebuildsStructs := r.whole && r.set.packing == nil
-			if rebuildsStructs && conflict(paths[c.Name], headPaths[c.Name]) {
+			if rebuildsStructs && conflict(paths[c.Name], referencePaths[c.Name]) {
 				got := fmt.Sprintf("column %q at field path %q", c.Name, paths[c.Name])
-				return columnMismatch{differ(t, got, head, fmt.Sprintf("that column at field path %q", headPaths[c.Name])), c.Name}
+				return columnMismatch{differenceError(t, got, reference, fmt.Sprintf("that column at field path %q", referencePaths[c.Name])), c.Name}
 			}
-			delete(others, want.Name)
+			delete(unmatched, want.Name)
 		}
-		if len(others) > 0 {
-			extra := slices.Sorted(maps.Keys(others))
-			return columnMismatch{differ(t, fmt.Sprintf("the columns %q", extra), head, "none of them"), extra[0]}
+		if len(unmatched) > 0 {
+			extra := slices.Sorted(maps.Keys(unmatched))
+			return columnMismatch{differenceError(t, fmt.Sprintf("the columns %q", extra), reference, "none of them"), extra[0]}
 		}
-		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
+		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), reference.Categories(), slices.Equal) {
 			return fault.Optionf("pipeline: source %d (%s) and source 0 (%s) have different categories; "+
-				"pass the same category list for both in Options.Types", t.number, t.name, head.name)
+				"pass the same category list for both in Options.Types", t.number, t.name, reference.name)
 		}
 	}
 	return nil
+}
+
+// reconcileColumn returns a column that can hold both column c of table t, and r.Columns[commonIndex], which
+// describes the same column in the earlier tables. It returns false if there is none.
+func (r *Reader) reconcileColumn(t *table, c shards.Column, commonIndex int) (shards.Column, bool) {
+	if common, ok := r.commonColumn(r.Columns[commonIndex], c); ok {
+		return common, true
+	}
+	if tensor, ok := r.adoptTensor(t, c, commonIndex); ok { // one side has tensors, and the other fixed-size lists
+		return tensor, true
+	}
+	return r.adoptType(t, c, commonIndex) // succeeds if one side has only empty lists, which suit any type
 }
 
 func columnNames(columns []shards.Column) (all []string) {
@@ -147,6 +160,7 @@ func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 		a.Kind = "value"
 		return a, true
 	}
+	// Widen scalars and flat lists of different integer types to int64.
 	packed := r.set.packing != nil
 	fitsInt64 := func(c shards.Column) bool { return (packed || c.Kind == "number") && c.Type < batch.Uint64 }
 	bothIntegers := fitsInt64(a) && fitsInt64(b)
@@ -173,26 +187,27 @@ func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	return a, ok
 }
 
-// setPads sets r.pads from the defaults in pad and the tables' Options.Pad. It fails if a padded column
-// doesn't satisfy fits.
-func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) error {
-	given := map[string]float64{}
+// setPads sets r.pads to the padding value of each column. pad contains the defaults, which it overwrites with the
+// tables' Options.Pad. It fails if a column has a padding value, but does not satisfy canPad.
+func (r *Reader) setPads(pad map[string]float64, canPad func(shards.Column) bool) error {
+	fromOptions := map[string]float64{}
 	for _, t := range r.tables {
 		for name, v := range t.opts.Pad {
-			if r.set.packing != nil && name == t.tokens {
+			if r.set.packing != nil && name == t.tokenColumn {
+				// Packing renames the token column.
 				name = inputIDs
 			}
-			if other, ok := given[name]; ok && math.Float64bits(other) != math.Float64bits(v) {
+			if other, ok := fromOptions[name]; ok && math.Float64bits(other) != math.Float64bits(v) {
 				return fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, but an earlier source uses %v; "+
 					"use the same padding value for all sources", t.number, t.name, name, v, other)
 			}
-			given[name], pad[name] = v, v
+			fromOptions[name], pad[name] = v, v
 		}
 	}
 	r.pads = make([][]byte, len(r.Columns))
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
 		i := columnIndex(r.Columns, name)
-		if i < 0 || !fits(r.Columns[i]) {
+		if i < 0 || !canPad(r.Columns[i]) {
 			return fault.Optionf("pipeline: invalid Options.Pad: "+
 				"column %q does not exist in the batches or is not a list column", name)
 		}

@@ -18,15 +18,15 @@ func Concat(children []*Set) (*Set, error) {
 	if err := s.RefuseStreams("concat", "use mix, or create one stream with a glob pattern that matches all files"); err != nil {
 		return nil, err
 	}
+	totalTokens := 0.0 // stays 0 unless the children are packed
 	for _, child := range children {
 		s.length += child.Len()
-		s.tokens += float64(child.tokens * float64(child.Len()))
+		totalTokens += float64(child.tokensPerRow * float64(child.Len()))
 	}
-	// Convert the total to the average number of tokens per packed row.
-	s.tokens /= float64(max(1, s.length))
-	if slices.ContainsFunc(children, func(child *Set) bool { return child.draw != nil }) {
+	s.tokensPerRow = totalTokens / float64(max(1, s.length)) // the average per packed row
+	if slices.ContainsFunc(children, (*Set).isWeightedOrMixed) {
 		s.draw = s.newConcatOrder
-		s.scattered = "calling concat after weighted or mix"
+		s.scatteredBy = "calling concat after weighted or mix"
 	}
 	return s, nil
 }
@@ -51,7 +51,7 @@ func join(children []*Set) (*Set, error) {
 		s.n += child.n
 		s.sizes = Sizes{append(s.sizes.Shards, child.sizes.Shards...), append(s.sizes.Units, child.sizes.Units...)}
 		s.streams = s.streams || child.streams
-		s.scattered = cmp.Or(s.scattered, child.scattered)
+		s.scatteredBy = cmp.Or(s.scatteredBy, child.scatteredBy)
 		for _, fact := range child.facts {
 			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))
 		}
@@ -62,6 +62,8 @@ func join(children []*Set) (*Set, error) {
 // concatOrder is the sampling order of a concatenation in which some children are weighted or mixed, and
 // therefore draw different samples in each epoch. It maps a position to a child and a position in that child's
 // epoch, and then asks the child's order for the sample.
+//
+// For example, if the children's epochs have 5 and 3 samples, position 6 is position 1 in the epoch of child 1.
 type concatOrder struct {
 	sampler.Order // orders the positions of all children's epochs, laid end to end
 	set           *Set
@@ -69,39 +71,42 @@ type concatOrder struct {
 	draws         []sampler.Order // nil for a child that doesn't draw
 }
 
-func (s *Set) newConcatOrder(by Orderer) (_ sampler.Order, err error) {
+// newConcatOrder returns the concatOrder of s. orderer creates the order that the user has chosen.
+func (s *Set) newConcatOrder(orderer Orderer) (_ sampler.Order, err error) {
 	c := concatOrder{set: s, draws: make([]sampler.Order, len(s.children))}
 	lengths := make([]int, len(s.children))
 	for i, child := range s.children {
 		lengths[i] = child.Len()
 		if child.draw != nil {
-			if c.draws[i], err = child.draw(by); err != nil {
+			if c.draws[i], err = child.draw(orderer); err != nil {
 				return nil, err
 			}
 		}
 	}
 	c.starts = starts(lengths)
-	c.Order, err = by(&Set{n: s.length, sizes: oneShard(s.length)})
+	positions := &Set{n: s.length, sizes: oneShard(s.length)} // a placeholder with one sample per position
+	c.Order, err = orderer(positions)
 	return c, err
 }
 
 func (c concatOrder) String() string { return fmt.Sprintf("concat/1(%v of %v)", c.Order, c.draws) }
 
 func (c concatOrder) Epoch(seed uint64, epoch int) func(pos int) int {
-	at := c.Order.Epoch(seed, epoch)
-	drawn := make([]func(int) int, len(c.draws))
+	reorder := c.Order.Epoch(seed, epoch)
+	childSampleAt := make([]func(int) int, len(c.draws))
 	for i, draw := range c.draws {
 		if draw != nil {
-			drawn[i] = draw.Epoch(seed+uint64(i)*0x9e3779b97f4a7c15, epoch) // seed each child differently
+			childSampleAt[i] = draw.Epoch(seed+uint64(i)*0x9e3779b97f4a7c15, epoch) // seed each child differently
 		}
 	}
 	return func(pos int) int {
-		pos = at(pos)
-		i := interval(c.starts, pos)
-		pos -= c.starts[i]
-		if drawn[i] != nil {
-			pos = drawn[i](pos)
+		joinedPos := reorder(pos)
+		child := intervalIndex(c.starts, joinedPos)
+		childPos := joinedPos - c.starts[child]
+		firstSample := c.set.childStarts[child]
+		if childSampleAt[child] == nil { // in a plain child, positions are sample numbers
+			return firstSample + childPos
 		}
-		return c.set.childStarts[i] + pos
+		return firstSample + childSampleAt[child](childPos)
 	}
 }

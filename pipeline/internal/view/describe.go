@@ -12,20 +12,20 @@ import (
 // This file describes a set in a form that cursors store, so that a resumed run can detect a different dataset.
 // The description is a list of "facts", which are short strings that each operation adds, such as "100 rows".
 
-// namesFact separates the facts from the names of the sources in a description.
-const namesFact = "; the sources "
+// namesSeparator separates the facts from the names of the sources in a description.
+const namesSeparator = "; the sources "
 
 // Describe returns the text for sampler.Distributed.Data: the facts, and the names of the sources if there
 // are several. It is "" for a table without operations.
 func (s *Set) Describe() string {
-	if len(s.facts) < 2 {
+	if len(s.facts) < 2 { // a table starts with one fact, its number of rows
 		return ""
 	}
 	names := s.Paths()
 	if len(names) == 1 {
 		return strings.Join(s.facts, "; ")
 	}
-	return strings.Join(s.facts, "; ") + namesFact + strings.Join(names, ", ")
+	return strings.Join(s.facts, "; ") + namesSeparator + strings.Join(names, ", ")
 }
 
 // genericName matches the parts of a path that don't tell one source from another.
@@ -44,29 +44,32 @@ func shortName(path string) string {
 // Compare returns an error if the set differs from saved, an earlier result of Describe. If only the names of
 // the sources differ, it just warns, because the files may have been moved.
 func (s *Set) Compare(saved string, warn func(string)) error {
-	then, thenNames, _ := strings.Cut(saved, namesFact)
-	now, nowNames, _ := strings.Cut(s.Describe(), namesFact)
+	savedFacts, savedNames, _ := strings.Cut(saved, namesSeparator)
+	currentFacts, currentNames, _ := strings.Cut(s.Describe(), namesSeparator)
 	sorted := func(names string) []string { return slices.Sorted(strings.SplitSeq(names, ", ")) }
+	sourcesReordered := savedNames != currentNames && slices.Equal(sorted(savedNames), sorted(currentNames))
+	var expected, actual string // the parts that differ, for the error message
 	switch {
-	case thenNames != nowNames && slices.Equal(sorted(thenNames), sorted(nowNames)):
-		then = "the sources " + thenNames
-		now = "the same sources in the order " + nowNames
-	case then != now:
-		then, now = factsMissingFrom(then, now), factsMissingFrom(now, then)
-		bothHaveNames := thenNames != "" && nowNames != ""
-		if bothHaveNames && thenNames != nowNames {
-			then += namesFact + thenNames
-			now += namesFact + nowNames
+	case sourcesReordered:
+		expected = "the sources " + savedNames
+		actual = "the same sources in the order " + currentNames
+	case savedFacts != currentFacts:
+		expected = factsMissingFrom(savedFacts, currentFacts)
+		actual = factsMissingFrom(currentFacts, savedFacts)
+		bothHaveNames := savedNames != "" && currentNames != ""
+		if bothHaveNames && savedNames != currentNames {
+			expected += namesSeparator + savedNames
+			actual += namesSeparator + currentNames
 		}
-	case thenNames != nowNames:
+	case savedNames != currentNames:
 		warn(fmt.Sprintf("the source names have changed from %s to %s since the state was saved; "+
-			"resuming anyway because their sizes match", thenNames, nowNames))
+			"resuming anyway because their sizes match", savedNames, currentNames))
 		return nil
 	default:
 		return nil
 	}
 	return fmt.Errorf("sampler: the saved state is from a different dataset: expected [%s], but got [%s]; "+
-		"use the original dataset, or start a new run", then, now)
+		"use the original dataset, or start a new run", expected, actual)
 }
 
 // factsMissingFrom returns up to 8 of the facts that are not in other. If there are none, it returns all facts.
@@ -75,11 +78,11 @@ func factsMissingFrom(facts, other string) string {
 		return "all rows of one source"
 	}
 	others := strings.Split(other, "; ")
-	own := slices.DeleteFunc(strings.Split(facts, "; "), func(fact string) bool { return slices.Contains(others, fact) })
-	if len(own) == 0 {
+	missing := slices.DeleteFunc(strings.Split(facts, "; "), func(fact string) bool { return slices.Contains(others, fact) })
+	if len(missing) == 0 {
 		return facts
 	}
-	return strings.Join(own[:min(8, len(own))], "; ")
+	return strings.Join(missing[:min(8, len(missing))], "; ")
 }
 
 // Version returns a hash that changes if the samples do: see shards.Table.Version.

@@ -14,19 +14,22 @@ import (
 const emptyJSON = "[]"
 
 // adoptType reconciles column c of table t with r.Columns[at], the same column in the earlier tables. If one
-// side contains only empty lists, it returns the type of the other side.
+// side contains only empty lists, it returns the type of the other side. It then adds the column to table.empty in
+// the tables with the empty lists, so that retypeEmpty converts them.
 func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
-	before := r.tables[:t.number]
+	earlierTables := r.tables[:t.number]
 	hasValues := func(t *table) bool { return !t.startsEmpty(c.Name) }
 	switch {
 	case r.set.packing != nil:
 		return c, false
 	case holdsLists(r.Columns[at]) && t.startsEmpty(c.Name):
+		// Only empty lists in t: use the type of the earlier tables.
 		t.empty = append(t.empty, at)
 		c = r.Columns[at]
-	case holdsLists(c) && !slices.ContainsFunc(before, hasValues):
-		for _, t := range before {
-			t.empty = append(t.empty, at)
+	case holdsLists(c) && !slices.ContainsFunc(earlierTables, hasValues):
+		// Only empty lists in the earlier tables: use the type of t.
+		for _, earlier := range earlierTables {
+			earlier.empty = append(earlier.empty, at)
 		}
 	default:
 		return c, false
@@ -35,20 +38,21 @@ func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, 
 	return c, true
 }
 
+// holdsLists reports whether a column's type can represent lists.
 func holdsLists(c shards.Column) bool { return isList(c) || c.Kind == "json" || c.Kind == "value" }
 
 // startsEmpty reports whether the first rows of a column are all empty lists. Checking every row would download
 // the whole table, so retypeEmpty checks the remaining rows as they are read.
 func (t *table) startsEmpty(column string) bool {
-	flat, err := t.openLists(column)
+	reopened, err := t.openLists(column)
 	if err != nil {
 		return false
 	}
-	defer flat.Close()
-	if columnIndex(flat.Columns(), column) != 0 || !holdsLists(flat.Columns()[0]) {
+	defer reopened.Close()
+	if columnIndex(reopened.Columns(), column) != 0 || !holdsLists(reopened.Columns()[0]) {
 		return false
 	}
-	head := headOf(flat)
+	head := tableToInspect(reopened)
 	rows := rowRange(0, min(head.Len(), 1024))
 	b, err := head.Read(t.opts.Context, batch.Step{Samples: rows})
 	if err != nil {
@@ -56,9 +60,10 @@ func (t *table) startsEmpty(column string) bool {
 	}
 	defer b.Release()
 	lists := cellsOf(b.Column(column))
-	return !slices.ContainsFunc(rows, func(k int) bool { return !isEmptyList(&lists, flat.Columns()[0], k) })
+	return !slices.ContainsFunc(rows, func(k int) bool { return !isEmptyList(&lists, reopened.Columns()[0], k) })
 }
 
+// isEmptyList reports whether row k of lists, the data of column c, is an empty list.
 func isEmptyList(lists *cells, c shards.Column, k int) bool {
 	values, n := lists.row(k)
 	return n == 0 || c.Kind == "json" && string(values) == emptyJSON
@@ -71,9 +76,9 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 		if r.whole || !slices.Contains(t.empty, i) { // with Options.Whole, each value carries its own type
 			continue
 		}
-		for _, p := range g.refs {
-			if p.table == t.number && !isEmptyList(&from[p.table], t.offered()[t.columns[i]], p.row) {
-				return g.errorAt(&p, "the list type of column %q differs between sources; "+
+		for _, ref := range g.refs {
+			if ref.table == t.number && !isEmptyList(&from[ref.table], t.offeredColumns()[t.columns[i]], ref.row) {
+				return g.errorAt(&ref, "the list type of column %q differs between sources; "+
 					"convert one of the sources, or exclude the column with Options.Columns", r.Columns[i].Name)
 			}
 		}
@@ -82,6 +87,7 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 	return nil
 }
 
+// emptyLists returns data for column c in which every row is an empty list.
 func emptyLists(c shards.Column, rows int) cells {
 	if c.Kind == "json" {
 		return cellsOf(batch.Ragged(c.Name, slices.Repeat([][]byte{[]byte(emptyJSON)}, rows)))

@@ -30,6 +30,7 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 // they are downloaded. For packed rows, Needs therefore visits one row from each shard of the window.
 func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 	r.set.needs(samples, func(table, row int) {
+		// Custom data has no files, and therefore no index in Set.Tables.
 		if i := r.tables[table].fileTableIndex; i >= 0 {
 			visit(i, row)
 		}
@@ -46,9 +47,10 @@ func (s *Set) needs(samples []int, visit func(table, row int)) {
 		case leaf.streams: // streams do their own prefetching
 		case leaf.table != nil:
 			visit(leaf.table.number, i)
-		case leaf.scattered == "":
-			leaf.child.needs(leaf.plan.WindowShards(i), visit)
-		default:
+		case leaf.scatteredBy == "": // a grouping whose documents are in storage order
+			onePerShard := leaf.plan.WindowShards(i)
+			leaf.child.needs(onePerShard, visit)
+		default: // a grouping of scattered documents: visit each one, if the group has been planned yet
 			for _, p := range leaf.plan.Planned(i) {
 				leaf.child.needs([]int{p.Document}, visit)
 			}
@@ -79,13 +81,14 @@ const (
 // forecastSpan has the rows that some consecutive steps need.
 type forecastSpan struct {
 	epoch      int
-	first, end int  // the span covers steps first to end-1
-	last       bool // whether the epoch ends with it
-	tables     []tableRows
-	rows       int
+	first, end int         // the span covers steps first to end-1
+	last       bool        // whether the epoch ends with it
+	tables     []tableRows // indexed like Reader.tables
+	rows       int         // the total number of rows in tables
 }
 
-// tableRows has the rows of one table in a span.
+// tableRows has the rows of one table in a span. For example, if the span's first step needs rows 7 and 9, and its
+// third step needs row 4, then rows is [7, 9, 4] and steps is [0, 0, 2].
 type tableRows struct {
 	rows  []int
 	steps []uint8 // the step that needs each row, counted from the span's first
@@ -97,11 +100,11 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 		return func(yield func(batch.Step) bool) {
 			for index := skip; ; {
 				span := f.spanWith(epoch, index)
-				own := span.tables[t.number]
+				needed := span.tables[t.number]
 				for ; index < span.end; index++ {
-					from, _ := slices.BinarySearch(own.steps, uint8(index-span.first))
-					to, _ := slices.BinarySearch(own.steps, uint8(index-span.first+1))
-					if !yield(batch.Step{Epoch: epoch, Index: index, Samples: own.rows[from:to:to]}) {
+					from, _ := slices.BinarySearch(needed.steps, uint8(index-span.first))
+					to, _ := slices.BinarySearch(needed.steps, uint8(index-span.first+1))
+					if !yield(batch.Step{Epoch: epoch, Index: index, Samples: needed.rows[from:to:to]}) {
 						return
 					}
 				}
@@ -120,6 +123,7 @@ func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 	for i, span := range slices.Backward(f.spans) {
 		coversStep := span.first <= index && (index < span.end || span.last)
 		if span.epoch == epoch && coversStep {
+			// Move the span to the end, as the most recently used.
 			f.spans = append(slices.Delete(f.spans, i, i+1), span)
 			return span
 		}
@@ -143,9 +147,9 @@ func (f *forecast) shouldEvict() bool {
 func (f *forecast) newSpan(epoch, first int) *forecastSpan {
 	span := &forecastSpan{epoch: epoch, first: first, end: first, tables: make([]tableRows, len(f.reader.tables))}
 	add := func(table, row int) {
-		own := &span.tables[table]
-		own.rows = append(own.rows, row)
-		own.steps = append(own.steps, uint8(span.end-first))
+		needed := &span.tables[table]
+		needed.rows = append(needed.rows, row)
+		needed.steps = append(needed.steps, uint8(span.end-first))
 		span.rows++
 	}
 	for step := range f.steps(epoch, first) {

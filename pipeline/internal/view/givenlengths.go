@@ -21,7 +21,7 @@ const givenLengths = "*"
 
 // bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
-	s = s.fixedFor("bucket")
+	s = s.freezeDrawFor("bucket") // the plan requires the same rows in every epoch, even if s is weighted
 	if s.n > math.MaxInt32 {
 		return nil, s.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
 			s.n, math.MaxInt32)
@@ -29,6 +29,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	tables := s.tables()
 	opts := tables[0].opts
 	cfg := groups.Config{Strategy: groups.GivenLengths, GivenSize: b.Size, Name: s.name, Shards: s.sizes.Shards, Options: opts}
+	// Version identifies the lengths in the plan's cache key. Given loads them if the plan must be computed.
 	if b.Lengths != nil {
 		cfg.Version = fmt.Sprint(b.Size, " ", digest(b.Lengths))
 		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
@@ -37,9 +38,9 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 		cfg.Given = func(ctx context.Context) ([]float64, error) { return s.readLengths(ctx, b.Column) }
 	}
 	for _, t := range tables {
-		t.tokens = givenLengths
+		t.tokenColumn = givenLengths
 	}
-	buckets, err := s.planned(cfg)
+	buckets, err := s.planGroups(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -47,6 +48,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	return buckets, nil
 }
 
+// isNumber reports whether a column has a single number in each row.
 func isNumber(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) == 0 }
 
 // hasNumbers reports whether the files have a column with one number for each row. That may be a
@@ -55,9 +57,10 @@ func (t *table) hasNumbers(column string) bool {
 	if i := columnIndex(t.Columns(), column); i >= 0 && t.Columns()[i].Kind != "value" {
 		return isNumber(t.Columns()[i])
 	}
-	flat, err := t.openNumbers(column)
+	// The column is not selected, or Options.Whole hides its type. Find out by opening it separately.
+	numbers, err := t.openNumbers(column)
 	if err == nil {
-		flat.Close()
+		numbers.Close()
 	}
 	return err == nil
 }
@@ -72,23 +75,23 @@ func (t *table) openNumbers(column string) (Table, error) {
 	opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && name != column })
-	flat, err := t.open(opts)
+	numbers, err := t.open(opts)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(flat.Columns()) != 1 || !isNumber(flat.Columns()[0]):
+	case len(numbers.Columns()) != 1 || !isNumber(numbers.Columns()[0]):
 		err = fmt.Errorf("pipeline: dataset %s has no scalar numeric column named %q", t.name, column)
-	case flat.Columns()[0].Type == batch.Float16 || flat.Columns()[0].Type == batch.BFloat16:
+	case numbers.Columns()[0].Type == batch.Float16 || numbers.Columns()[0].Type == batch.BFloat16:
 		err = fmt.Errorf("pipeline: %s: cannot use column %v for row lengths because 16-bit floats are not precise "+
-			"enough; pass the lengths as an array", t.name, flat.Columns()[0].Field)
-	case flat.Len() != t.Len():
+			"enough; pass the lengths as an array", t.name, numbers.Columns()[0].Field)
+	case numbers.Len() != t.Len():
 		err = fmt.Errorf("pipeline: dataset %s has %d rows, "+
 			"but reading only column %q yields %d rows because different bad rows are skipped; pass the lengths as an array",
-			t.name, t.Len(), column, flat.Len())
+			t.name, t.Len(), column, numbers.Len())
 	default:
-		return flat, nil
+		return numbers, nil
 	}
-	flat.Close()
+	numbers.Close()
 	return nil, err
 }
 
@@ -99,22 +102,23 @@ func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error)
 			"if the file format cannot fetch a single column (such as tar), pass the lengths as an array",
 			s.name, column, s.n))
 	}
-	flat := map[*table]Table{}
+	lengthTables := map[*table]Table{}
 	for _, t := range s.tables() {
 		numbers, err := t.openNumbers(column)
 		if err != nil {
 			return nil, err
 		}
 		defer numbers.Close()
-		flat[t] = numbers
+		lengthTables[t] = numbers
 	}
-	const chunk, readers = 1 << 14, 8
+	const chunkRows, readers = 1 << 14, 8
 	lengths := make([]float64, s.n)
-	err := parallel.For(ctx, (s.n+chunk-1)/chunk, readers, func(ctx context.Context, i int) error {
-		first, end := i*chunk, min(s.n, (i+1)*chunk)
+	chunks := (s.n + chunkRows - 1) / chunkRows
+	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, i int) error {
+		first, end := i*chunkRows, min(s.n, (i+1)*chunkRows)
 		for first < end {
 			t, rows := s.rowsOfOneTable(first, end)
-			if err := t.readNumbers(ctx, flat[t], rows, lengths[first:]); err != nil {
+			if err := t.readNumbers(ctx, lengthTables[t], rows, lengths[first:]); err != nil {
 				return err
 			}
 			first += len(rows)
@@ -143,6 +147,8 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 // readNumbers reads rows of flat, a table opened by openNumbers, and stores their values in to.
 func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []float64) error {
 	if own, ok := flat.(*ownTable); ok {
+		// Custom data may have bad rows, which skipLength counts against Options.SkipBad. The batch contains only
+		// the good ones, and its row k is rows[indexes[k]].
 		return own.readGood(ctx, rows, t.skipLength, func(b *batch.Batch, indexes []int) {
 			for k, length := range t.numbersOf(b, nil) {
 				to[indexes[k]] = length
@@ -154,7 +160,7 @@ func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []fl
 		return fmt.Errorf("pipeline: %s: failed to read the row lengths: %w", t.name, err)
 	}
 	defer b.Release()
-	t.numbersOf(b, to)
+	t.numbersOf(b, to) // writes into to
 	return nil
 }
 

@@ -18,6 +18,8 @@ import (
 // results in the same way.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	children := make([]*Set, len(s.children))
+	// Package orderedopen runs the operations in parallel, but delivers their warnings and other callbacks in the
+	// order of the children. WithoutTurn detaches the context from the ordering that was used to open them.
 	opening := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
 	err := orderedopen.Each(opening, len(children), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
@@ -31,7 +33,7 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 		CloseAll(children)
 		return nil, err
 	}
-	if s.shares != nil {
+	if isMixture := s.shares != nil; isMixture {
 		return s.remix(children)
 	}
 	return Concat(children)
@@ -40,23 +42,32 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 // groupConfig returns the configuration for planning groups of the set's rows. Call chooseTokens first.
 func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables := s.tables()
-	version := fmt.Sprint(s.facts)
+	version := fmt.Sprint(s.facts) // identifies the rows in the plan's cache key
 	for _, t := range tables {
-		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokens)
+		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokenColumn)
 	}
 	opts := tables[0].opts
 	cfg := groups.Config{
-		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengthsFunc(),
-		Stored: func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
+		Strategy: strategy,
+		Size:     size,
+		Name:     tables[0].name,
+		Version:  version,
+		Shards:   s.sizes.Shards,
+		Options:  opts,
+		Lengths:  s.lengthsFunc(),
+		Stored:   func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
-	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // more units than shards: the units are slices of an array of equally long rows
-		cfg.Shards, cfg.Stored = s.sizes.Units, nil
+	// A table has more units than shards if it is an array of equally long rows that is fetched in slices. Plan it
+	// by slice. Stored lengths describe whole shards, so they do not apply.
+	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 {
+		cfg.Shards = s.sizes.Units
+		cfg.Stored = nil
 	}
 	return cfg
 }
 
-// planned opens a plan for the set's rows, and returns the set of its groups.
-func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
+// planGroups opens a plan for the set's rows, and returns the set of its groups.
+func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 	if slices.ContainsFunc(s.tables(), func(t *table) bool { return t.fileTraits().HasUnknownTime }) {
 		cfg.InMemory = true // the files may have changed unnoticed since a plan was cached
 	}
@@ -81,22 +92,23 @@ func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (m
 	const manyRows, largeShardRows = 1 << 27, 1 << 17
 	t := s.tables()[0]
 	remote := slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
-	preferLazy := remote || s.n > manyRows || s.n < largeShardRows*len(s.sizes.Shards)
+	hasSmallShards := s.n < largeShardRows*len(s.sizes.Shards)
+	preferLazy := remote || s.n > manyRows || hasSmallShards
 	advice := "to avoid the download, call pack before select, or write the selected rows to a new dataset"
 	if strategy == groups.Buckets {
 		advice = "bucketing always requires this download, but packing can avoid it"
 	} else if s.table != nil && preferLazy {
-		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
-		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokens)
+		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokenColumn)
+		advice = fmt.Sprintf("to avoid the download, use an index created with shardfeed index --lengths %q", t.tokenColumn)
 	}
 	if counts == nil && err == nil && remote {
 		t.opts.Warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; %s",
-			s.name, t.tokens, s.n, advice))
+			s.name, t.tokenColumn, s.n, advice))
 	}
 	return counts, err
 }
 
-// lengthsFunc returns groups.Config.Lengths.
+// lengthsFunc returns a function that measures a range of the set's rows, for groups.Config.Lengths.
 func (s *Set) lengthsFunc() func(ctx context.Context, first, end int) ([]int, error) {
 	units := map[*Set][]int{}
 	for _, leaf := range s.collect(func(s *Set) bool { return s.table != nil }) {
@@ -112,60 +124,89 @@ func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]in
 		if t.isOwn() {
 			return t.measure(ctx, rowRange(first, end))
 		}
-		return t.lengths.LengthsIn(ctx, t.tokens, first, end)
+		return t.lengths.LengthsIn(ctx, t.tokenColumn, first, end)
 	}
-	type wanted struct{ row, at int } // a row of a table, and its index in the result
-	byTable := map[*Set][]wanted{}
+	byLeaf := map[*Set][]lengthRequest{}
 	lengths := make([]int, end-first)
-	for at := range lengths {
-		leaf, row := s.find(first + at)
-		byTable[leaf] = append(byTable[leaf], wanted{row, at})
+	for i := range lengths {
+		leaf, row := s.find(first + i)
+		byLeaf[leaf] = append(byLeaf[leaf], lengthRequest{row: row, resultIndex: i})
 	}
-	for leaf, rows := range byTable {
-		if leaf.table.isOwn() { // read only the selected rows of custom data, because others are costly and may be bad
-			selected := make([]int, len(rows))
-			for i, w := range rows {
-				selected[i] = w.row
-			}
-			measured, err := leaf.table.measure(ctx, selected)
-			if err != nil {
-				return nil, err
-			}
-			for i, w := range rows {
-				lengths[w.at] = measured[i]
-			}
-			continue
+	for leaf, requests := range byLeaf {
+		var err error
+		if leaf.table.isOwn() {
+			err = leaf.measureCustomRows(ctx, requests, lengths)
+		} else {
+			err = leaf.measureFileRows(ctx, requests, units[leaf], lengths)
 		}
-		// Read nearby rows together, as ranges of limited size.
-		slices.SortFunc(rows, func(a, b wanted) int { return a.row - b.row })
-		for len(rows) > 0 {
-			n, from := 1, rows[0].row
-			for n < len(rows) && isShortGap(rows[n-1].row, rows[n].row, units[leaf]) && rows[n].row-from < 1<<20 {
-				n++
-			}
-			run, err := leaf.lengthsIn(ctx, from, rows[n-1].row+1, nil)
-			if err != nil {
-				return nil, err
-			}
-			for _, w := range rows[:n] {
-				lengths[w.at] = run[w.row-from]
-			}
-			rows = rows[n:]
+		if err != nil {
+			return nil, err
 		}
 	}
 	return lengths, nil
 }
 
-// isShortGap reports whether two selected rows are close enough to read the lengths between them too.
-// That must not fetch a unit that has no selected row.
-func isShortGap(row, next int, units []int) bool {
-	return next-row < 2 || next-row < 256 && interval(units, next)-interval(units, row) < 2
+// lengthRequest asks for the length of a leaf's row to be stored in lengths[resultIndex].
+type lengthRequest struct{ row, resultIndex int }
+
+// measureCustomRows answers requests for a leaf with custom data. It reads only the requested rows, because others
+// are costly and may be bad.
+func (s *Set) measureCustomRows(ctx context.Context, requests []lengthRequest, lengths []int) error {
+	rows := make([]int, len(requests))
+	for i, request := range requests {
+		rows[i] = request.row
+	}
+	measured, err := s.table.measure(ctx, rows)
+	if err != nil {
+		return err
+	}
+	for i, request := range requests {
+		lengths[request.resultIndex] = measured[i]
+	}
+	return nil
 }
 
-// chooseTokens sets t.tokens to the named column. If name is empty, it guesses among the columns that satisfy
+// measureFileRows answers requests for a leaf with files. It reads nearby rows together, as one range.
+func (s *Set) measureFileRows(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
+	const maxRangeRows = 1 << 20
+	slices.SortFunc(requests, func(a, b lengthRequest) int { return a.row - b.row })
+	for len(requests) > 0 {
+		firstRow, lastRow := requests[0].row, requests[0].row
+		covered := 1 // the number of requests in the range
+		for _, next := range requests[1:] {
+			if !isShortGap(lastRow, next.row, unitStarts) || next.row-firstRow >= maxRangeRows {
+				break
+			}
+			lastRow = next.row
+			covered++
+		}
+		measured, err := s.lengthsIn(ctx, firstRow, lastRow+1, nil)
+		if err != nil {
+			return err
+		}
+		for _, request := range requests[:covered] {
+			lengths[request.resultIndex] = measured[request.row-firstRow]
+		}
+		requests = requests[covered:]
+	}
+	return nil
+}
+
+// isShortGap reports whether two selected rows are close enough to read the lengths between them too.
+func isShortGap(row, next int, unitStarts []int) bool {
+	if next-row < 2 { // no row lies between them
+		return true
+	}
+	// The rows must be in the same or adjacent units. A unit between them would be fetched needlessly.
+	return next-row < 256 && intervalIndex(unitStarts, next)-intervalIndex(unitStarts, row) < 2
+}
+
+// chooseTokens sets t.tokenColumn to the named column. If name is empty, it guesses among the columns that satisfy
 // fits.
 func (t *table) chooseTokens(name string, columns []shards.Column, fits func(shards.Column) bool) error {
-	var lists, likely, all []string
+	var all []string    // the name and type of every column, such as "text string"
+	var lists []string  // the names of the columns that satisfy fits
+	var likely []string // lists, without the names that are known not to be tokens
 	for _, c := range columns {
 		all = append(all, describeColumn(c))
 		if fits(c) {
@@ -175,9 +216,9 @@ func (t *table) chooseTokens(name string, columns []shards.Column, fits func(sha
 			}
 		}
 	}
-	t.tokens = name
+	t.tokenColumn = name
 	switch {
-	case slices.Contains(lists, name):
+	case slices.Contains(lists, name): // the user's choice is valid
 	case slices.Contains(all, cmp.Or(name, inputIDs)+" binary"):
 		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
 			"bytes); store tokens as uint16 or wider", t.name, cmp.Or(name, inputIDs))
@@ -186,11 +227,11 @@ func (t *table) chooseTokens(name string, columns []shards.Column, fits func(sha
 	case name != "":
 		return fmt.Errorf("pipeline: dataset %s has no token list column named %q; available columns: %q", t.name, name, all)
 	case slices.Contains(lists, inputIDs):
-		t.tokens = inputIDs
+		t.tokenColumn = inputIDs
 	case slices.Contains(lists, "tokens"):
-		t.tokens = "tokens"
+		t.tokenColumn = "tokens"
 	case len(likely) == 1:
-		t.tokens = likely[0]
+		t.tokenColumn = likely[0]
 	case len(lists) == 0:
 		return fmt.Errorf("pipeline: dataset %s has no column that contains token lists (available columns: %q); "+
 			"tokenize the data first", t.name, all)

@@ -16,7 +16,7 @@ import (
 
 // lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
 type lossMask struct {
-	column  int
+	column  int  // the index among the table's columns
 	applied bool // true if Packing.LossMask names the column; false if it merely looks like a mask
 }
 
@@ -28,7 +28,9 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 			name, t.name, columnNames(columns))
 	}
 	c := asNumbers(columns[i])
-	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
+	isFlatList := isList(c) && len(c.Shape) == 1
+	hasOtherRole := slices.Contains([]string{t.tokenColumn, inputIDs, labels, positionIDs}, name)
+	if !isFlatList || hasOtherRole {
 		return fault.Optionf("pipeline: invalid Packing.LossMask column %s in dataset %s: "+
 			"must be a separate list column with a 0 or 1 for each token (JSON true and false are not supported)",
 			describeColumn(c), t.name)
@@ -38,9 +40,9 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 
 // findLossMasks sets t.masks to the specified loss mask or, without one, to the columns that look like one.
 func (t *table) findLossMasks() {
-	for i, c := range t.offered() {
+	for i, c := range t.offeredColumns() {
 		applied := c.Name == t.lossMask
-		hasOtherRole := c.Name == t.tokens || slices.Contains(t.keep, c.Name)
+		hasOtherRole := c.Name == t.tokenColumn || slices.Contains(t.keep, c.Name)
 		suspected := t.lossMask == "" && !hasOtherRole && looksLikeLossMask(c)
 		if applied || suspected {
 			t.masks = append(t.masks, lossMask{column: i, applied: applied})
@@ -51,16 +53,17 @@ func (t *table) findLossMasks() {
 // otherMask matches the names of masks that mark something else than the tokens to train on.
 var otherMask = lazy.Regexp(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
 
+// looksLikeLossMask guesses from a column's name and shape whether it is a loss mask.
 func looksLikeLossMask(c shards.Column) bool {
 	name := strings.ToLower(c.Name)
 	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
 }
 
-// isOnlyForLabels reports whether a column is a loss mask that must be omitted from the batches. This is the
+// isOmittedLossMask reports whether a column is a loss mask that must be omitted from the batches. This is the
 // case if it is attention_mask, which a model must not receive with packed rows, or if some source does not have
 // it.
-func (r *Reader) isOnlyForLabels(t *table, name string) bool {
-	lacks := func(other *table) bool { return columnIndex(other.offered(), name) < 0 }
+func (r *Reader) isOmittedLossMask(t *table, name string) bool {
+	lacks := func(other *table) bool { return columnIndex(other.offeredColumns(), name) < 0 }
 	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
 }
 
@@ -68,13 +71,13 @@ func (r *Reader) isOnlyForLabels(t *table, name string) bool {
 // looks like a loss mask would exclude some labels.
 func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) error {
 	for _, s := range segments {
-		own := targets[:s.length]
+		segmentTargets := targets[:s.length]
 		targets = targets[s.length:]
-		if s.rowRef == nil {
+		if s.isPadding() {
 			continue
 		}
 		for _, mask := range g.tables[s.table].masks {
-			if err := r.applyMask(mask, own, g, s); err != nil {
+			if err := r.applyMask(mask, segmentTargets, g, s); err != nil {
 				return err
 			}
 		}
@@ -87,30 +90,36 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 	if !m.applied && r.warned.Done("mask") {
 		return nil
 	}
-	column := g.offered(s.table, m.column)
+	column := g.tableColumn(s.table, m.column)
 	values, err := g.valuesOf(&column, s)
 	if err != nil {
 		return err
 	}
-	included, excluded := false, false // whether the mask includes, or would exclude, any label that counts for the loss
+	keepsSome, wouldExcludeSome := false, false // what the mask does to the labels that count for the loss
 	for k, target := range targets {
 		switch {
-		case target == ignoredLabel:
-		case !isZero(values[k*column.item:][:column.item]):
-			included = true
+		case target == ignoredLabel: // already excluded
+		case !isZero(values[k*column.itemBytes:][:column.itemBytes]):
+			keepsSome = true
 		case m.applied:
 			targets[k] = ignoredLabel
 		default:
-			excluded = true
+			wouldExcludeSome = true
 		}
 	}
-	// If the data has its own labels and the mask excludes all of them, it is not a loss mask.
-	if t := g.tables[s.table]; excluded && (included || columnIndex(t.Columns(), labels) < 0) {
+	if !wouldExcludeSome {
+		return nil
+	}
+	// If the data has its own labels and the mask would exclude all of them, the mask must mean something else.
+	t := g.tables[s.table]
+	contradictsLabels := !keepsSome && columnIndex(t.Columns(), labels) >= 0
+	if !contradictsLabels {
 		r.warnOfCountedTokens(t, column.Name)
 	}
 	return nil
 }
 
+// warnOfCountedTokens warns, once, that a suspected loss mask is not applied.
 func (r *Reader) warnOfCountedTokens(t *table, column string) {
 	r.warned.Do("mask", func() {
 		t.opts.Warn(fmt.Sprintf("%s: tokens for which column %q is 0 are included in the packed labels and contribute "+

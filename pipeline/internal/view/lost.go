@@ -18,14 +18,14 @@ type Losses struct {
 	SkipBad int // the highest Options.SkipBad of their tables
 
 	reader  *Reader
-	files   map[*table][]*shards.LostError
-	windows sync.Map // caches, by windowKey, whether a window has a lost document
+	files   map[*table][]*shards.LostError // nil if nothing is lost
+	windows sync.Map                       // caches, by windowKey, whether a window has a lost document
 }
 
 // windowKey identifies a packing window: a range of consecutive documents that are packed together.
 type windowKey struct {
-	packed *Set
-	first  int
+	packed *Set // the grouping that the window belongs to
+	first  int  // the window's first document
 }
 
 // NoLosses returns the Losses to start with.
@@ -39,6 +39,8 @@ func (r *Reader) Loss(err error) *shards.LostError {
 	return nil
 }
 
+// tableOf returns the table that a lost file belongs to, or nil. The error may come from the table's main reader,
+// from the one that measures lengths, or from a shards.Table that is used as custom data.
 func (r *Reader) tableOf(lost *shards.LostError) *table {
 	for _, t := range r.tables {
 		if t.Table == lost.Table || t.lengths == lost.Table || t.own == Data(lost.Table) {
@@ -52,25 +54,25 @@ func (r *Reader) tableOf(lost *shards.LostError) *table {
 // those rows are already included.
 func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableOf(lost)
-	rows := 0
+	newRows := 0
 	for row := lost.First; row < lost.End; row++ {
 		if !l.overlaps(t, row, row+1) {
-			rows++
+			newRows++
 		}
 	}
-	if rows == 0 {
+	if newRows == 0 {
 		return l
 	}
 	for other, files := range l.files { // sources may share their files, which count once
 		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
-			rows = 0
+			newRows = 0
 		}
 	}
-	more := &Losses{Rows: l.Rows + rows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
-	more.files = map[*table][]*shards.LostError{}
-	maps.Copy(more.files, l.files)
-	more.files[t] = append(slices.Clip(l.files[t]), lost)
-	return more
+	updated := &Losses{Rows: l.Rows + newRows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
+	updated.files = map[*table][]*shards.LostError{}
+	maps.Copy(updated.files, l.files)
+	updated.files[t] = append(slices.Clip(l.files[t]), lost)
+	return updated
 }
 
 // overlaps reports whether one of the rows of a table from first to end-1 is lost.
@@ -80,9 +82,14 @@ func (l *Losses) overlaps(t *table, first, end int) bool {
 
 // Has reports whether a sample of a batch is lost.
 func (l *Losses) Has(sample int) bool {
-	return l.files != nil && sample >= 0 && sample < l.reader.rows.n && l.has(l.reader.rows, sample)
+	if l.files == nil {
+		return false
+	}
+	set := l.reader.rows
+	return sample >= 0 && sample < set.n && l.has(set, sample)
 }
 
+// has reports whether a sample of s, which may be a plain or a packed row, is lost.
 func (l *Losses) has(s *Set, sample int) bool {
 	leaf, i := s.find(sample)
 	if leaf.table != nil {
@@ -95,6 +102,7 @@ func (l *Losses) has(s *Set, sample int) bool {
 	if t := leaf.child.table; t != nil {
 		return l.overlaps(t, first, end)
 	}
+	// The documents come from a selection or a join, so check them one by one, and cache the answer.
 	key := windowKey{leaf, first}
 	if lost, ok := l.windows.Load(key); ok {
 		return lost.(bool)
@@ -115,8 +123,10 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if !isLost(err) {
 		return plan, err
 	}
-	if t := s.table; t != nil && cfg.Strategy != groups.Buckets && slices.Equal(cfg.Shards, s.sizes.Shards) {
-		counts, storedErr := t.lengths.StoredLengths(ctx, t.tokens)
+	// Stored lengths help only when packing a whole table shard by shard.
+	plansByShard := slices.Equal(cfg.Shards, s.sizes.Shards)
+	if t := s.table; t != nil && cfg.Strategy != groups.Buckets && plansByShard {
+		counts, storedErr := t.lengths.StoredLengths(ctx, t.tokenColumn)
 		if storedErr != nil {
 			return nil, storedErr
 		}
@@ -137,6 +147,7 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
 	"restore the file, or start a new run without it"
 
+// isLost reports whether err is about a missing or corrupt file.
 func isLost(err error) bool {
 	_, lost := errors.AsType[*shards.LostError](err)
 	return lost
@@ -148,7 +159,7 @@ func (t *table) firstReadable() int {
 		return 0
 	}
 	for row := 0; row < t.Len(); {
-		_, err := t.LengthsIn(t.opts.Context, t.tokens, row, row+1)
+		_, err := t.LengthsIn(t.opts.Context, t.tokenColumn, row, row+1)
 		lost, ok := errors.AsType[*shards.LostError](err)
 		if !ok {
 			return row

@@ -11,25 +11,27 @@ import (
 // the same columns in a different order. Different columns are accepted if the user listed them explicitly for
 // both sources.
 func (r *Reader) compareMatrices() {
-	first := map[string]*table{} // the first table that has each matrix
+	firstTableWith := map[string]*table{} // the first table that has each matrix
 	for _, t := range r.tables {
+		// A matrix stacks several stored columns, its members, into one column of the batches.
 		for name, members := range t.fileTraits().Members {
-			if first[name] == nil {
-				first[name] = t
+			if firstTableWith[name] == nil {
+				firstTableWith[name] = t
 			}
-			other := first[name]
-			wanted := other.fileTraits().Members[name]
-			areNamed := len(t.opts.Matrices[name]) > 0 && len(other.opts.Matrices[name]) > 0
-			isIntended := areNamed && !sameNames(members, wanted)
-			if !slices.Equal(members, wanted) && !isIntended {
+			reference := firstTableWith[name]
+			referenceMembers := reference.fileTraits().Members[name]
+			bothExplicit := len(t.opts.Matrices[name]) > 0 && len(reference.opts.Matrices[name]) > 0
+			isIntended := bothExplicit && !sameNames(members, referenceMembers)
+			if !slices.Equal(members, referenceMembers) && !isIntended {
 				const text = "matrix %q has columns %s in source %d (%s), but %s in source %d (%s), " +
 					"so the features do not line up; list the columns in the same order in Options.Matrices"
-				r.set.warn(fmt.Sprintf(text, name, printable.List(wanted), other.number, other.name, printable.List(members), t.number, t.name))
+				r.set.warn(fmt.Sprintf(text, name, printable.List(referenceMembers), reference.number, reference.name, printable.List(members), t.number, t.name))
 			}
 		}
 	}
 }
 
+// sameNames reports whether a and b are equal apart from their order.
 func sameNames(a, b []string) bool {
 	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }

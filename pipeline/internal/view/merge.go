@@ -20,16 +20,17 @@ func (r *Reader) describeRows() error {
 	if err := r.matchRows(); err != nil {
 		return err
 	}
-	pad := map[string]float64{}
+	// All tables must be bucketed alike. t.tokenColumn is the column that t is bucketed by, the marker givenLengths, or
+	// "" without buckets. r.Tokens is that value for the first table.
 	for _, t := range r.tables {
-		if (t.tokens == givenLengths) != (r.Tokens == givenLengths) {
+		if (t.tokenColumn == givenLengths) != (r.Tokens == givenLengths) {
 			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
 				"one by explicit lengths and the other by token count; use the same method for both", t.number, t.name)
 		}
-		if t.tokens != r.Tokens {
+		if t.tokenColumn != r.Tokens {
 			return fmt.Errorf("pipeline: source %d (%s) is bucketed by column %q, "+
 				"but source 0 is bucketed by column %q; use the same column for all sources",
-				t.number, t.name, t.tokens, r.Tokens)
+				t.number, t.name, t.tokenColumn, r.Tokens)
 		}
 	}
 	for i, c := range r.Columns { // treat padded lists as ragged, even if user code gave them a fixed shape
@@ -38,6 +39,7 @@ func (r *Reader) describeRows() error {
 			r.Columns[i].Shape = append([]int{-1}, c.Shape[1:]...)
 		}
 	}
+	pad := map[string]float64{} // the default padding value of each column
 	if r.set.buckets && !r.whole {
 		if err := r.describeBuckets(pad); err != nil {
 			return err
@@ -49,14 +51,15 @@ func (r *Reader) describeRows() error {
 // describeBuckets adapts the columns to what Hugging Face transformers models expect: int64 tokens and an
 // attention mask. It adds a default padding value for each ragged column to pad.
 func (r *Reader) describeBuckets(pad map[string]float64) error {
-	masked := r.Tokens // the column whose lengths determine the attention mask
-	if i := columnIndex(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
-		masked = inputIDs
+	tokenColumn := r.Tokens // the column whose lengths determine the attention mask
+	if i := columnIndex(r.Columns, inputIDs); tokenColumn == givenLengths && i >= 0 && isList(r.Columns[i]) {
+		tokenColumn = inputIDs
 	}
-	if masked != givenLengths && columnIndex(r.Columns, attentionMask) < 0 {
+	if tokenColumn != givenLengths && columnIndex(r.Columns, attentionMask) < 0 {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: attentionMask, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
+		// The new mask reads from the token column. copyRows then writes a 1 in place of each token.
 		for _, t := range r.tables {
-			t.columns = append(t.columns, columnIndex(t.offered(), masked))
+			t.columns = append(t.columns, columnIndex(t.offeredColumns(), tokenColumn))
 		}
 		r.addsMask = true
 	}
@@ -71,7 +74,7 @@ func (r *Reader) describeBuckets(pad map[string]float64) error {
 			}
 		}
 	}
-	return r.checkMasked(masked)
+	return r.checkMasked(tokenColumn)
 }
 
 // merge copies the rows of several tables into one batch, and pads them.
@@ -90,20 +93,14 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		if !fields[i].Ragged() {
 			continue
 		}
+		// Convert the data of tables that store this column as untyped empty lists, or as lists instead of tensors.
 		if err := r.retypeEmpty(g, i, from[i]); err != nil {
 			return nil, err
 		}
 		r.retypeFixedLists(g, i, from[i])
-		sum, longest := 0, 1
-		if r.tables[0].alone { // match tables of files, which pad to length 0 if all rows are empty
-			longest = 0
-		}
-		for _, p := range g.refs {
-			_, n := from[i][p.table].row(p.row)
-			sum, longest = sum+n, max(longest, n)
-		}
-		if r.pads[i] == nil {
-			items = append(items, sum)
+		total, longest := r.countItems(from[i], g.refs)
+		if staysRagged := r.pads[i] == nil; staysRagged {
+			items = append(items, total)
 		} else {
 			fields[i].Shape = append([]int{padding.Length(longest, r.padMultiple())}, c.Shape[1:]...)
 		}
@@ -116,16 +113,37 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		isMask := r.addsMask && i == len(fields)-1
 		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.refs, r.pads[i], isMask)
 	}
-	for k, p := range g.refs {
-		for column, nulls := range g.batches[p.table].Nulls {
-			t := r.tables[p.table]
+	r.copyNulls(b, g)
+	return b, nil
+}
+
+// countItems returns the total number of items in the referenced rows of a ragged column, and the length to pad
+// them to. from contains the column's data for each table.
+func (r *Reader) countItems(from []cells, refs []rowRef) (total, longest int) {
+	// If all rows are empty, they are padded to length 1. The exception is custom data that is read on its own,
+	// which behaves like a single table of files and pads to length 0.
+	if !r.tables[0].alone {
+		longest = 1
+	}
+	for _, ref := range refs {
+		_, n := from[ref.table].row(ref.row)
+		total += n
+		longest = max(longest, n)
+	}
+	return total, longest
+}
+
+// copyNulls marks the nulls of the gathered rows in b.
+func (r *Reader) copyNulls(b *batch.Batch, g *gather) {
+	for k, ref := range g.refs {
+		for column, nulls := range g.batches[ref.table].Nulls {
+			t := r.tables[ref.table]
 			wasNested := t.adapted != nil && (columnIndex(t.adapted, column) < 0 || t.nested[column] != nil)
 			if !wasNested { // a nested value contains its own nulls
-				b.SetNull(column, k, nulls[p.row])
+				b.SetNull(column, k, nulls[ref.row])
 			}
 		}
 	}
-	return b, nil
 }
 
 // copyRows copies the referenced rows into a column, and pads them. If mask is true, it writes a 1 in place of
@@ -134,21 +152,22 @@ func copyRows(to cells, from []cells, refs []rowRef, pad []byte, mask bool) {
 	if to.Offsets != nil {
 		to.Offsets[0] = 0
 	}
-	for k, p := range refs {
-		values, n := from[p.table].row(p.row)
+	for k, ref := range refs {
+		values, n := from[ref.table].row(ref.row)
 		if to.Offsets != nil {
 			to.Offsets[k+1] = to.Offsets[k] + int32(n)
 		}
 		row, _ := to.row(k)
 		if mask {
-			repeat(row[:n*to.item], int64One)
+			repeat(row[:n*to.itemBytes], int64One)
 		} else {
-			copyAs(row[:n*to.item], to.Type, values, from[p.table].Type)
+			copyAs(row[:n*to.itemBytes], to.Type, values, from[ref.table].Type)
 		}
-		repeat(row[n*to.item:], pad)
+		repeat(row[n*to.itemBytes:], pad)
 	}
 }
 
+// int64One contains the bytes of int64(1).
 var int64One = batch.Values("", []int64{1}).Data
 
 // encodedField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
@@ -156,6 +175,7 @@ func encodedField(name string) batch.Field {
 	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 }
 
+// newBatch allocates the batch of a step. items lists the total number of items in each ragged field.
 func newBatch(step batch.Step, fields []batch.Field, items []int, alloc batch.Allocator) (*batch.Batch, error) {
 	layout, err := batch.NewLayout(fields, len(step.Samples), items...)
 	if err != nil {

@@ -59,10 +59,10 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 // mix turns a joined set into a mixture with the given shares and epoch length.
 func (s *Set) mix(shares []float64, length int) error {
 	s.setShares(shares)
-	s.draw = func(by Orderer) (sampler.Order, error) {
+	s.draw = func(orderer Orderer) (sampler.Order, error) {
 		sets := make([]sampler.Dataset, len(s.children))
 		for i, child := range s.children {
-			order, err := child.Order(by)
+			order, err := child.Order(orderer)
 			if err != nil {
 				return nil, err
 			}
@@ -70,6 +70,7 @@ func (s *Set) mix(shares []float64, length int) error {
 		}
 		return sampler.MixtureN(length, sets...)
 	}
+	// Build the order once, to validate it and to learn the epoch length if length is 0.
 	order, err := s.draw(sequential)
 	if err != nil {
 		return err
@@ -77,8 +78,9 @@ func (s *Set) mix(shares []float64, length int) error {
 	s.givenLength = length
 	s.length = order.Len()
 	s.traits = s.withFact("an epoch length of %d", s.length)
+	// For packed sources, compute the average number of tokens per row.
 	for i, child := range s.children {
-		s.tokens += float64(shares[i] * child.tokens) // the conversion prevents a fused multiply-add, so all CPUs round alike
+		s.tokensPerRow += float64(shares[i] * child.tokensPerRow) // the conversion prevents a fused multiply-add, so all CPUs round alike
 	}
 	return nil
 }
@@ -101,12 +103,15 @@ func (s *Set) setShares(shares []float64) {
 
 // remix returns the mixture with its children replaced by their packed rows or buckets. It converts the
 // weights and the length, so that each source keeps its share of the documents.
+//
+// For example, two sources have equal shares, and pack 2 and 8 documents into a row. Per document of the mixture,
+// they then contribute 1/4 and 1/16 of a row, so their shares of the packed rows are 0.8 and 0.2.
 func (s *Set) remix(children []*Set) (*Set, error) {
 	groups := make([]float64, len(children)) // each source's packed rows or buckets, per document of the mixture
-	sum := 0.0
+	groupsPerDocument := 0.0
 	for i, child := range children {
 		groups[i] = s.shares[i] * float64(child.Len()) / float64(s.children[i].Len())
-		sum += groups[i]
+		groupsPerDocument += groups[i]
 	}
 	mixed, err := join(children)
 	if err != nil {
@@ -114,20 +119,21 @@ func (s *Set) remix(children []*Set) (*Set, error) {
 	}
 	mixed.names = s.names
 	mixed.traits = mixed.withFact("mixture weights %.6g of documents", s.shares)
-	return mixed, mixed.mix(normalized(groups), max(1, int(math.Round(sum*float64(s.length)))))
+	length := max(1, int(math.Round(groupsPerDocument*float64(s.length))))
+	return mixed, mixed.mix(normalized(groups), length)
 }
 
 // rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
 // amounts of padding. It keeps the given shares if each would change by under 0.005, and by under 5 %.
-func rowShares(children []*Set, tokens []float64) []float64 {
+func rowShares(children []*Set, tokenShares []float64) []float64 {
 	rows := make([]float64, len(children))
 	for i, child := range children {
-		rows[i] = tokens[i] / child.tokens
+		rows[i] = tokenShares[i] / child.tokensPerRow
 	}
 	rows = normalized(rows)
 	isClose := func(a, b float64) bool { return math.Abs(a-b) < min(0.005, b/20+1e-12) }
-	if slices.EqualFunc(rows, tokens, isClose) {
-		return tokens
+	if slices.EqualFunc(rows, tokenShares, isClose) {
+		return tokenShares
 	}
 	return rows
 }

@@ -27,12 +27,14 @@ type flatField struct {
 func (r *Reader) nest(column string) (changed bool) {
 	tables := r.typedTables()
 	top := topOf(tables, column)
-	fields := make([][]flatField, len(tables))
-	classes := map[string][]string{}
-	someNested := false
+	// First, check that every table can rebuild the column.
+	fields := make([][]flatField, len(tables)) // by table
+	classes := map[string][]string{}           // the class names seen so far, by flat column
+	someNested := false                        // whether the column has a nested structure in any table
 	for i, t := range tables {
 		fields[i] = t.fieldsOf(top)
-		if fields[i] == nil || t.nested[top] != nil {
+		alreadyMarked := t.nested[top] != nil
+		if fields[i] == nil || alreadyMarked {
 			return false
 		}
 		for _, f := range fields[i] {
@@ -47,6 +49,7 @@ func (r *Reader) nest(column string) (changed bool) {
 			someNested = someNested || len(f.path) > 0 || isNested(c)
 		}
 	}
+	// Then mark it in the tables that store it flattened.
 	for i, t := range tables {
 		first := t.Columns()[fields[i][0].column]
 		listsOfLists := isList(first) && first.Ragged() && len(first.Shape) > 1
@@ -59,6 +62,7 @@ func (r *Reader) nest(column string) (changed bool) {
 	return changed
 }
 
+// isNested reports whether a column's cells can contain nested values.
 func isNested(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
 // conflict reports whether two lists, such as class names or field paths, are both non-nil and differ.
@@ -89,9 +93,9 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 		switch {
 		case c.Name == top:
 			fields = append(fields, flatField{column: i})
-		case path != nil && path[0] == top:
+		case path != nil && path[0] == top: // the file's schema provides the path
 			fields = append(fields, flatField{i, path[1:]})
-		case within(c.Name):
+		case within(c.Name): // only the name suggests a field, so look for its path in the data
 			if keys == nil {
 				keys = t.keysOf(top)
 			}
@@ -110,9 +114,10 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 // empty.
 func (t *table) keysOf(top string) map[string][]string {
 	keys := map[string][]string{}
-	if t.openStream == nil {
+	if t.openStream == nil { // the table has no files
 		return keys
 	}
+	// Reopen only this column as raw values, without conversions or callbacks.
 	opts := t.opts
 	opts.Columns = []string{top}
 	opts.Whole = true
@@ -132,10 +137,7 @@ func (t *table) keysOf(top string) map[string][]string {
 	if columnIndex(head.Columns(), top) < 0 {
 		return keys
 	}
-	rows := make([]int, head.Len())
-	for i := range rows {
-		rows[i] = i
-	}
+	rows := rowRange(0, head.Len())
 	b, err := head.Read(opts.Context, batch.Step{Samples: rows})
 	if err != nil {
 		return keys
@@ -155,8 +157,12 @@ func (t *table) keysOf(top string) map[string][]string {
 // first rows, it uses the path of the parent object. It returns nil if the path is unknown.
 func pathIn(keys map[string][]string, column string) []string {
 	path := keys[column]
-	if dot := strings.LastIndex(column, "."); path == nil && keys[column[:dot]] != nil {
-		path = append(slices.Clone(keys[column[:dot]]), column[dot+1:])
+	if path == nil {
+		dot := strings.LastIndex(column, ".")
+		parent, key := column[:dot], column[dot+1:]
+		if keys[parent] != nil {
+			path = append(slices.Clone(keys[parent]), key)
+		}
 	}
 	if slices.Contains(path, "") { // an empty key is ambiguous, because "" in a path denotes a list
 		return nil
@@ -190,7 +196,7 @@ func (t *table) nestColumn(top string, flat []batch.Column, nulls map[string][]b
 // nestRow returns the nested value in row k.
 func (t *table) nestRow(fields []flatField, flat []batch.Column, nulls map[string][]batch.Null, k int, whole bool) (v value.Buffer, err error) {
 	var joined value.Joined
-	absent := true
+	allAbsent := true
 	for _, f := range fields {
 		var cell value.Buffer
 		if c := flat[f.column]; whole {
@@ -201,12 +207,12 @@ func (t *table) nestRow(fields []flatField, flat []batch.Column, nulls map[strin
 		if value.IsAbsent(cell) {
 			continue
 		}
-		absent = false
+		allAbsent = false
 		if err := joined.Set(f.path, cell); err != nil {
 			return nil, err
 		}
 	}
-	if absent {
+	if allAbsent {
 		v.Absent()
 	} else {
 		v.Join(&joined)
@@ -219,12 +225,14 @@ func (t *table) valueOf(c batch.Column, kind string, nulls []batch.Null, k int) 
 	_, filled := t.fillOf(c.Name)
 	_, textFilled := t.opts.FillText[c.Name]
 	keepsNulls := nulls != nil && !filled && !textFilled
-	if !keepsNulls || !nulls[k].Any() {
+	switch {
+	case !keepsNulls || !nulls[k].Any():
 		v.Row(c, kind, k, nil)
-	} else if nulls[k].Row {
+	case nulls[k].Row: // the whole row is null
 		v.Null(kind)
-	} else {
-		v.Row(c, kind, k, func(first, n int) bool { return !slices.Contains(nulls[k].Values[first:first+n], false) })
+	default: // some of the row's values are null
+		allNull := func(first, n int) bool { return !slices.Contains(nulls[k].Values[first:first+n], false) }
+		v.Row(c, kind, k, allNull)
 	}
 	return v
 }

@@ -26,11 +26,13 @@ func (t *table) setPacking(p Packing) {
 		t.fills[name] = 0
 	}
 	maps.Copy(t.fills, t.opts.Fill)
-	for _, name := range append([]string{"*", inputIDs, attentionMask, positionIDs}, p.Keep...) {
+	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, p.Keep...) // "*" is Fill's wildcard
+	for _, name := range neverOptional {
 		delete(t.fills, name)
 	}
 }
 
+// isOptional reports whether documents may omit a column, which is the case if it has a fill value.
 func (t *table) isOptional(column string) bool {
 	_, ok := t.fills[column]
 	return ok
@@ -42,6 +44,7 @@ func (t *table) fillHasOtherUse(name string) bool {
 	if name == "*" {
 		return true
 	}
+	// In these cases, Options.Fill may legitimately name columns that are not in t.stored.
 	namesAreUnchecked := t.opts.LooseFill || t.isOwn() || len(t.opts.Matrices) > 0
 	isColumnOrParent := func(c shards.Column) bool { return strings.HasPrefix(name+".", c.Name+".") }
 	return namesAreUnchecked || slices.ContainsFunc(t.stored, isColumnOrParent)
@@ -49,22 +52,25 @@ func (t *table) fillHasOtherUse(name string) bool {
 
 // packs reports whether some source packs a column.
 func (r *Reader) packs(name string) bool {
-	return slices.ContainsFunc(r.tables, func(t *table) bool { return columnIndex(t.offered(), name) >= 0 })
+	return slices.ContainsFunc(r.tables, func(t *table) bool { return columnIndex(t.offeredColumns(), name) >= 0 })
 }
 
-// findFilled searches the streams for columns that are named in t's Options.Fill but have not been seen yet. It
+// findFillColumns searches the streams for columns that are named in t's Options.Fill but have not been seen yet. It
 // fails if a name matches no column at all. Opening the files skipped that check (Options.LooseFill).
-func (r *Reader) findFilled(ctx context.Context, t *table) error {
-	for _, name := range slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText))) {
+func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
+	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
+	for _, name := range names {
 		i := columnIndex(t.stored, name)
-		isStoredList := i >= 0 && isList(t.stored[i])
+		isStored := i >= 0
+		isStoredList := isStored && isList(t.stored[i])
 		mayBeList := isStoredList || !t.fillHasOtherUse(name)
 		if !mayBeList || r.packs(name) {
 			continue
 		}
-		if i < 0 && slices.Contains(keep.TokenTypes, name) {
+		if !isStored && slices.Contains(keep.TokenTypes, name) { // the type of these columns is known without a search
 			t.addOptional(shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 		}
+		// Search one stream after another. r.packs(name) becomes true as soon as one finds the column.
 		for _, other := range r.tables {
 			if other.stream != nil && other.isOptional(name) && !r.packs(name) {
 				if err := other.stream.FindOptional(ctx, name); err != nil {
@@ -72,7 +78,7 @@ func (r *Reader) findFilled(ctx context.Context, t *table) error {
 				}
 			}
 		}
-		if i < 0 && !r.packs(name) {
+		if !isStored && !r.packs(name) {
 			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns in the "+
 				"first documents of %s; correct or remove the name", name, t.name)
 		}
@@ -84,15 +90,16 @@ func (r *Reader) findFilled(ctx context.Context, t *table) error {
 // column, it uses the value of the other sources, provided that they all agree.
 func (r *Reader) shareOptional(t *table) error {
 	for _, other := range r.tables {
-		for _, c := range other.offered()[1:] { // the tokens come first
-			isOthersMask := r.isOnlyForLabels(other, c.Name) && c.Name != t.lossMask
+		for _, c := range other.offeredColumns()[1:] { // the tokens come first
+			// Skip labels and another source's private loss mask, columns that t already has, and kept columns.
+			isOthersMask := r.isOmittedLossMask(other, c.Name) && c.Name != t.lossMask
 			isForLabels := c.Name == labels || isOthersMask
-			if isForLabels || columnIndex(t.offered(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
+			if isForLabels || columnIndex(t.offeredColumns(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
 				continue
 			}
-			fill, ok := other.fills[c.Name]
-			differs := func(t *table) bool { return t.isOptional(c.Name) && t.fills[c.Name] != fill }
-			if ok && !slices.ContainsFunc(r.tables, differs) {
+			fill, otherHasFill := other.fills[c.Name]
+			disagrees := func(source *table) bool { return source.isOptional(c.Name) && source.fills[c.Name] != fill }
+			if otherHasFill && !slices.ContainsFunc(r.tables, disagrees) {
 				t.fills[c.Name] = fill
 			}
 			if !t.isOptional(c.Name) {
@@ -116,6 +123,7 @@ func (t *table) hasUnpackable(name string) bool {
 	if i < 0 {
 		return false
 	}
+	// Counted files already pack every column that they can, and the caller knows that this one is not packed.
 	if t.stream == nil {
 		return true
 	}
@@ -130,5 +138,5 @@ func (t *table) addOptional(c shards.Column) {
 		return
 	}
 	c.Field = keep.Ragged(c.Field)
-	t.adapted = append(slices.Clip(t.offered()), c)
+	t.adapted = append(slices.Clip(t.offeredColumns()), c)
 }

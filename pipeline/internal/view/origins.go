@@ -28,12 +28,14 @@ func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin
 func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, error) {
 	leaf, row := r.rows.find(sample)
 	if leaf.streams {
-		return leaf.table.stream.Origins(ctx, row, func(file string, row int) batch.Origin { return r.originAt(leaf, file, row) })
+		newOrigin := func(file string, fileRow int) batch.Origin { return r.originAt(leaf, file, fileRow) }
+		return leaf.table.stream.Origins(ctx, row, newOrigin)
 	}
-	if leaf.plan == nil {
+	if leaf.plan == nil { // a plain row
 		origin, err := r.locate(leaf, row)
 		return []batch.Origin{origin}, err
 	}
+	// A packed row consists of pieces of documents, which are rows of leaf.child.
 	pieces, err := leaf.plan.Group(ctx, row)
 	if err != nil {
 		return nil, err
@@ -49,15 +51,16 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 
 // locate returns the origin of a row of leaf, which must have a table that is not a stream.
 func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
-	if leaf.table.own != nil {
+	if leaf.table.own != nil { // custom data has no files
 		return r.originAt(leaf, "", row), nil
 	}
-	file, row, err := leaf.table.Locate(row)
-	return r.originAt(leaf, file, row), err
+	file, fileRow, err := leaf.table.Locate(row)
+	return r.originAt(leaf, file, fileRow), err
 }
 
 // originAt builds the origin for a row of one of leaf's files.
 func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
+	// Without a mixture or concatenation, leaf.source is -1, which is reported as source 0.
 	origin := batch.Origin{Source: max(0, leaf.source), File: r.publicName(file), Row: row}
 	if names := r.set.sourceNames(); names != nil {
 		origin.SourceName = names[origin.Source]

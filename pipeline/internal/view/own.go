@@ -23,15 +23,15 @@ import (
 // interface, so that all operations can treat it like one local file.
 
 // OpenOwn returns a set with rows 0 to rows-1 of custom data. It does not read anything yet: see
-// Set.describeOwn. The Reader always copies these rows, so it also takes care of padding and allocation.
+// Set.discoverOwnColumns. The Reader always copies these rows, so it also takes care of padding and allocation.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
 			"datasets; pass them to Files instead of setting them in Config", name)
 	}
-	source := &ownSource{name: name, data: data, rows: rows, isPacked: use >= Packed, unmeasured: map[int]bool{}}
+	source := &ownSource{name: name, data: data, rows: rows, isPacked: use.packs(), unmeasured: map[int]bool{}}
 	source.opened, _ = data.(*shards.Table)
-	if source.opened != nil && use < Packed { // packing has its own use for Options.Fill
+	if source.opened != nil && !source.isPacked { // packing has its own use for Options.Fill
 		if err := checkOpenOptions(name, source.opened, opts); err != nil {
 			return nil, err
 		}
@@ -58,15 +58,15 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the table is "+
 				"already open; %s", name, nulls[i], c.Name, advice)
 		}
-		has := c.Kind
+		actual := c.Kind
 		if t.Categories()[c.Name] != nil {
-			has = "category"
+			actual = "category"
 		} else if c.Kind == "number" {
-			has = c.Type.String()
+			actual = c.Type.String()
 		}
-		if wanted := opts.Types[c.Name]; wanted != "" && wanted != has {
+		if wanted := opts.Types[c.Name]; wanted != "" && wanted != actual {
 			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the table "+
-				"is already open; %s", name, c.Name, has, wanted, advice)
+				"is already open; %s", name, c.Name, actual, wanted, advice)
 		}
 	}
 	return nil
@@ -96,26 +96,28 @@ func isBadRow(err error) (*batch.SampleError, bool) {
 	return bad, ok && !fault.IsPassing(err) && !errors.Is(err, context.Canceled)
 }
 
-// describeOwn determines the columns of all custom data in the set, unless they are already known. It is
+// discoverOwnColumns determines the columns of all custom data in the set, unless they are already known. It is
 // deferred until an operation needs the columns, so that it can read selected rows. Unselected rows may not be
 // readable.
-func (s *Set) describeOwn() error {
-	tables := slices.DeleteFunc(s.tables(), func(t *table) bool { return !t.isOwn() || t.ownSource().fields != nil })
+func (s *Set) discoverOwnColumns() error {
+	needsNoColumns := func(t *table) bool { return !t.isOwn() || t.ownSource().fields != nil }
+	tables := slices.DeleteFunc(s.tables(), needsNoColumns)
 	if len(tables) == 0 {
 		return nil
 	}
 	if s.children != nil {
-		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error { return s.children[i].describeOwn() })
+		// Describe the children of a join in parallel.
+		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error { return s.children[i].discoverOwnColumns() })
 	}
-	// Collect the first selected rows of each table, until all tables have enough.
+	// Collect the first selected rows of each table, until all tables have optionalSearchRows of them.
 	fixed := s.Fixed()
 	end := min(fixed.n, max(s.n, optionalSearchRows)) // Weighted may draw billions
-	for sample, full := 0, 0; sample < end && full < len(tables); sample++ {
+	for sample, fullTables := 0, 0; sample < end && fullTables < len(tables); sample++ {
 		leaf, row := fixed.find(sample)
 		if source := leaf.table.ownSource(); source != nil && len(source.first) < optionalSearchRows {
 			source.first = append(source.first, row)
 			if len(source.first) == optionalSearchRows {
-				full++
+				fullTables++
 			}
 		}
 	}
@@ -135,6 +137,7 @@ func (s *Set) describeOwn() error {
 // findFields determines the columns from the first readable selected row. If there is none, it falls back to the
 // first rows of the data.
 func (s *ownSource) findFields(opts shards.Options) error {
+	// Try one more row than may be bad.
 	tries := min(max(0, opts.SkipBad), s.rows-1, optionalSearchRows) + 1
 	rows := slices.Concat(s.first[:min(tries, len(s.first))], rowRange(0, tries))
 	if len(s.first) == 0 { // no row is selected, but the columns must still be compared with the other sources
@@ -143,26 +146,12 @@ func (s *ownSource) findFields(opts shards.Options) error {
 	var firstErr error
 	for i := 0; ; i++ {
 		var step batch.Step
-		if i < len(rows) {
+		if i < len(rows) { // empty data has no rows to try, and is read once with an empty step
 			step.Samples = rows[i : i+1]
 		}
 		b, err := s.read(opts.Context, step)
 		if err == nil {
-			s.fields = append([]batch.Field{}, b.Layout.Fields()...)
-			for _, f := range s.fields {
-				kind := b.Kinds[f.Name]
-				if b.Column(f.Name).Bool {
-					kind = "bool"
-				} else if s.isPacked || kind == "image" { // a pipeline decodes only the images of tables: see open
-					kind = ""
-				}
-				s.kinds = append(s.kinds, kind)
-			}
-			s.traits = b.Traits
-			s.traits.Unnumbered = false
-			if len(opts.Columns) > 0 {
-				s.traits.HasKey = nil
-			}
+			s.recordFields(b, opts)
 			b.Release()
 			return nil
 		}
@@ -173,6 +162,25 @@ func (s *ownSource) findFields(opts shards.Options) error {
 		if i+1 >= len(rows) {
 			return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 		}
+	}
+}
+
+// recordFields stores the fields, kinds and traits of b as those of all batches.
+func (s *ownSource) recordFields(b *batch.Batch, opts shards.Options) {
+	s.fields = append([]batch.Field{}, b.Layout.Fields()...) // never nil, which would mean "not known yet"
+	for _, f := range s.fields {
+		kind := b.Kinds[f.Name]
+		if b.Column(f.Name).Bool {
+			kind = "bool"
+		} else if s.isPacked || kind == "image" { // open restores "image" if the data is a *shards.Table
+			kind = ""
+		}
+		s.kinds = append(s.kinds, kind)
+	}
+	s.traits = b.Traits
+	s.traits.Unnumbered = false // check has verified the sample numbers
+	if len(opts.Columns) > 0 {
+		s.traits.HasKey = nil
 	}
 }
 
@@ -205,15 +213,15 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 			err = fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.nameRows(step.Samples...), p, debug.Stack())
 		}
 	}()
-	given := step
-	given.Samples = slices.Clone(step.Samples)
-	b, err = s.data.Read(ctx, given)
+	stepCopy := step
+	stepCopy.Samples = slices.Clone(step.Samples)
+	b, err = s.data.Read(ctx, stepCopy)
 	bad, isSample := errors.AsType[*batch.SampleError](err)
 	switch {
 	case isLost(err): // hide the LostError, whose table and row numbers are unknown to the Reader
 		return nil, fmt.Errorf("pipeline: %s: %w", s.name, fault.Opaque(err))
 	case isSample: // put the row number in the message, because callers translate Sample
-		if err == error(bad) {
+		if err == error(bad) { // avoid nesting one SampleError directly in another
 			err = bad.Err
 		}
 		return nil, &batch.SampleError{Sample: bad.Sample, Err: fmt.Errorf("%s: %w", s.nameRows(bad.Sample), err)}
@@ -231,6 +239,7 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 	return b, nil
 }
 
+// check verifies that b has the samples of step, the expected columns, and consistent nulls.
 func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
 		return fmt.Errorf("pipeline: %s: Data.Read returned samples %v, but %v were requested; "+
@@ -300,12 +309,14 @@ type ownTable struct {
 	maxLength int
 }
 
+// Read returns the rows of a step, with only the selected columns, and with lists truncated to t.maxLength.
 func (t *ownTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	all, err := t.read(ctx, step)
 	if err != nil {
 		return nil, err
 	}
-	if t.maxLength == 0 && slices.EqualFunc(t.columns, t.fields, func(c shards.Column, f batch.Field) bool { return c.Name == f.Name }) {
+	sameName := func(c shards.Column, f batch.Field) bool { return c.Name == f.Name }
+	if t.maxLength == 0 && slices.EqualFunc(t.columns, t.fields, sameName) { // nothing to truncate or select
 		return all, nil
 	}
 	defer all.Release()
@@ -335,7 +346,7 @@ func truncated(c batch.Column, most int) batch.Column {
 	for row := range c.Rows {
 		values, n := from.row(row)
 		n = min(n, most)
-		short.Data = append(short.Data, values[:n*from.item]...)
+		short.Data = append(short.Data, values[:n*from.itemBytes]...)
 		short.Offsets[row+1] = short.Offsets[row] + int32(n)
 	}
 	return short
@@ -399,9 +410,9 @@ func (s *Set) OwnTime() (sum time.Duration) {
 // selectedHead is the first selected rows of own data, numbered from 0.
 type selectedHead struct{ *ownTable }
 
-// headOf returns the table to sample when inspecting the columns of t: t itself, or the first selected rows of
+// tableToInspect returns the table to sample when inspecting the columns of t: t itself, or the first selected rows of
 // custom data.
-func headOf(t Table) Table {
+func tableToInspect(t Table) Table {
 	if own, ok := t.(*ownTable); ok {
 		return selectedHead{own}
 	}
@@ -418,6 +429,7 @@ func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end i
 	return h.lengthsOf(ctx, column, h.first[first:end], ignoreBad)
 }
 
+// rowsAt returns rows[i] for each i in indexes.
 func rowsAt(rows, indexes []int) []int {
 	some := make([]int, len(indexes))
 	for k, i := range indexes {

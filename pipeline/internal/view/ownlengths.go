@@ -18,13 +18,15 @@ import (
 // ownChunk is the maximum number of rows per call to Data.Read while measuring.
 const ownChunk = 256
 
-// withKnownLengths reads all lengths now, and sets s.plannedLength. The plan stays in memory: each Open
-// must read the lengths anyway, so the cache would save little.
+// withKnownLengths reads all lengths now, and returns a copy of cfg whose callbacks serve them from memory. It also
+// sets s.plannedLength, which is later used to detect changed rows.
+//
+// The plan is not cached on disk. Each Open must read the lengths anyway, so a cache would save little.
 func (s *Set) withKnownLengths(cfg groups.Config) (groups.Config, error) {
 	ctx := cfg.Options.Context
 	cfg.Stored = nil
 	cfg.InMemory = true
-	if cfg.Strategy == groups.GivenLengths {
+	if cfg.Strategy == groups.GivenLengths { // the user provides the lengths, so no tokens are counted
 		given, err := cfg.Given(ctx)
 		s.plannedLength = func(row int) float64 { return given[row] }
 		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
@@ -38,7 +40,7 @@ func (s *Set) withKnownLengths(cfg groups.Config) (groups.Config, error) {
 
 // measure returns the number of tokens in some rows of own data. Bad rows count against Options.SkipBad.
 func (t *table) measure(ctx context.Context, rows []int) ([]int, error) {
-	return t.lengths.(*ownTable).lengthsOf(ctx, t.tokens, rows, t.skipLength)
+	return t.lengths.(*ownTable).lengthsOf(ctx, t.tokenColumn, rows, t.skipLength)
 }
 
 // LengthsIn reads the rows to measure them. An unreadable row has length 0.
@@ -46,6 +48,7 @@ func (t *ownTable) LengthsIn(ctx context.Context, column string, first, end int)
 	return t.lengthsOf(ctx, column, rowRange(first, end), ignoreBad)
 }
 
+// ignoreBad is a skip function for lengthsOf that accepts any number of bad rows.
 func ignoreBad(*batch.SampleError) error { return nil }
 
 // lengthsOf returns the lengths of rows, which may contain duplicates. It calls skip for each unreadable row,
@@ -53,22 +56,25 @@ func ignoreBad(*batch.SampleError) error { return nil }
 func (t *ownTable) lengthsOf(ctx context.Context, column string, rows []int, skip func(*batch.SampleError) error) ([]int, error) {
 	const readers = 4
 	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
-	found := make([]int, len(distinct))
-	err := parallel.For(ctx, (len(distinct)+ownChunk-1)/ownChunk, readers, func(ctx context.Context, i int) error {
-		first := i * ownChunk
-		return t.readGood(ctx, distinct[first:min(len(distinct), first+ownChunk)], skip, func(b *batch.Batch, indexes []int) {
+	distinctLengths := make([]int, len(distinct))
+	chunks := (len(distinct) + ownChunk - 1) / ownChunk
+	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
+		first := chunk * ownChunk
+		end := min(len(distinct), first+ownChunk)
+		return t.readGood(ctx, distinct[first:end], skip, func(b *batch.Batch, indexes []int) {
 			lists := cellsOf(b.Column(column))
 			for k, at := range indexes {
-				_, found[first+at] = lists.row(k)
+				_, distinctLengths[first+at] = lists.row(k)
 			}
 		})
 	})
 	if err != nil || slices.Equal(rows, distinct) {
-		return found, err
+		return distinctLengths, err
 	}
+	// Restore the caller's order and duplicates. intervalIndex finds a row's index by binary search.
 	lengths := make([]int, len(rows))
 	for i, row := range rows {
-		lengths[i] = found[interval(distinct, row)]
+		lengths[i] = distinctLengths[intervalIndex(distinct, row)]
 	}
 	return lengths, nil
 }
@@ -112,7 +118,7 @@ func (t *table) skipLength(bad *batch.SampleError) error {
 	}
 	s.unmeasured[bad.Sample] = true
 	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
-	if t.use >= Packed && t.opts.Skipped != nil { // with buckets, the row is reported later, when its batch is read
+	if t.use.packs() && t.opts.Skipped != nil { // with buckets, the row is reported later, when its batch is read
 		t.opts.Skipped(bad)
 	}
 	return nil
@@ -136,18 +142,19 @@ func (r *Reader) warnOfChangedLengths(g *gather) {
 			continue
 		}
 		lengths := lengthsInColumn(g.batches[i].Column(t.ownSource().bucketedBy))
-		for _, p := range g.refs {
-			if p.table != i {
+		for _, ref := range g.refs {
+			if ref.table != i {
 				continue
 			}
-			child := interval(r.rows.childStarts, p.sample)
-			planned := r.rows.children[child].plannedLength(p.sample - r.rows.childStarts[child])
-			if lengths[p.row] != planned {
+			source := intervalIndex(r.rows.childStarts, ref.sample)
+			rowInSource := ref.sample - r.rows.childStarts[source]
+			planned := r.rows.children[source].plannedLength(rowInSource)
+			if lengths[ref.row] != planned {
 				r.warned.Do("length "+t.name, func() {
 					t.opts.Warn(fmt.Sprintf("the length of row %d of %s has changed from %v to %v, "+
 						"so buckets may exceed their size limit or contain more padding; "+
 						"keep row lengths constant, or reopen the dataset",
-						g.rows[i][p.row], t.name, planned, lengths[p.row]))
+						g.rows[i][ref.row], t.name, planned, lengths[ref.row]))
 				})
 			}
 		}
@@ -172,15 +179,18 @@ func lengthsInColumn(c batch.Column) []float64 {
 // there. Package groups knows only the row's number within the set.
 func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
-	if s.plannedLength == nil || s.table != nil || !isBucketing {
+	hasCustomData := s.plannedLength != nil
+	renumbersRows := s.table == nil // in a leaf, the error already has the right row number
+	if !hasCustomData || !renumbersRows || !isBucketing {
 		return err
 	}
+	sizeLimit := max(cfg.GivenSize, float64(cfg.Size)) // only one of the two is set
 	for sample := range s.n {
 		length := s.plannedLength(sample)
 		if cfg.Strategy == groups.Buckets {
 			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
 		}
-		isValid := length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size)) // false for NaN
+		isValid := length >= 0 && length <= sizeLimit // false for NaN
 		if !isValid {
 			leaf, row := s.find(sample)
 			return fmt.Errorf("%w (row %d corresponds to row %d of %s)", err, sample, row, leaf.table.name)

@@ -58,7 +58,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	case s.children != nil:
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Pack(p) })
 	}
-	if err := s.describeOwn(); err != nil {
+	if err := s.discoverOwnColumns(); err != nil {
 		return nil, err
 	}
 	for _, t := range s.tables() {
@@ -66,7 +66,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		if err := t.openTokens(p.Column); err != nil {
 			return nil, err
 		}
-		splitsAtDefaultLength := t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" // raw token files
+		splitsAtDefaultLength := t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens" // raw token files
 		if splitsAtDefaultLength {
 			if p.TooLong == drop {
 				return nil, fault.Optionf("pipeline: %s: Packing.TooLong is not supported for token files because "+
@@ -75,7 +75,14 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 			s = s.splitDocumentsAt(t, p.Length)
 		}
 	}
-	packed, err := s.fixedFor("pack").packed(p, strategy)
+	return s.packDocuments(p, strategy)
+}
+
+// packDocuments returns the packed rows of a set whose tables are ready for packing. It records the facts that
+// identify the packing in cursors, and reports dropped documents.
+func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
+	documents := s.freezeDrawFor("pack")
+	packed, err := documents.planPackedRows(p, strategy)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +98,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy)
 	packed.traits = packed.withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing = &p
-	packed.tokens = float64(tokens) / float64(packed.n)
+	packed.tokensPerRow = float64(tokens) / float64(packed.n)
 	if p.TooLong == drop {
 		packed.traits = packed.withFact("%d documents longer than a row left out", packed.plan.TooLong)
 	}
@@ -102,16 +109,18 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	return packed, nil
 }
 
-// packed plans the packed rows of a set without streams.
-func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
+// planPackedRows decides which documents go in each row. Options that affect the plan are added to cfg.Version,
+// which is part of its cache key.
+func (s *Set) planPackedRows(p Packing, strategy groups.Strategy) (*Set, error) {
 	cfg := s.groupConfig(strategy, p.Length)
 	cfg.Drop = p.TooLong == drop
 	if cfg.Drop {
 		cfg.Version += " dropping"
 	}
 	if cfg.Drop || len(p.Keep) == 0 {
-		return s.planned(cfg)
+		return s.planGroups(cfg)
 	}
+	// A document with kept values cannot be split. The plan calls cfg.Split for each document that is too long.
 	cfg.Version += " keeping " + keptNames(p)
 	cfg.Split = func(ctx context.Context, document, tokens int) error {
 		leaf, row := s.find(document)
@@ -120,7 +129,7 @@ func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
 	if !slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
 		cfg.Stored = nil // plan everything now, so that a document that is too long fails before training
 	}
-	return s.planned(cfg)
+	return s.planGroups(cfg)
 }
 
 // Packed reports whether the samples are packed rows.
@@ -131,8 +140,11 @@ func (s *Set) Packed() bool { return s.packing != nil }
 // warns and leaves the table unchanged.
 func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 	t.opts.Tokens = length
-	if s.table == t && t.reopenWith(columnNames(t.Columns())) == nil {
-		return t.set()
+	if s.table == t { // no selection lies between the set and the table
+		err := t.reopenWith(columnNames(t.Columns()))
+		if err == nil {
+			return t.set()
+		}
 	}
 	t.opts.Tokens = 0
 	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length before they are packed; "+
@@ -143,7 +155,7 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 
 // openTokens reopens the table with only the token column, the other per-token columns and the kept columns.
 func (t *table) openTokens(column string) error {
-	packed, others, err := t.choosePacked(column, t.Columns())
+	packed, candidates, err := t.choosePacked(column, t.Columns())
 	if err != nil {
 		return err
 	}
@@ -151,16 +163,18 @@ func (t *table) openTokens(column string) error {
 	if err != nil {
 		return err
 	}
-	if columnIndex(t.Columns(), positionIDs) >= 0 && !slices.Contains(kept, positionIDs) && t.tokens != positionIDs {
+	// Unless they are kept, stored positions are replaced with generated ones. Note that for a later warning.
+	if columnIndex(t.Columns(), positionIDs) >= 0 && !slices.Contains(kept, positionIDs) && t.tokenColumn != positionIDs {
 		t.leftOut = append(t.leftOut, positionIDs)
 	}
 	t.padding = newPaddingCheck(t)
-	nulls := t.opts.Nulls
-	t.opts.Nulls = nulls || len(others) > 0 // allow nulls for now, since those columns may be left out
-	if err := t.reopenWith(slices.Concat(packed, others, kept)); err != nil || len(others) == 0 {
+	// Open the candidates too, to test which have one value per token. Then reopen with only those that do.
+	originalNulls := t.opts.Nulls
+	t.opts.Nulls = originalNulls || len(candidates) > 0 // allow nulls for now, since those columns may be left out
+	if err := t.reopenWith(slices.Concat(packed, candidates, kept)); err != nil || len(candidates) == 0 {
 		return err
 	}
-	for _, name := range others {
+	for _, name := range candidates {
 		perToken, err := t.hasValuePerToken(name)
 		if err != nil {
 			return err
@@ -174,7 +188,7 @@ func (t *table) openTokens(column string) error {
 		}
 		t.warnOfLengths(name)
 	}
-	t.opts.Nulls = nulls
+	t.opts.Nulls = originalNulls
 	return t.reopenWith(slices.Concat(packed, kept))
 }
 
@@ -185,7 +199,7 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 	if err := t.chooseTokens(column, columns, hasTokens); err != nil {
 		return nil, nil, err
 	}
-	packed = []string{t.tokens}
+	packed = []string{t.tokenColumn}
 	maskCheckedLater := columnIndex(columns, t.lossMask) < 0 && t.isOptional(t.lossMask) // by describePacked
 	if t.lossMask != "" && !maskCheckedLater {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
@@ -197,7 +211,8 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 	for _, c := range columns {
 		_, matrix := t.opts.Matrices[c.Name]
 		switch {
-		case matrix || slices.Contains([]string{t.tokens, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
+		case matrix || slices.Contains([]string{t.tokenColumn, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
+			continue // these have a role of their own, or are never packed
 		case isList(asNumbers(c)):
 			others = append(others, c.Name)
 		case c.Kind == "image":
@@ -245,27 +260,26 @@ func (t *table) reopenWith(columns []string) error {
 // hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. Rows that
 // omit an optional column are ignored. If the column is packed, any mismatching row fails when it is read.
 func (t *table) hasValuePerToken(column string) (bool, error) {
-	ctx, rows := t.opts.Context, t.Rows()
-	shard := slices.IndexFunc(rows, func(n int) bool { return n > 0 })
-	stored := func(column string) (counts map[int]int) { // nil if no lengths are stored
-		if of, _ := t.StoredLengths(ctx, column); of != nil {
-			counts, _ = of(shard)
-		}
-		return counts
-	}
+	ctx := t.opts.Context
+	shardRows := t.Rows()
+	shard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 }) // the first non-empty shard
 	if shard < 0 {
 		return true, nil
 	}
 	if t.Remote() { // compare the stored histograms of lengths, to avoid a download
-		if counts := stored(column); counts != nil && maps.Equal(counts, stored(t.tokens)) {
+		histogram := t.storedHistogram(column, shard)
+		if histogram != nil && maps.Equal(histogram, t.storedHistogram(t.tokenColumn, shard)) {
 			return true, nil
 		}
 	}
+	// Each row votes +1 if its lengths match, and -1 if they differ. The first chunk of rows normally decides. An
+	// optional column may be absent from all of them, so a tie then continues with the next chunk.
+	chunkRows := max(16, min(shardRows[shard], 1024))
 	first := t.firstReadable()
-	head := headOf(t.Table)
+	head := tableToInspect(t.Table)
 	for end := min(head.Len(), first+optionalSearchRows); first < end; {
-		n := min(end-first, max(16, min(rows[shard], 1024)))
-		tokens, err := head.LengthsIn(ctx, t.tokens, first, first+n)
+		n := min(end-first, chunkRows)
+		tokens, err := head.LengthsIn(ctx, t.tokenColumn, first, first+n)
 		if err != nil {
 			return false, err
 		}
@@ -287,6 +301,16 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	return head.Len() < min(t.Len(), optionalSearchRows), nil
 }
 
+// storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.
+func (t *table) storedHistogram(column string, shard int) map[int]int {
+	histogramOf, _ := t.StoredLengths(t.opts.Context, column)
+	if histogramOf == nil {
+		return nil
+	}
+	histogram, _ := histogramOf(shard)
+	return histogram
+}
+
 // optionalSearchRows is how far hasValuePerToken looks for a document that has an optional column.
 const optionalSearchRows = 1 << 16
 
@@ -294,11 +318,11 @@ const optionalSearchRows = 1 << 16
 // because those rows have to be read in full.
 func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	if isList(t.Columns()[columnIndex(t.Columns(), column)]) {
-		return headOf(t.Table).LengthsIn(t.opts.Context, column, first, first+n)
+		return tableToInspect(t.Table).LengthsIn(t.opts.Context, column, first, first+n)
 	}
 	lengths := make([]int, min(n, 16))
 	for row := range lengths {
-		b, err := headOf(t.Table).Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
+		b, err := tableToInspect(t.Table).Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
 		if _, bad := isBadRow(err); bad && t.isOwn() { // use length 0, as for the tokens of a bad row
 			continue
 		}

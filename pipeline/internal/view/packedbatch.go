@@ -15,11 +15,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file builds batches of packed rows. Each row is a sequence of segments, where a segment is all or part of
-// a document, or the padding at the end of the row. "Kept" columns are those named in Packing.Keep.
+// This file builds batches of packed rows. Each row is a sequence of segments, where a segment is all or part of a
+// document, or the padding at the end of the row. For example, a row of 8 tokens with documents of 3 and 4 tokens
+// has segments of length 3, 4 and 1.
+//
+// A batch has three groups of columns, in this order:
+//
+//  1. Per-token columns: input_ids, labels, position_ids, and any others that the documents have.
+//  2. Boundary columns, which tell the model where the segments end: attentionColumns and seq_idx.
+//  3. Kept columns: those named in Packing.Keep, which need not have one value per token.
 
-// These are the indices of the first columns of a packed batch. They are followed by the other per-token
-// columns, attentionColumns, and the kept columns.
+// These are the indices of the first three per-token columns.
 const (
 	idsColumn = iota
 	labelsColumn
@@ -29,6 +35,8 @@ const (
 // sequenceIndex is the column that Packing.Flatten adds.
 const sequenceIndex = "seq_idx"
 
+// attentionColumns are the arguments of variable-length attention: the offsets of all segments in the batch, and the
+// length of the longest one.
 var attentionColumns = []shards.Column{
 	{Field: batch.Field{Name: "cu_seq_lens_q", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
 	{Field: batch.Field{Name: "cu_seq_lens_k", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
@@ -36,83 +44,22 @@ var attentionColumns = []shards.Column{
 	{Field: batch.Field{Name: "max_length_k", Type: batch.Int32}, Kind: "scalar"},
 }
 
-// describePacked sets the columns of packed batches.
+// describePacked sets r.Columns to the columns of packed batches.
 func (r *Reader) describePacked(ctx context.Context) error {
-	// Search for kept columns first, because the documents that have them also reveal the token type columns.
-	for _, name := range r.keptColumns() {
-		if err := r.findKept(ctx, name); err != nil {
-			return err
-		}
-	}
-	for _, t := range r.tables {
-		if err := r.findFilled(ctx, t); err != nil {
-			return err
-		}
-	}
-	for _, name := range []string{inputIDs, labels, positionIDs} {
-		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
-	}
-	for _, t := range r.tables {
-		if err := r.shareOptional(t); err != nil {
-			return err
-		}
-		if t.isOptional(t.lossMask) {
-			if err := t.checkLossMask(t.lossMask, t.offered()); err != nil {
-				return err
-			}
-		}
-		given := columnIndex(t.Columns(), labels)
-		if given >= 0 && !hasTokens(t.Columns()[given]) {
-			return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
-				"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[given]))
-		}
-		// Map the first three columns to the table's: input_ids is its column 0, labels default to the same
-		// column, and position_ids is generated.
-		t.columns = []int{0, max(0, given), -1}
-		t.findLossMasks()
-	}
-	addsSequenceIndex := r.set.packing.Flatten
-	if r.whole {
-		// Rows that are read individually have no attentionColumns. Position 0 normally marks the start of each
-		// document, so seq_idx is required only with custom positions.
-		addsSequenceIndex = slices.Contains(r.keptColumns(), positionIDs)
-	}
-	skip := func(t *table, name string) bool {
-		if name == t.tokens || name == labels {
-			return true
-		}
-		isGenerated := name == sequenceIndex && (addsSequenceIndex || r.set.packing.Flatten)
-		return isGenerated || r.isOnlyForLabels(t, name) || slices.Contains(t.keep, name)
-	}
-	if err := r.matchColumns(skip); err != nil {
+	if err := r.findRequestedColumns(ctx); err != nil {
 		return err
 	}
-	pad := map[string]float64{}
-	for i, c := range r.Columns {
-		r.Columns[i].Shape = append([]int{r.set.packing.Length}, c.Shape[1:]...)
-		pad[c.Name] = 0
-	}
-	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignoredLabel
-	for _, s := range r.set.collect(isPacked) {
-		if s.packing.Pad != r.set.packing.Pad {
-			return s.errorf("this source uses padding token %d, but source 0 uses %d; "+
-				"use the same padding token for all sources", s.packing.Pad, r.set.packing.Pad)
-		}
-	}
-	if err := r.setPads(pad, isList); err != nil {
+	if err := r.describePerTokenColumns(); err != nil {
 		return err
 	}
-	if !r.whole {
-		r.Columns = append(r.Columns, attentionColumns...)
+	if err := r.setPackedPads(); err != nil {
+		return err
 	}
-	if addsSequenceIndex {
-		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
-		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
-	}
+	r.describeBoundaryColumns()
 	if err := r.describeKept(); err != nil {
 		return err
 	}
-	for _, t := range r.tables {
+	for _, t := range r.tables { // report the stored columns that are in none of the three groups
 		for _, name := range slices.Concat(t.leftOut, t.leftOutImages) {
 			t.warnOfLeftOut(name)
 		}
@@ -120,15 +67,132 @@ func (r *Reader) describePacked(ctx context.Context) error {
 	return nil
 }
 
+// findRequestedColumns verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
+// read more documents to find them.
+func (r *Reader) findRequestedColumns(ctx context.Context) error {
+	// Search for kept columns first, because the documents that have them also reveal the token type columns.
+	for _, name := range r.keptColumns() {
+		if err := r.findKeptColumn(ctx, name); err != nil {
+			return err
+		}
+	}
+	for _, t := range r.tables {
+		if err := r.findFillColumns(ctx, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// describePerTokenColumns appends the per-token columns to r.Columns. It fails if the tables disagree on them.
+func (r *Reader) describePerTokenColumns() error {
+	for _, name := range []string{inputIDs, labels, positionIDs} {
+		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
+	}
+	for _, t := range r.tables {
+		if err := r.prepareForPacking(t); err != nil {
+			return err
+		}
+	}
+	// Append the remaining per-token columns, which all tables must have in common.
+	if err := r.matchColumns(r.isHandledSeparately); err != nil {
+		return err
+	}
+	for i, c := range r.Columns { // every packed row has the same length
+		r.Columns[i].Shape = append([]int{r.set.packing.Length}, c.Shape[1:]...)
+	}
+	return nil
+}
+
+// prepareForPacking determines which columns of t provide the tokens, the labels and the loss mask.
+func (r *Reader) prepareForPacking(t *table) error {
+	// A column is optional if it has a fill value. Give t the optional columns that only other tables store.
+	if err := r.shareOptional(t); err != nil {
+		return err
+	}
+	if t.isOptional(t.lossMask) { // the mask may have been added just now, so Pack could not check it
+		if err := t.checkLossMask(t.lossMask, t.offeredColumns()); err != nil {
+			return err
+		}
+	}
+	const tokensIndex = 0 // a table that is opened for packing has its tokens first
+	labelsIndex := columnIndex(t.Columns(), labels)
+	if labelsIndex < 0 { // without stored labels, the tokens serve as labels
+		labelsIndex = tokensIndex
+	} else if !hasTokens(t.Columns()[labelsIndex]) {
+		return fault.Optionf("pipeline: %s: cannot pack column %s: labels must be lists of integers; "+
+			"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[labelsIndex]))
+	}
+	const generated = -1 // the column is not read from the table
+	t.columns = []int{idsColumn: tokensIndex, labelsColumn: labelsIndex, positionsColumn: generated}
+	t.findLossMasks()
+	return nil
+}
+
+// isHandledSeparately reports whether a column of t has a special role, and so is not packed as an ordinary
+// per-token column.
+func (r *Reader) isHandledSeparately(t *table, name string) bool {
+	if name == t.tokenColumn || name == labels {
+		return true
+	}
+	isGenerated := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
+	return isGenerated || r.isOmittedLossMask(t, name) || slices.Contains(t.keep, name)
+}
+
+// addsSequenceIndex reports whether the batches get the column seq_idx.
+func (r *Reader) addsSequenceIndex() bool {
+	if r.whole {
+		// In a row that is read individually, position 0 normally marks the start of each document. So seq_idx is
+		// required only with custom positions.
+		return slices.Contains(r.keptColumns(), positionIDs)
+	}
+	return r.set.packing.Flatten
+}
+
+// setPackedPads sets r.pads to the padding value of each per-token column.
+func (r *Reader) setPackedPads() error {
+	pad := map[string]float64{} // the defaults, which Options.Pad may override
+	for _, c := range r.Columns {
+		pad[c.Name] = 0
+	}
+	pad[inputIDs] = float64(r.set.packing.Pad)
+	pad[labels] = ignoredLabel
+	for _, s := range r.set.collect(isPacked) {
+		if s.packing.Pad != r.set.packing.Pad {
+			return s.errorf("this source uses padding token %d, but source 0 uses %d; "+
+				"use the same padding token for all sources", s.packing.Pad, r.set.packing.Pad)
+		}
+	}
+	return r.setPads(pad, isList)
+}
+
+// describeBoundaryColumns appends the boundary columns to r.Columns.
+func (r *Reader) describeBoundaryColumns() {
+	if !r.whole { // attentionColumns describe an entire batch, so individually read rows do not get them
+		r.Columns = append(r.Columns, attentionColumns...)
+	}
+	if r.addsSequenceIndex() {
+		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
+		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
+	}
+}
+
 // isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
-func isPacked(s *Set) bool { return s.plan != nil || s.table != nil && s.packing != nil }
+func isPacked(s *Set) bool {
+	isPackedStream := s.table != nil && s.packing != nil
+	return s.plan != nil || isPackedStream
+}
 
 // segment is a part of a packed row: some tokens of a document, or padding.
 type segment struct {
-	*rowRef        // nil for padding
-	offset, length int
-	documentLength int
+	*rowRef            // locates the document among the gathered rows; nil for padding
+	offset         int // the index of the segment's first token within the document
+	length         int // the number of tokens in the segment
+	documentLength int // the number of tokens in the whole document
 }
+
+// isPadding reports whether the segment fills the end of a row, and so has no document.
+func (s segment) isPadding() bool { return s.rowRef == nil }
 
 // readPacked returns a batch of packed rows.
 func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -136,42 +200,67 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		return nil, fmt.Errorf("pipeline: a batch of %d tokens overflows the 32-bit offsets in cu_seq_lens_q; "+
 			"reduce the batch size", tokens)
 	}
-	g := r.newGather(32 * len(step.Samples))
+	const documentsPerRow = 32 // an estimate, used only to preallocate memory
+	g := r.newGather(documentsPerRow * len(step.Samples))
 	defer g.release()
-	segments, err := r.segments(ctx, step, g)
+	segments, err := r.readSegments(ctx, step, g)
 	if err != nil {
 		return nil, err
 	}
+	kept := map[string][]keptValues{} // the values of each kept column, by segment
+	b, err := r.newPackedBatch(step, g, segments, kept)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.fillPackedBatch(b, g, segments, kept); err != nil {
+		b.Release()
+		return nil, err
+	}
+	r.warnOfPadding(ctx, g) // warns if the tokenizer had already padded the documents
+	if r.whole {
+		defer b.Release()
+		return r.encode(b)
+	}
+	return b, nil
+}
+
+// newPackedBatch allocates a batch for the segments. Its size depends on the values of the kept columns, so
+// newPackedBatch also collects those values, and stores them in kept.
+func (r *Reader) newPackedBatch(step batch.Step, g *gather, segments []segment, kept map[string][]keptValues) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))
-	items := []int{}
-	kept := map[string][]keptValues{}
+	raggedItems := []int{} // the total number of items in each ragged column
 	for i, c := range r.Columns {
 		fields[i] = c.Field
-		n := len(segments) + 1 // the number of items if the column is ragged; this is the value for cu_seq_lens
-		isKeptPositions := i == positionsColumn && r.keepsPositions
-		if c.Kind == keep.Kind || isKeptPositions {
-			if kept[c.Name], n, err = r.gatherKept(g, segments, c.Name); err != nil {
-				return nil, err
-			}
+		var items int
+		var err error
+		switch {
+		case c.Kind == keep.Kind:
+			kept[c.Name], items, err = r.gatherKept(g, segments, c.Name)
+			fields[i], _ = r.keptFields.Of(c.Name) // these documents may be the first to reveal the type and shape
+		case i == positionsColumn && r.keepsPositions:
+			kept[c.Name], items, err = r.gatherKept(g, segments, c.Name)
+		case c.Ragged(): // cu_seq_lens_q and cu_seq_lens_k
+			items = len(segments) + 1
 		}
-		if c.Kind == keep.Kind {
-			fields[i], _ = r.keptFields.Of(c.Name)
+		if err != nil {
+			return nil, err
 		}
 		if c.Ragged() {
-			items = append(items, n)
+			raggedItems = append(raggedItems, items)
 		}
 	}
-	b, err := newBatch(step, fields, items, r.alloc)
-	if err != nil {
-		return nil, err
-	}
-	for i, pad := range r.pads {
-		if i == positionsColumn {
+	return newBatch(step, fields, raggedItems, r.alloc)
+}
+
+// fillPackedBatch writes all columns of b, and then applies the loss mask to its labels.
+func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, kept map[string][]keptValues) error {
+	for i, pad := range r.pads { // for each per-token column
+		if i == positionsColumn { // markDocuments generates the positions
 			continue
 		}
-		if err := copySegments(cellsOf(b.Layout.At(b.Slab, i)), g, i, segments, pad); err != nil {
-			b.Release()
-			return nil, err
+		column := cellsOf(b.Layout.At(b.Slab, i))
+		if err := copySegments(column, g, i, segments, pad); err != nil {
+			return err
 		}
 	}
 	r.markDocuments(b, segments)
@@ -182,68 +271,72 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 			copyKept(cellsOf(b.Column(name)), values, segments, r.set.packing.Length)
 		}
 	}
-	if err := r.maskLabels(batch.View[int64](b.Layout.At(b.Slab, labelsColumn)), g, segments); err != nil {
-		b.Release()
-		return nil, err
-	}
-	r.warnOfPadding(ctx, g)
-	if r.whole {
-		defer b.Release()
-		return r.encode(b)
-	}
-	return b, nil
+	targets := batch.View[int64](b.Layout.At(b.Slab, labelsColumn))
+	return r.maskLabels(targets, g, segments)
 }
 
-// segments gathers the documents of a step. It returns the segments of all its packed rows, in order.
-func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
-	offsets := make([]int, 0, cap(g.refs)) // for each piece, its first token within its document
-	ends := make([]int, len(step.Samples)) // for each packed row, the end of its pieces in offsets
-	type plannedRow struct{ ref, length int }
-	var planned []plannedRow // documents from custom data, whose length may have changed since planning
+// expectedLength is the number of tokens that the document at gather.refs[ref] had when the packing was planned.
+type expectedLength struct{ ref, length int }
+
+// readSegments reads the documents of a step into g. It returns the segments of all its packed rows, in order.
+func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
+	// The plan lists the "pieces" of each packed row. A piece names a document and its first token, but has no
+	// length. Each piece gets one entry in g.refs and one in firstTokens.
+	firstTokens := make([]int, 0, cap(g.refs))
+	rowEnds := make([]int, len(step.Samples)) // rows of 2 and 3 pieces give [2, 5]
+	var planned []expectedLength
 	for k, sample := range step.Samples {
-		leaf, group := r.set.find(sample)
-		documents, pieces, err := leaf.piecesOf(ctx, group)
+		packed, packedRow := r.set.find(sample)
+		documents, pieces, err := packed.piecesOf(ctx, packedRow)
 		if err != nil {
 			return nil, err
 		}
-		for _, p := range pieces {
-			if documents.plannedLength != nil {
-				planned = append(planned, plannedRow{len(g.refs), int(documents.plannedLength(p.Document))})
+		for _, piece := range pieces {
+			if documents.plannedLength != nil { // custom data, whose lengths may have changed since planning
+				length := int(documents.plannedLength(piece.Document))
+				planned = append(planned, expectedLength{ref: len(g.refs), length: length})
 			}
-			g.add(documents, p.Document, sample)
-			offsets = append(offsets, p.Offset)
+			g.add(documents, piece.Document, sample)
+			firstTokens = append(firstTokens, piece.Offset)
 		}
-		ends[k] = len(offsets)
+		rowEnds[k] = len(firstTokens)
 	}
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if len(r.kept) > 0 || r.keepsPositions {
+	if len(r.kept) > 0 || r.keepsPositions { // with Packing.Keep, the tables let nulls through
 		if err := g.refuseNulls(); err != nil {
 			return nil, err
 		}
 	}
-	segments := make([]segment, 0, len(offsets)+len(ends))
-	tokens := g.column(idsColumn)
-	i := 0
-	for _, then := range planned {
-		p := &g.refs[then.ref]
-		if _, n := tokens[p.table].row(p.row); n != then.length {
-			return nil, g.errorAt(p, "the row length has changed from %d to %d since the dataset was packed; "+
-				"keep row lengths constant, or reopen the dataset", then.length, n)
+	tokens := g.column(idsColumn) // by table
+	for _, expected := range planned {
+		ref := &g.refs[expected.ref]
+		if _, length := tokens[ref.table].row(ref.row); length != expected.length {
+			return nil, g.errorAt(ref, "the row length has changed from %d to %d since the dataset was packed; "+
+				"keep row lengths constant, or reopen the dataset", expected.length, length)
 		}
 	}
-	for _, end := range ends {
-		free := r.set.packing.Length
-		for ; i < end; i++ {
-			p := &g.refs[i]
-			_, n := tokens[p.table].row(p.row)
-			s := segment{rowRef: p, offset: offsets[i], length: min(free, n-offsets[i]), documentLength: n}
+	return r.cutSegments(g, tokens, firstTokens, rowEnds)
+}
+
+// cutSegments turns the pieces that readSegments has read into segments. Each piece extends to the end of its
+// document or of its packed row, whichever comes first. Any space left in a row becomes padding.
+func (r *Reader) cutSegments(g *gather, tokens []cells, firstTokens, rowEnds []int) ([]segment, error) {
+	segments := make([]segment, 0, len(firstTokens)+len(rowEnds))
+	piece := 0
+	for _, rowEnd := range rowEnds {
+		free := r.set.packing.Length // the tokens that still fit in this row
+		for ; piece < rowEnd; piece++ {
+			ref := &g.refs[piece]
+			_, documentLength := tokens[ref.table].row(ref.row)
+			offset := firstTokens[piece]
+			s := segment{rowRef: ref, offset: offset, length: min(free, documentLength-offset), documentLength: documentLength}
 			if s.length <= 0 {
-				return nil, g.errorAt(p, "the row length has changed since the dataset was packed; reopen the dataset")
+				return nil, g.errorAt(ref, "the row length has changed since the dataset was packed; reopen the dataset")
 			}
-			if s.length < n {
-				g.tables[p.table].warnOfSplit()
+			if s.length < documentLength {
+				g.tables[ref.table].warnOfSplit()
 			}
 			segments = append(segments, s)
 			free -= s.length
@@ -255,10 +348,11 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	return segments, nil
 }
 
-// piecesOf returns the pieces of documents that make up a packed row, and the set to read them from. A stream
-// packs its own rows, and returns the next piece each time that a read repeats the packed row's number.
+// piecesOf returns the set to read a packed row's documents from, and the pieces that make up the row.
 func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
 	if s.streams {
+		// A stream's documents have no numbers of their own. To read the 3 pieces of packed row 7, one requests the
+		// rows [7, 7, 7] from the stream.
 		n, err := s.table.stream.Pieces(ctx, row)
 		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
 	}
@@ -273,13 +367,14 @@ func (g *gather) errorAt(p *rowRef, format string, args ...any) error {
 	return &batch.SampleError{Sample: p.sample, Err: fmt.Errorf("%s: row %d of %s: %s", t.File(row), row, t.name, fmt.Sprintf(format, args...))}
 }
 
-// copySegments fills column i.
+// copySegments fills to, which is per-token column i of a batch, with the values of each segment in turn.
 func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) error {
-	from, rest := g.column(i), to.Data
+	from := g.column(i) // by table
+	rest := to.Data     // the bytes that are not filled yet
 	for _, s := range segments {
-		part := rest[:s.length*to.item]
+		part := rest[:s.length*to.itemBytes]
 		rest = rest[len(part):]
-		if s.rowRef == nil {
+		if s.isPadding() {
 			repeat(part, pad)
 			continue
 		}
@@ -303,45 +398,53 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 			return nil, fault.Optionf("pipeline: invalid Options.Fill for column %q: value %v cannot be represented as %v",
 				c.Name, t.fills[c.Name], c.Type)
 		}
-		return bytes.Repeat(fill, s.length*c.item/len(fill)), nil
+		return bytes.Repeat(fill, s.length*c.itemBytes/len(fill)), nil
 	}
 	if n != s.documentLength {
 		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens; "+
 			"fix the row, or exclude the column with Options.Columns; "+keep.FillAdvice, c.Name, n, s.documentLength)
 	}
-	return values[s.offset*c.item:][:s.length*c.item], nil
+	return values[s.offset*c.itemBytes:][:s.length*c.itemBytes], nil
 }
 
 // markDocuments records the boundaries between segments: it restarts the positions at 0, ignores the first label
 // of each segment, and fills attentionColumns and seq_idx.
+//
+// For example, take two rows of 8 tokens, with segments of length [3, 5] and [8]. Their boundaries (cu_seq_lens) are
+// [0, 3, 8, 16]. That list is stored as a ragged column with the rows [0, 3, 8] and [16], so its row offsets are [0,
+// 3, 4].
 func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
 	positions := batch.View[int64](column(positionsColumn))
 	targets := batch.View[int64](column(labelsColumn))
-	ends := make([]int32, 1, len(segments)+1) // cu_seq_lens: 0, and then the end of each segment
-	rows := make([]int32, len(b.Samples)+1)   // the offsets that divide ends among the packed rows
-	var longest []int64                       // the positions of the longest segment so far, which later segments copy
-	at := 0
+	boundaries := make([]int32, 1, len(segments)+1) // cu_seq_lens: 0, and then the end of each segment
+	rowOffsets := make([]int32, len(b.Samples)+1)
+	var longest []int64 // the positions 0, 1, 2, ... of the longest segment so far
+	start := 0          // the index of the segment's first token within the batch
 	for _, s := range segments {
-		own := positions[at:][:s.length]
-		for k := copy(own, longest); k < len(own); k++ {
-			own[k] = int64(k)
+		segmentPositions := positions[start:][:s.length]
+		copied := copy(segmentPositions, longest) // copying is faster than counting
+		for k := copied; k < len(segmentPositions); k++ {
+			segmentPositions[k] = int64(k)
 		}
-		if len(own) > len(longest) {
-			longest = own
+		if len(segmentPositions) > len(longest) {
+			longest = segmentPositions
 		}
-		ends = append(ends, int32(at+s.length))
-		targets[at] = ignoredLabel
-		rows[1+at/r.set.packing.Length] = int32(len(ends))
-		at += s.length
+		boundaries = append(boundaries, int32(start+s.length))
+		targets[start] = ignoredLabel
+		row := start / r.set.packing.Length
+		rowOffsets[row+1] = int32(len(boundaries))
+		start += s.length
 	}
-	for i := len(r.pads); i < len(r.Columns)-len(r.kept); i++ {
+	perTokenColumns := len(r.pads)
+	firstKeptColumn := len(r.Columns) - len(r.kept)
+	for i := perTokenColumns; i < firstKeptColumn; i++ { // for each boundary column
 		switch c := column(i); {
 		case c.Name == sequenceIndex:
-			numberDocuments(batch.View[int32](c), ends)
+			numberDocuments(batch.View[int32](c), boundaries)
 		case c.Ragged(): // cu_seq_lens_q and cu_seq_lens_k
-			copy(c.Offsets, rows)
-			copy(batch.View[int32](c), ends)
+			copy(c.Offsets, rowOffsets)
+			copy(batch.View[int32](c), boundaries)
 		default: // max_length_q and max_length_k
 			repeat(c.Data, value.Of(batch.Int32, float64(len(longest))))
 		}
@@ -383,6 +486,7 @@ func encodeKept(to *value.Buffer, items batch.Column) {
 		to.Add(value.Null, nil)
 		return
 	}
+	// Reinterpret n items of shape [a, b] as one row of shape [n, a, b].
 	items.Shape = append([]int{items.Rows}, items.Shape...)
 	items.Rows = 1
 	to.Row(items, "number", 0, nil)

@@ -15,7 +15,7 @@ func (t *table) warnOfLeftOut(column string) {
 		"add it to Packing.Keep if the model requires it, or remove it; " + keep.FillAdvice
 	switch {
 	case slices.Contains([]string{inputIDs, attentionMask}, column) || slices.Contains(t.warnedOf, column):
-		return
+		return // packing is expected to replace this column, or a more specific warning was issued
 	case slices.Contains(t.leftOutImages, column):
 		message = "image column %q is omitted from packed batches; " +
 			"if the model requires the images, convert them to arrays in a Stream transform and add those to " +
@@ -32,13 +32,15 @@ func (t *table) warnOfLeftOut(column string) {
 
 // warnOfFlattened warns if a column in Packing.Keep has one number per token, and so should be packed normally.
 // Only the first batch with a list in that column is checked, because a later batch could match by chance.
+// values[i] contains the column's values for segments[i], which is one document or the padding of a row.
 func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []segment) {
 	if column == positionIDs || !slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 }) {
 		return
 	}
 	r.warned.Do("flattened "+column, func() {
 		for i, v := range values {
-			isPerToken := v.items == segments[i].length && len(v.data) == v.items*v.of.Size()
+			hasScalarItems := len(v.data) == v.items*v.of.Size()
+			isPerToken := v.items == segments[i].length && hasScalarItems
 			if v.items > 0 && !isPerToken {
 				return
 			}

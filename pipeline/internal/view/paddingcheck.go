@@ -20,12 +20,14 @@ type paddingCheck struct {
 	tried []string // the tokens whose mask has been read already
 }
 
+// maxPaddingTokens limits the number of distinct tokens for which a mask is read.
 const maxPaddingTokens = 8
 
 const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +
 	`"attention_mask"`
 
-// newPaddingCheck returns nil if the table has no attention mask.
+// newPaddingCheck returns the check for a table. It returns nil if the table has no attention mask, or if that mask
+// already excludes the padding from the loss.
 func newPaddingCheck(t *table) *paddingCheck {
 	i := columnIndex(t.Columns(), attentionMask)
 	switch {
@@ -43,14 +45,14 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 		return
 	}
 	tokens := g.column(idsColumn)
-	for _, p := range g.refs {
-		t := g.tables[p.table]
+	for _, ref := range g.refs {
+		t := g.tables[ref.table]
 		if t.padding == nil {
 			continue
 		}
-		document, _ := tokens[p.table].row(p.row)
-		row := g.rows[p.table][p.row]
-		if !t.padding.suspects(document, tokens[p.table].item) || !t.isPadded(ctx, row) {
+		document, _ := tokens[ref.table].row(ref.row)
+		row := g.rows[ref.table][ref.row]
+		if !t.padding.suspects(document, tokens[ref.table].itemBytes) || !t.isPadded(ctx, row) {
 			continue
 		}
 		r.warned.Do("padding", func() {
@@ -67,8 +69,11 @@ func (c *paddingCheck) suspects(document []byte, tokenSize int) bool {
 	if len(document) < size {
 		return false
 	}
-	for _, run := range [2][]byte{document[len(document)-size:], document[:size]} {
-		if bytes.Equal(run[tokenSize:], run[:size-tokenSize]) && c.try(string(run[:tokenSize])) {
+	prefix, suffix := document[:size], document[len(document)-size:]
+	for _, run := range [2][]byte{suffix, prefix} {
+		// All tokens are the same if the run equals itself shifted by one token.
+		repeatsOneToken := bytes.Equal(run[tokenSize:], run[:size-tokenSize])
+		if repeatsOneToken && c.try(string(run[:tokenSize])) {
 			return true
 		}
 	}

@@ -13,15 +13,15 @@ func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
 // checkPadMultiple fails if Options.PadMultiple differs between sources, has no effect, or cannot be satisfied.
 func (r *Reader) checkPadMultiple() error {
 	multiple := r.padMultiple()
-	pads := r.set.buckets || r.set.packing != nil || r.whole // with Options.Whole, the caller does the padding
+	hasPadding := r.set.buckets || r.set.packing != nil || r.whole // with Options.Whole, the caller does the padding
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
 			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+
 				"use the same value for all sources", t.opts.PadMultiple, t.number, t.name, multiple)
 		}
-		pads = pads || len(t.opts.Pad) > 0
+		hasPadding = hasPadding || len(t.opts.Pad) > 0
 	}
-	if multiple > 0 && !pads {
+	if multiple > 0 && !hasPadding {
 		return fault.Optionf("pipeline: Options.PadMultiple has no effect because no column is padded; " +
 			"set a padding value in Options.Pad")
 	}
@@ -32,7 +32,8 @@ func (r *Reader) checkPadMultiple() error {
 	return padding.Check(multiple)
 }
 
-// checkMasked fails if Options.PadMultiple would make the added attention mask longer than its tokens.
+// checkMasked fails if Options.PadMultiple is set and the named token column has a fixed shape. Such a column is not
+// padded, so the attention mask that bucketing adds would be longer than the tokens.
 func (r *Reader) checkMasked(tokens string) error {
 	i := columnIndex(r.Columns, tokens)
 	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {

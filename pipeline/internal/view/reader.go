@@ -39,31 +39,33 @@ type Reader struct {
 
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
-	if err := s.describeOwn(); err != nil {
+	if err := s.discoverOwnColumns(); err != nil {
 		return nil, err
 	}
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
 	r.dir, _ = os.Getwd() // without one, no relative name could be opened
-	r.hasSources = s.markSources(-1)
-	files := 0
+	const outsideJoin = -1
+	r.hasSources = s.markSources(outsideJoin) // tells each set which source it belongs to
+	fileTables := 0
 	for i, t := range r.tables {
 		t.number = i
 		t.fileTableIndex = -1
 		if !t.isOwn() {
-			t.fileTableIndex = files
-			files++
+			t.fileTableIndex = fileTables
+			fileTables++
 		}
 		t.warned = &r.warned
 	}
-	head := r.tables[0]
-	r.whole = head.opts.Whole
+	firstTable := r.tables[0]
+	r.whole = firstTable.opts.Whole
 	if s.buckets {
+		// Batches contain rows rather than buckets, so number the rows of all bucketed sources end to end.
 		var children []*Set
 		for _, buckets := range s.collect(hasPlan) {
 			children = append(children, buckets.child)
 		}
 		r.rows, _ = join(children) // it can't fail: all children have plain rows
-		r.Tokens = head.tokens
+		r.Tokens = firstTable.tokenColumn
 	}
 	if err := r.checkPadMultiple(); err != nil {
 		return r, err
@@ -71,16 +73,16 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	if s.streams {
 		return r, nil
 	}
-	return r, r.describe(head.opts.Context)
+	return r, r.describe(firstTable.opts.Context)
 }
 
 // describe sets the columns of the batches.
 func (r *Reader) describe(ctx context.Context) error {
-	switch head := r.tables[0]; {
-	case head.own != nil || len(r.typedTables()) == 0:
-		return nil
-	case head.use == Direct:
-		r.Columns = head.Columns()
+	switch firstTable := r.tables[0]; {
+	case firstTable.own != nil || len(r.typedTables()) == 0:
+		return nil // only user code knows the columns
+	case firstTable.use == Direct:
+		r.Columns = firstTable.Columns() // the only table builds the batches itself
 		return nil
 	case r.set.packing != nil:
 		return r.describePacked(ctx)
@@ -100,6 +102,7 @@ func (r *Reader) File(sample int) string {
 		return ""
 	}
 	leaf, row := r.rows.find(sample)
+	// Packed rows and custom data have no single file, so use the name of the dataset.
 	if leaf.table == nil || leaf.table.own != nil {
 		return leaf.name
 	}
@@ -189,10 +192,15 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 		}
 		return r.merge(step, g)
 	}
-	// The set is a selection from one table. Return that table's batch without copying, with the set's sample
-	// numbers.
+	return takeOnlyBatch(g, step)
+}
+
+// takeOnlyBatch returns the batch for a selection from a single table, without copying it. It takes the table's
+// batch from g, and replaces its row numbers with the sample numbers of step.
+func takeOnlyBatch(g *gather, step batch.Step) (*batch.Batch, error) {
 	b := g.batches[0]
 	if !slices.Equal(b.Samples, g.rows[0]) { // the program's Read has dropped or moved rows
+		// If the returned numbers are unknown but their count is right, the rows are assumed to be in order.
 		samples := renumber(b.Samples, g.rows[0], step.Samples)
 		switch {
 		case samples != nil:
@@ -203,14 +211,15 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 				"it must return only requested samples", b.Samples, g.rows[0])
 		}
 	}
-	b.Step, g.batches = step, nil
+	b.Step = step
+	g.batches = nil // the caller now owns b, so g must not release it
 	return b, nil
 }
 
 // renumber translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row
 // that was requested for samples[k]. The result is nil if a returned row was not requested.
 func renumber(returned, requested, samples []int) []int {
-	renumbered := match.Rows(returned, requested)
+	renumbered := match.Rows(returned, requested) // the index of each returned row in requested, or -1
 	for i, k := range renumbered {
 		if k < 0 {
 			return nil

@@ -35,13 +35,15 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // fast path: nothing is lost
 		return step, nil
 	}
-	among, err := allowed()
+	allowedRows, err := allowed()
 	if err != nil {
 		return step, err
 	}
-	candidates := func(sample int) iter.Seq[int] { return r.usable(sample, step.Epoch, lost, among) }
-	limited := among.Limit != nil && step.Groups != nil
+	candidates := func(sample int) iter.Seq[int] { return r.usable(sample, step.Epoch, lost, allowedRows) }
+	hasSizeLimit := allowedRows.Limit != nil && step.Groups != nil
 	samples := slices.Clone(step.Samples)
+	// Check that each lost sample has a candidate. Without a size limit, the first one is used. With a limit, the
+	// replacements are chosen afterwards, group by group.
 	for k, sample := range step.Samples {
 		if !lost.Has(sample) {
 			continue
@@ -51,19 +53,20 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 			return step, lost.reader.rows.sourceOf(sample).errorf("no replacement rows are available because all " +
 				"selected rows of this source are in missing or corrupt files; restore the files")
 		}
-		if !limited {
+		if !hasSizeLimit {
 			samples[k] = other
 		}
 	}
-	if limited {
+	if hasSizeLimit {
 		for g, end := range step.Groups[1:] {
-			among.Limit.Replace(samples[step.Groups[g]:end], lost.Has, candidates)
+			allowedRows.Limit.Replace(samples[step.Groups[g]:end], lost.Has, candidates)
 		}
 	}
 	step.Samples = samples
 	return step, nil
 }
 
+// firstOf returns the first value of a sequence, or false if it is empty.
 func firstOf(samples iter.Seq[int]) (int, bool) {
 	for sample := range samples {
 		return sample, true
@@ -72,17 +75,18 @@ func firstOf(samples iter.Seq[int]) (int, bool) {
 }
 
 // usable yields the candidates for a lost sample that are allowed and aren't lost.
-func (r *Replacer) usable(sample, epoch int, lost *Losses, among *Allowed) iter.Seq[int] {
+func (r *Replacer) usable(sample, epoch int, lost *Losses, allowedRows *Allowed) iter.Seq[int] {
 	// Descend through mixtures and concatenations to the set that contains the sample.
+	// That set's sample 0 has the number offset in the whole dataset.
 	set, offset := lost.reader.rows, 0
 	for set.children != nil {
-		i := interval(set.childStarts, sample-offset)
+		i := intervalIndex(set.childStarts, sample-offset)
 		set, offset = set.children[i], offset+set.childStarts[i]
 	}
 	source := set.sourceOf(sample - offset)
 	return func(yield func(int) bool) {
 		for other := range r.candidates(set, sample-offset, epoch) {
-			isUsable := !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other)
+			isUsable := !lost.has(set, other) && set.sourceOf(other) == source && allowedRows.Has(offset+other)
 			if isUsable && !yield(offset+other) {
 				return
 			}
@@ -109,9 +113,10 @@ type candidatePool struct {
 	units []int
 
 	drawn func(pos int) int // one draw of a weighted set, or nil
-	draws int
+	draws int               // the number of positions in drawn
 }
 
+// poolOf returns the candidatePool of a set, which it computes on first use.
 func (r *Replacer) poolOf(s *Set) candidatePool {
 	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() (p candidatePool) {
 		p.units = slices.Compact(starts(s.sizes.Units))
@@ -127,13 +132,13 @@ func (r *Replacer) poolOf(s *Set) candidatePool {
 
 // candidates yields the samples of a set that may replace one, the best first.
 func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
-	p := r.poolOf(s)
+	pool := r.poolOf(s)
 	seed := r.Seed ^ replacementSalt
-	if p.drawn != nil { // choose from a weighted draw, so that replacements follow the weights
+	if pool.drawn != nil { // choose from a weighted draw, so that replacements follow the weights
 		return func(yield func(int) bool) {
-			scatter := sampler.Shuffled(p.draws).Epoch(seed, epoch)
-			for try := range p.draws {
-				if !yield(p.drawn(scatter((sample + try) % p.draws))) {
+			scatter := sampler.Shuffled(pool.draws).Epoch(seed, epoch)
+			for try := range pool.draws {
+				if !yield(pool.drawn(scatter((sample + try) % pool.draws))) {
 					return
 				}
 			}
@@ -142,14 +147,15 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		// Try the same offset in other units. All samples of a unit shift by the same number of units, so they
 		// get distinct replacements.
-		units := len(p.units) - 1
-		unit := interval(p.units, sample)
-		shift := sampler.Shuffled(units).Epoch(seed, epoch)
+		// For example, with units of 100 samples and a shift of 2, samples 105 and 106 get 305 and 306.
+		unitCount := len(pool.units) - 1
+		unit := intervalIndex(pool.units, sample)
+		shift := sampler.Shuffled(unitCount).Epoch(seed, epoch)
 		scatter := sampler.Shuffled(s.n).Epoch(seed+1, epoch)
-		for try := range units {
-			otherUnit := (unit + shift(try)) % units
-			offset := sample - p.units[unit]
-			other := (p.units[otherUnit] + offset) % s.n
+		for try := range unitCount {
+			otherUnit := (unit + shift(try)) % unitCount
+			offset := sample - pool.units[unit]
+			other := (pool.units[otherUnit] + offset) % s.n
 			if r.Everywhere {
 				other = scatter(other)
 			}

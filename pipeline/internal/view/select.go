@@ -18,7 +18,7 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
-	subset := s.fixedFor("select").Pick(rows)
+	subset := s.freezeDrawFor("select").Pick(rows)
 	subset.traits = subset.withFact("a selection of %d (%s)", len(rows), digest(rows))
 	return subset, nil
 }
@@ -26,15 +26,18 @@ func (s *Set) Select(rows []int) (*Set, error) {
 // Pick is like Select, but does not validate rows, and the selection is not recorded in cursors.
 func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 
+// pickRows implements Pick. It also accepts int32 row numbers, which take less memory.
 func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
 	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
+		// Neighboring samples may now lie in different shards, so the shard boundaries are lost.
 		subset.sizes = oneShard(len(rows))
 		subset.sorted = false
-		subset.scattered = "selecting rows in non-ascending order"
+		subset.scatteredBy = "selecting rows in non-ascending order"
 		return subset
 	}
+	// Derive the new shard sizes from the number of selected rows before each shard boundary.
 	subset.sizes = s.sizes.picked(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return n
@@ -47,11 +50,12 @@ func omitRows[T int | int32](s *Set, rows []T) *Set {
 	subset := &Set{child: s, n: s.Len() - len(rows), traits: s.traits}
 	subset.pick = func(i int) int {
 		// rows[k]-k samples remain before rows[k], so the search counts the omitted rows before sample i.
+		// For example, omitting [1, 2, 5] leaves [0, 3, 4, 6]. Sample 2 follows 2 omitted rows, so it is row 4.
 		return i + sort.Search(len(rows), func(k int) bool { return int(rows[k])-k > i })
 	}
 	subset.sizes = s.sizes.picked(func(end int) int {
-		n, _ := slices.BinarySearch(rows, T(end))
-		return end - n
+		omitted, _ := slices.BinarySearch(rows, T(end))
+		return end - omitted
 	})
 	return subset
 }
@@ -59,20 +63,21 @@ func omitRows[T int | int32](s *Set, rows []T) *Set {
 // Fixed returns a set that has the same samples in every epoch. For a weighted or mixed set, these are the
 // samples drawn for epoch 0 with seed 0, without shuffling. Other sets are returned unchanged.
 func (s *Set) Fixed() *Set {
-	if s.draw == nil {
+	if !s.isWeightedOrMixed() {
 		return s
 	}
 	order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
 	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
-	fixed.scattered = "applying an operation after weighted or mix"
+	fixed.scatteredBy = "applying an operation after weighted or mix"
 	return fixed
 }
 
+// sequential is the Orderer that does not shuffle.
 func sequential(s *Set) (sampler.Order, error) { return sampler.Sequential(s.n), nil }
 
-// fixedFor is Fixed, but warns that the named operation sees only one draw.
-func (s *Set) fixedFor(operation string) *Set {
-	if s.draw != nil {
+// freezeDrawFor is Fixed, but warns that the named operation sees only one draw.
+func (s *Set) freezeDrawFor(operation string) *Set {
+	if s.isWeightedOrMixed() {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+
 			"so the same rows may be repeated or omitted in every epoch; call %[2]s first to avoid this", s.name, operation))
 	}

@@ -31,8 +31,8 @@ type Set struct {
 	// reading each sample once.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
-	// rowWeights is set after Weighted. It tells which samples have a weight above 0.
-	rowWeights *sampler.Allowed
+	// drawableSamples is set after Weighted. It tells which samples have a weight above 0.
+	drawableSamples *sampler.Allowed
 
 	// plannedLength returns the length that a row had when it was packed or bucketed, to detect changes. It is
 	// set only with custom data, because changes to files are detected elsewhere.
@@ -54,11 +54,12 @@ func oneShard(n int) Sizes { return Sizes{[]int{n}, []int{n}} }
 
 // picked returns the sizes after an ascending selection. below(end) must return the number of selected rows
 // before row end.
+// For example, selecting rows 2, 3 and 15 from shards of sizes [10, 10] gives the sizes [2, 1].
 func (s Sizes) picked(below func(end int) int) Sizes {
 	countIn := func(shards []int) (counts []int) {
-		ends := starts(shards)
+		bounds := starts(shards)
 		for i := range shards {
-			counts = append(counts, below(ends[i+1])-below(ends[i]))
+			counts = append(counts, below(bounds[i+1])-below(bounds[i]))
 		}
 		return counts
 	}
@@ -67,16 +68,17 @@ func (s Sizes) picked(below func(end int) int) Sizes {
 
 // traits are the properties that a set inherits from its child.
 type traits struct {
-	name      string   // for messages
-	facts     []string // strings that identify the set in saved cursors; their wording must not change
-	packing   *Packing // non-nil if the samples are packed rows
-	tokens    float64  // the average number of tokens in a packed row
-	buckets   bool     // whether samples are buckets
-	sorted    bool     // whether neighbouring buckets have similar lengths
-	streams   bool     // whether the set is a stream, or a mixture that contains one
-	scattered string   // the operation that has destroyed shard locality, or ""
+	name         string   // for messages
+	facts        []string // strings that identify the set in saved cursors; their wording must not change
+	packing      *Packing // non-nil if the samples are packed rows
+	tokensPerRow float64  // the average number of tokens in a packed row
+	buckets      bool     // whether samples are buckets
+	sorted       bool     // whether neighbouring buckets have similar lengths
+	streams      bool     // whether the set is a stream, or a mixture that contains one
+	scatteredBy  string   // the operation that has destroyed shard locality, or ""
 }
 
+// withFact returns a copy of t with one more fact, formatted as by fmt.Sprintf.
 func (t traits) withFact(fact string, args ...any) traits {
 	t.facts = append(slices.Clip(t.facts), fmt.Sprintf(fact, args...))
 	return t
@@ -96,6 +98,7 @@ func (t traits) sampleKind() string {
 	return "rows"
 }
 
+// errorf returns an error that begins with the name of the dataset.
 func (t traits) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", t.name, fmt.Errorf(format, args...))
 }
@@ -103,6 +106,9 @@ func (t traits) errorf(format string, args ...any) error {
 // Orderer returns the order that the user has chosen, such as a shuffle, for a set that doesn't draw its
 // samples. A mixture calls it for each source.
 type Orderer func(*Set) (sampler.Order, error)
+
+// isWeightedOrMixed reports whether the set has a draw function, which chooses different samples in each epoch.
+func (s *Set) isWeightedOrMixed() bool { return s.draw != nil }
 
 // Len returns the number of samples in an epoch.
 func (s *Set) Len() int {
@@ -113,15 +119,15 @@ func (s *Set) Len() int {
 }
 
 // Order returns the order of an epoch.
-func (s *Set) Order(by Orderer) (sampler.Order, error) {
+func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
 	if s.draw != nil {
-		return s.draw(by)
+		return s.draw(orderer)
 	}
-	return by(s)
+	return orderer(s)
 }
 
 // Scattered names an operation that makes a rank read from all shards, or is "".
-func (s *Set) Scattered() string { return s.scattered }
+func (s *Set) Scattered() string { return s.scatteredBy }
 
 // find walks down to the leaf or the grouping that has a sample. It returns that set, and the number of
 // the sample there.
@@ -131,7 +137,7 @@ func (s *Set) find(sample int) (*Set, int) {
 		case s.pick != nil:
 			s, sample = s.child, s.pick(sample)
 		case s.children != nil:
-			i := interval(s.childStarts, sample)
+			i := intervalIndex(s.childStarts, sample)
 			s, sample = s.children[i], sample-s.childStarts[i]
 		default:
 			return s, sample
@@ -144,12 +150,16 @@ func (s *Set) find(sample int) (*Set, int) {
 func (s *Set) markSources(source int) bool {
 	s.source = source
 	for i, child := range s.children {
-		if source >= 0 { // inside the outermost join, all descendants inherit its index
-			i = source
+		if source < 0 { // s is the outermost join, whose children are the sources
+			child.markSources(i)
+		} else {
+			child.markSources(source)
 		}
-		child.markSources(i)
 	}
-	return s.children != nil || s.child != nil && s.child.markSources(source)
+	if s.children != nil {
+		return true
+	}
+	return s.child != nil && s.child.markSources(source)
 }
 
 // collect returns the topmost sets that satisfy keep, from left to right. It includes s itself.
@@ -166,6 +176,7 @@ func (s *Set) collect(keep func(*Set) bool) (sets []*Set) {
 	return sets
 }
 
+// tables returns the tables of all leaves, from left to right.
 func (s *Set) tables() (tables []*table) {
 	for _, leaf := range s.collect(func(s *Set) bool { return s.table != nil }) {
 		tables = append(tables, leaf.table)
@@ -176,8 +187,9 @@ func (s *Set) tables() (tables []*table) {
 // warn passes a message to the user. The set must have files.
 func (s *Set) warn(message string) { s.tables()[0].opts.Warn(message) }
 
-// interval returns the index of the last start that is at most x, or -1.
-func interval(starts []int, x int) int {
+// intervalIndex returns the index of the last start that is at most x, or -1.
+// For example, with the starts [0, 3, 53], x = 7 lies in interval 1.
+func intervalIndex(starts []int, x int) int {
 	next, _ := slices.BinarySearch(starts, x+1)
 	return next - 1
 }

@@ -65,7 +65,8 @@ func (s *Set) Between(first, end int) *Set {
 	if s.table == nil || !inBounds {
 		return nil
 	}
-	sizes := s.sizes.picked(func(row int) int { return max(0, min(row, end)-first) })
+	rowsInRangeBefore := func(row int) int { return max(0, min(row, end)-first) }
+	sizes := s.sizes.picked(rowsInRangeBefore)
 	return &Set{table: s.table, n: end - first, sizes: sizes, traits: s.traits}
 }
 
@@ -79,7 +80,7 @@ type OrderedSet struct {
 // recursively. It omits weighted sets, and concatenations of weighted or mixed sets, because their orders ignore
 // shard boundaries.
 func (s *Set) OrderedSets() (sets []OrderedSet) {
-	if s.draw == nil {
+	if !s.isWeightedOrMixed() {
 		return []OrderedSet{{s, 1}}
 	}
 	for i, share := range s.shares {
@@ -94,27 +95,27 @@ func (s *Set) OrderedSets() (sets []OrderedSet) {
 // correspond to files, their sizes are estimated from their row counts.
 func (s *Set) UnitBytes() (bytes []int64) {
 	for _, t := range s.Tables() {
-		var sizes []int64
-		var all float64
+		var fileSizes []int64
+		var totalBytes float64
 		for _, size := range t.Files() {
-			sizes = append(sizes, size)
-			all += float64(size)
+			fileSizes = append(fileSizes, size)
+			totalBytes += float64(size)
 		}
-		units := t.Units()
-		if len(units) == len(sizes) {
-			bytes = append(bytes, sizes...)
+		unitRows := t.Units()
+		if len(unitRows) == len(fileSizes) {
+			bytes = append(bytes, fileSizes...)
 			continue
 		}
-		for _, rows := range units {
-			bytes = append(bytes, int64(all*float64(rows)/float64(max(1, t.Len()))))
+		for _, rows := range unitRows {
+			bytes = append(bytes, int64(totalBytes*float64(rows)/float64(max(1, t.Len()))))
 		}
 	}
 	return bytes
 }
 
-// SplitDescription undoes Describe.
+// SplitDescription parses a result of Set.Describe into the set's Facts and Paths.
 func SplitDescription(description string) (facts, paths []string) {
-	text, names, found := strings.Cut(description, namesFact)
+	text, names, found := strings.Cut(description, namesSeparator)
 	if found {
 		paths = strings.Split(names, ", ")
 	}

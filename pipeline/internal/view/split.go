@@ -16,11 +16,11 @@ import (
 // the split is stratified.
 func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*Set, error) {
 	n := s.Len()
-	want := int(math.Round(fraction * float64(n)))
+	firstSize := int(math.Round(fraction * float64(n)))
 	switch err := s.checkFraction(fraction); {
 	case err != nil:
 		return nil, err
-	case want == 0 || want == n:
+	case firstSize == 0 || firstSize == n:
 		return nil, s.errorf("split fraction %v produces an empty split for a dataset of %d %s; use a different fraction",
 			fraction, n, s.sampleKind())
 	case classes != nil && len(classes) != n:
@@ -32,41 +32,41 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 		split = splitRows[int32]
 	}
 	shuffle := sampler.Shuffled(n).Epoch(seed, math.MaxInt32) // an epoch number that training never uses
-	subset, hash := split(s, shuffle, want, classes, rest)
+	subset, hash := split(s, shuffle, firstSize, classes, rest)
 	s.warnOfDownloads(subset)
 	subset.traits = subset.withFact("a selection of %d by a split with seed %d (%s)", subset.n, seed, hash)
 	return subset, nil
 }
 
 // splitRows returns one side of a split, and a hash of its samples. Without classes, the first side consists of
-// the samples at positions 0 to want-1 of shuffle. To save memory, only the smaller side is stored, and the
+// the first firstSize samples of shuffle. To save memory, only the smaller side is stored, and the
 // larger side is represented as its complement.
-func splitRows[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (*Set, string) {
+func splitRows[T int | int32](s *Set, shuffle func(int) int, firstSize int, classes []int, rest bool) (*Set, string) {
 	var rows []T
 	n := s.Len()
 	switch {
 	case classes != nil:
-		rows = stratified[T](s, shuffle, want, classes, rest)
-	case want <= n/2:
-		rows = ascending[T](shuffle, 0, want, n)
+		rows = stratified[T](s, shuffle, firstSize, classes, rest)
+	case firstSize <= n/2:
+		rows = ascending[T](shuffle, 0, firstSize, n)
 	default:
-		rows = ascending[T](shuffle, want, n, n)
+		rows = ascending[T](shuffle, firstSize, n, n)
 	}
-	restIsSmaller := want > n/2
+	restIsSmaller := firstSize > n/2
 	if classes != nil || rest == restIsSmaller { // rows is the requested side
-		return pickRows(s.fixedFor("split"), rows), digest(rows)
+		return pickRows(s.freezeDrawFor("split"), rows), digest(rows)
 	}
-	// others yields the samples that are not in rows.
+	// The larger side was requested. Its hash is computed from others, which yields the samples not in rows.
 	others := func(yield func(int) bool) {
-		for sample, left := 0, rows; sample < n; sample++ {
-			if len(left) > 0 && int(left[0]) == sample {
-				left = left[1:]
+		for sample, omitted := 0, rows; sample < n; sample++ {
+			if len(omitted) > 0 && int(omitted[0]) == sample {
+				omitted = omitted[1:]
 			} else if !yield(sample) {
 				return
 			}
 		}
 	}
-	return omitRows(s.fixedFor("split"), rows), digestOf(others)
+	return omitRows(s.freezeDrawFor("split"), rows), digestOf(others)
 }
 
 // ascending returns the samples at positions begin to end-1 of a shuffle of n samples. It sorts them with a
@@ -79,6 +79,7 @@ func ascending[T int | int32](shuffle func(int) int, begin, end, n int) []T {
 	}
 	rows := make([]T, 0, end-begin)
 	for i, word := range words {
+		// Visit the set bits from lowest to highest, and clear each in turn.
 		for ; word != 0; word &= word - 1 {
 			rows = append(rows, T(64*i+bits.TrailingZeros64(word)))
 		}
@@ -88,19 +89,19 @@ func ascending[T int | int32](shuffle func(int) int, begin, end, n int) []T {
 
 // stratified returns one side of a stratified split. It walks through the shuffle, and assigns each sample to
 // the first side until the quota of its class is filled.
-func stratified[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (rows []T) {
-	chosen := make([]bool, len(classes))
-	quota := quotas(classes, want)
-	for position := 0; want > 0; position++ {
+func stratified[T int | int32](s *Set, shuffle func(int) int, firstSize int, classes []int, rest bool) (rows []T) {
+	inFirstSide := make([]bool, len(classes))
+	quota := quotas(classes, firstSize)
+	for position, missing := 0, firstSize; missing > 0; position++ {
 		if sample := shuffle(position); quota[classes[sample]] > 0 {
 			quota[classes[sample]]--
-			chosen[sample] = true
-			want--
+			inFirstSide[sample] = true
+			missing--
 		}
 	}
-	s.warnOfMissingClasses(classes, chosen, rest)
-	for sample := range chosen {
-		if chosen[sample] != rest {
+	s.warnOfMissingClasses(classes, inFirstSide, rest)
+	for sample := range inFirstSide {
+		if isRequested := inFirstSide[sample] != rest; isRequested {
 			rows = append(rows, T(sample))
 		}
 	}
@@ -115,14 +116,14 @@ func (s *Set) checkFraction(fraction float64) error {
 }
 
 // warnOfMissingClasses warns if the rows of one side of a split lack some classes.
-func (s *Set) warnOfMissingClasses(classes []int, chosen []bool, rest bool) {
+func (s *Set) warnOfMissingClasses(classes []int, inFirstSide []bool, rest bool) {
 	present, lost := map[int]bool{}, map[int]bool{}
 	for row, class := range classes {
-		if chosen[row] != rest {
+		if isRequested := inFirstSide[row] != rest; isRequested {
 			present[class] = true
 		}
 	}
-	example := 0
+	example := 0 // ends up as the first row of a missing class
 	for row, class := range slices.Backward(classes) {
 		if !present[class] {
 			lost[class] = true
@@ -140,20 +141,21 @@ func (s *Set) warnOfMissingClasses(classes []int, chosen []bool, rest bool) {
 	}
 }
 
-// quotas divides want among the classes by their sizes. The largest remainders are rounded up.
-func quotas(classes []int, want int) map[int]int {
+// quotas divides firstSize among the classes by their sizes. The largest remainders are rounded up. For example, 3
+// samples from classes of sizes 6 and 4 are 1.8 and 1.2, which become 2 and 1.
+func quotas(classes []int, firstSize int) map[int]int {
 	sizes := map[int]int{}
 	quota := map[int]int{}
 	n := len(classes)
-	left := want
+	left := firstSize
 	for _, class := range classes {
 		sizes[class]++
 	}
 	for class, size := range sizes {
-		quota[class] = size * want / n
+		quota[class] = size * firstSize / n
 		left -= quota[class]
 	}
-	remainder := func(class int) int { return sizes[class] * want % n }
+	remainder := func(class int) int { return sizes[class] * firstSize % n }
 	byRemainder := slices.SortedFunc(maps.Keys(sizes), func(a, b int) int {
 		return cmp.Or(remainder(b)-remainder(a), cmp.Compare(a, b))
 	})

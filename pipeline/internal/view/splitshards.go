@@ -15,8 +15,8 @@ import (
 
 // Units returns the number of samples in each non-empty shard.
 func (s *Set) Units() ([]int, error) {
-	cause := s.scattered
-	if s.draw != nil {
+	cause := s.scatteredBy
+	if s.isWeightedOrMixed() {
 		cause = "calling weighted or mix"
 	}
 	if cause != "" {
@@ -34,31 +34,32 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 	}
 	share := min(fraction, 1-fraction)
 	want := max(1, int(math.Round(share*float64(n))))
-	held, got := holdOut(units, want, seed)
-	if 4*distance(got, want) > want {
+	inSmallerSide, got := holdOut(units, want, seed)
+	if 4*distance(got, want) > want { // off by more than 25%
 		s.warn(fmt.Sprintf("%s: the smaller split contains %.3g%% of the %s instead of %.3g%% because the %d shards "+
 			"are kept whole; split by row, or create smaller shards with shardfeed convert",
 			s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
 	}
-	// held marks the shards of the smaller side.
+	// Collect the shards of the requested side, and merge adjacent ones into runs.
 	restIsSmaller := fraction > 0.5
-	wantsHeld := rest == restIsSmaller
+	wantsSmallerSide := rest == restIsSmaller
 	var firsts, counts []int // the start and length of each run of consecutive samples on the requested side
 	for i, first := range starts(units)[:len(units)] {
-		if held[i] != wantsHeld {
+		if inSmallerSide[i] != wantsSmallerSide {
 			continue
 		}
-		if i == 0 || held[i-1] != wantsHeld {
+		if i == 0 || inSmallerSide[i-1] != wantsSmallerSide {
 			firsts = append(firsts, first)
 			counts = append(counts, 0)
 		}
 		counts[len(counts)-1] += units[i]
 	}
-	subset := s.fixedFor("split").pickRuns(firsts, counts)
+	subset := s.freezeDrawFor("split").pickRuns(firsts, counts)
 	subset.traits = subset.withFact("a selection of %d by a split of shards with seed %d (%s)", subset.n, seed, digest(slices.Concat(firsts, counts)))
 	return subset, nil
 }
 
+// checkShardSplit validates the arguments of SplitShards.
 func (s *Set) checkShardSplit(fraction float64, units []int) error {
 	if err := s.checkFraction(fraction); err != nil {
 		return err
@@ -121,15 +122,17 @@ func smallest(units []int, shuffled sampler.Distributed) []bool {
 
 func distance(a, b int) int { return max(a-b, b-a) }
 
-// pickRuns is Pick for ascending runs of samples. It keeps no list of rows.
+// pickRuns selects ascending runs of samples, without storing a list of rows. For example, firsts [10, 50] and
+// counts [2, 3] select the samples 10, 11, 50, 51 and 52.
 func (s *Set) pickRuns(firsts, counts []int) *Set {
-	before := starts(counts)
+	before := starts(counts) // the number of selected samples before each run
 	pick := func(sample int) int {
-		run := interval(before, sample)
+		run := intervalIndex(before, sample)
 		return firsts[run] + sample - before[run]
 	}
+	// pickedBelow counts the selected samples of s before end, from which the new shard sizes follow.
 	pickedBelow := func(end int) int {
-		run := interval(firsts, end)
+		run := intervalIndex(firsts, end)
 		if run < 0 {
 			return 0
 		}
@@ -142,37 +145,37 @@ func (s *Set) pickRuns(firsts, counts []int) *Set {
 // from at least two shards. It ignores small datasets that fit in the cache.
 func (s *Set) warnOfDownloads(side *Set) {
 	if _, err := s.Units(); err != nil {
-		return
+		return // splitting by shard is impossible, so there is nothing to advise
 	}
-	touched, shards := 0, 0
+	downloadedRows, downloadedShards := 0, 0
 	for i, n := range side.sizes.Units {
 		if n > 0 {
-			touched += s.sizes.Units[i]
-			shards++
+			downloadedRows += s.sizes.Units[i]
+			downloadedShards++
 		}
 	}
-	if touched <= 5*side.n || shards < 2 {
+	if downloadedRows <= 5*side.n || downloadedShards < 2 {
 		return
 	}
-	var remote int64
+	var remoteBytes int64
 	for _, t := range s.Tables() {
 		if t.Remote() {
-			remote += t.Bytes()
+			remoteBytes += t.Bytes()
 		}
 	}
-	if remote == 0 {
+	if remoteBytes == 0 {
 		return
 	}
-	small := int64(256 << 20)
+	smallDatasetBytes := int64(256 << 20)
 	if limit, _ := cachedir.Limit(s.tables()[0].opts.CacheSize); limit > 0 { // Open has checked it
-		small = min(small, limit)
+		smallDatasetBytes = min(smallDatasetBytes, limit)
 	}
-	if remote > small {
+	if remoteBytes > smallDatasetBytes {
 		sampleShare := float64(100*side.n) / float64(s.n)
-		downloadShare := float64(100*touched) / float64(s.n)
+		downloadShare := float64(100*downloadedRows) / float64(s.n)
 		s.warn(fmt.Sprintf(`%s: the smaller split contains %.2g%% of the %s, `+
 			`but reading it downloads %.0f%% of the dataset (total size: about %s); `+
 			`hold out whole shards with by="shard" (SplitShards in Go)`,
-			s.name, sampleShare, s.sampleKind(), downloadShare, disk.FormatSize(remote)))
+			s.name, sampleShare, s.sampleKind(), downloadShare, disk.FormatSize(remoteBytes)))
 	}
 }

@@ -27,37 +27,58 @@ import (
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
 // endless epoch. The caller closes the topmost set.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
-	t := &table{open: filesAt(cfg.Path), openStream: shards.OpenStream, path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
-	if t.opts.Whole && use < Packed { // rows that are read individually are not padded
+	t := &table{
+		open:       filesAt(cfg.Path),
+		openStream: shards.OpenStream,
+		path:       cfg.Path,
+		name:       redact.Path(cfg.Path),
+		opts:       cfg.Options,
+		use:        max(use, Copied), // a stream never builds the final batches itself
+	}
+	if t.opts.Whole && !use.packs() { // rows that are read individually are not padded
 		t.opts.Pad = nil
 	}
-	reading := &cfg.Options
-	if use < Packed && cfg.Transform == nil { // otherwise Pad is for the columns that the transform makes
-		reading.Lists = withPadded(*reading)
-	}
-	reading.Pad, reading.Alloc = nil, nil
-	if cfg.Foreign {
-		reading.Whole, reading.Nulls = true, true
-	} else if use >= Packed {
-		reading.Whole = false
-		if use == Kept && cfg.Transform == nil {
-			reading.Nulls = true // a null marks a document without values in a column of Packing.Keep
-		}
-	}
-	reading.LooseFill = reading.LooseFill || use >= Packed // see Reader.findFilled
-	if use >= Packed && cfg.Transform == nil {
-		reading.Optional = slices.Concat(reading.Optional, keep.TokenTypes)
-	}
+	cfg.Options = streamFileOptions(cfg, use)
 	var err error
 	if t.stream, err = stream.Open(cfg); err != nil {
 		return nil, err
 	}
-	t.Table = t.stream.Head()
-	s := &Set{table: t, n: bookmark.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.withFact("a stream")}
+	t.Table = t.stream.Head() // a table with the stream's first rows
+	s := &Set{
+		table:  t,
+		n:      bookmark.Samples,                 // enough numbers for every row of every lane
+		length: cmp.Or(length, sampler.LaneRows), // LaneRows is a huge length that stands for "endless"
+		traits: traits{name: t.name, streams: true}.withFact("a stream"),
+	}
 	if cfg.Window > 0 {
 		s.traits = s.withFact("windows of %d rows", cfg.Window)
 	}
 	return s, nil
+}
+
+// streamFileOptions converts the user's options, which describe the final batches, to those for reading the files.
+func streamFileOptions(cfg stream.Config, use Use) shards.Options {
+	opts := cfg.Options
+	hasTransform := cfg.Transform != nil
+	if !use.packs() && !hasTransform { // Pad names stored columns, which must be read as variable-length lists
+		opts.Lists = withPadded(opts)
+	}
+	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
+	if cfg.Foreign {                // the transform runs in another process, which receives encoded values
+		opts.Whole, opts.Nulls = true, true
+	} else if use.packs() {
+		opts.Whole = false
+		if use == Kept && !hasTransform {
+			opts.Nulls = true // a null marks a document without values in a column of Packing.Keep
+		}
+	}
+	if use.packs() {
+		opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
+		if !hasTransform {
+			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes)
+		}
+	}
+	return opts
 }
 
 // Head returns a set with the first rows of a stream's files. It need not be closed.
@@ -106,19 +127,20 @@ func (s *Set) RefuseStreams(operation, instead string) error {
 
 // mixStreams completes a mixture that has streams. Its order comes from package streamstate.
 func (s *Set) mixStreams(shares []float64, length int) error {
+	// Each stream takes bookmark.Samples sample numbers, and their total must fit in an int.
 	if most := math.MaxInt / bookmark.Samples; len(s.children) >= most {
 		return s.errorf("too many sources (%d): a mixture that contains streams must have fewer than %d", len(s.children), most)
 	}
-	sum := 0
+	totalLength := 0
 	for i, child := range s.children {
 		if child.streams && child.children != nil {
 			return s.errorf("source %d is a mixture that contains streams, which cannot be nested; "+
 				"pass all sources to a single mixture", i)
 		}
-		sum = min(sum+child.Len(), sampler.LaneRows)
+		totalLength = min(totalLength+child.Len(), sampler.LaneRows)
 	}
 	s.setShares(shares)
-	s.length = min(cmp.Or(length, sum), sampler.LaneRows)
+	s.length = min(cmp.Or(length, totalLength), sampler.LaneRows)
 	return nil
 }
 
@@ -130,7 +152,13 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	}
 	t.setPacking(p)
 	t.stream.Pack(stream.Packing{
-		Length: p.Length, Strategy: strategy, Keep: p.Keep, Fills: t.fills, Drop: p.TooLong == drop, LeftOut: t.warnOfLeftOut, Split: t.warnOfSplit,
+		Length:   p.Length,
+		Strategy: strategy,
+		Keep:     p.Keep,
+		Fills:    t.fills,
+		Drop:     p.TooLong == drop,
+		LeftOut:  t.warnOfLeftOut,
+		Split:    t.warnOfSplit,
 		Choose: func(columns []shards.Column, rows []batch.Column) ([]string, error) {
 			return t.chooseLists(p.Column, columns, rows)
 		},
@@ -143,29 +171,29 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 		s.traits = s.withFact("keeping %s", keptNames(p))
 	}
 	s.packing = &p
-	s.tokens = float64(p.Length)
+	s.tokensPerRow = float64(p.Length)
 	return s, nil
 }
 
 // chooseLists inspects the first rows of a stream, and returns the columns to pack: the tokens, and the lists
 // that have one value per token in most rows.
 func (t *table) chooseLists(column string, columns []shards.Column, rows []batch.Column) ([]string, error) {
-	packed, others, err := t.choosePacked(column, columns)
+	packed, candidates, err := t.choosePacked(column, columns)
 	if err != nil {
 		return nil, err
 	}
-	tokens := cellsOf(rows[columnIndex(columns, t.tokens)])
-	for _, name := range others {
+	tokens := cellsOf(rows[columnIndex(columns, t.tokenColumn)])
+	for _, name := range candidates {
 		lists := cellsOf(rows[columnIndex(columns, name)])
-		votes := 0
-		someLack := false
+		votes := 0 // the rows whose length matches their tokens, minus those whose length does not
+		someRowsOmit := false
 		for k := range lists.Rows {
 			_, length := lists.row(k)
-			_, want := tokens.row(k)
-			votes += keep.LengthVote(length, want)
-			someLack = someLack || length == 0 && want > 0
+			_, tokenCount := tokens.row(k)
+			votes += keep.LengthVote(length, tokenCount)
+			someRowsOmit = someRowsOmit || length == 0 && tokenCount > 0
 		}
-		if someLack && t.isOptional(name) { // the stream adds such optional columns itself
+		if someRowsOmit && t.isOptional(name) { // the stream adds such optional columns itself
 			continue
 		}
 		if votes >= 0 {
@@ -216,7 +244,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	if !r.set.streams {
 		return nil
 	}
-	if slices.Contains(samples, -1) {
+	const unknownSample = -1 // marks steps from before the run's last change
+	if slices.Contains(samples, unknownSample) {
 		return fault.Optionf("pipeline: cannot read a step this early because the run's data or settings changed after it; " +
 			"resume from a state saved before that change")
 	}
@@ -228,6 +257,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 			leaf.table.stream.Want(row)
 		}
 	}
+	// After a resume, every stream must finish checking for changes, even if this step does not read from it.
 	for _, t := range r.tables {
 		if t.stream == nil {
 			continue
@@ -280,7 +310,7 @@ func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err
 // packed stream, it also returns how many of its values are tokens, and how many are padding.
 func (s *Set) TokenCounts(ctx context.Context, sample int) (source, tokens, padding int, err error) {
 	if s.children != nil {
-		source = interval(s.childStarts, sample)
+		source = intervalIndex(s.childStarts, sample)
 		s, sample = s.children[source], sample-s.childStarts[source]
 	}
 	if stream := s.Stream(); stream != nil && stream.Packed() {

@@ -21,43 +21,44 @@ func (r *Reader) matchTimes() error {
 	if r.whole || len(tables) < 2 {
 		return nil
 	}
-	units := make([]map[string]time.Duration, len(tables))
-	finest := map[string]int{} // the table with the finest unit, by column
+	units := make([]map[string]time.Duration, len(tables)) // by table and column; positive only for time columns
+	finest := map[string]int{}                             // the table with the finest unit, by column
 	for i, t := range tables {
 		units[i] = t.batchTraits().Units
 		for name, unit := range units[i] {
 			if unit <= 0 || !t.reads(name) {
 				continue
 			}
-			if k, ok := finest[name]; !ok || unit < units[k][name] {
+			if best, ok := finest[name]; !ok || unit < units[best][name] {
 				finest[name] = i
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(finest)) {
-		fine := tables[finest[name]]
-		to := units[finest[name]][name]
+		finestTable := tables[finest[name]]
+		finestUnit := units[finest[name]][name]
 		for i, t := range tables {
 			unit := units[i][name]
 			switch {
-			case unit == to || !t.reads(name):
+			case unit == finestUnit || !t.reads(name):
 			case unit <= 0:
 				r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
 					"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
-					name, to, fine.number, fine.name, t.number, t.name))
+					name, finestUnit, finestTable.number, finestTable.name, t.number, t.name))
 			case !t.canScale(name):
 				return fault.Optionf("pipeline: column %q has time unit %v in source %d (%s), "+
 					"but %v in source %d (%s), and matrix or float columns cannot be rescaled; "+
 					"store both in the same unit, or exclude the column with Options.Columns",
-					name, unit, t.number, t.name, to, fine.number, fine.name)
+					name, unit, t.number, t.name, finestUnit, finestTable.number, finestTable.name)
 			default:
-				t.scales[name] = int64(unit / to)
+				t.scales[name] = int64(unit / finestUnit)
 			}
 		}
 	}
 	return nil
 }
 
+// isTransformed reports whether the table's rows come from a stream's transform.
 func (t *table) isTransformed() bool { return t.stream != nil && t.stream.Transform != nil }
 
 // reads reports whether a stored column ends up in the batches, directly or as part of a matrix
@@ -66,6 +67,7 @@ func (t *table) reads(column string) bool {
 	return columnIndex(t.Columns(), column) >= 0 || t.inMatrix(column)
 }
 
+// inMatrix reports whether a stored column is stacked with others into a matrix.
 func (t *table) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
 		// A matrix without a list of members absorbs columns, which then no longer appear by themselves.
@@ -77,6 +79,7 @@ func (t *table) inMatrix(column string) bool {
 	return false
 }
 
+// canScale reports whether a column stands alone and contains integers that fit in an int64.
 func (t *table) canScale(column string) bool {
 	if t.inMatrix(column) {
 		return false

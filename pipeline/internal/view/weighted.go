@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Weighted returns a set that draws length samples by weight in each epoch.
+// Weighted returns a set whose epochs each consist of length samples, drawn from s with replacement. Sample i is
+// drawn in proportion to weights[i]. A length of 0 means s.Len().
 func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	if len(weights) != s.Len() {
 		return nil, s.errorf("expected one weight per sample, but got %d weights for %d %s", len(weights), s.Len(), s.sampleKind())
@@ -20,14 +21,23 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	if err != nil {
 		return nil, s.errorf("%w", err)
 	}
-	s = s.fixedFor("weighted")
-	// The new set keeps the sample numbers of s. Only its sampling order differs.
-	drawn := Set{child: s, pick: func(i int) int { return i }, n: s.n, sizes: s.sizes, traits: s.traits}
-	drawn.draw = func(Orderer) (sampler.Order, error) { return order, nil }
-	drawn.rowWeights = sampler.Distributed{Order: order}.Allowed()
-	drawn.traits = drawn.withFact("row weights (%s)", digest(weights)).withFact("an epoch length of %d", length)
-	drawn.length = length
-	drawn.sorted = false
-	drawn.scattered = "calling weighted"
-	return &drawn, nil
+	// weights[i] must refer to the same row in every epoch. If s is itself weighted or mixed, its rows vary between
+	// epochs, so one draw of them is frozen. Otherwise base is simply s.
+	base := s.freezeDrawFor("weighted")
+
+	// The result selects all samples of base under the same numbers. Only its sampling order differs.
+	sameSample := func(sample int) int { return sample }
+	weighted := &Set{child: base, pick: sameSample, n: base.n, sizes: base.sizes, traits: base.traits}
+	weighted.draw = func(Orderer) (sampler.Order, error) { return order, nil } // overrides the user's choice of order
+	weighted.length = length
+	weighted.drawableSamples = sampler.Distributed{Order: order}.Allowed() // the samples with a weight above 0
+
+	// Record the weights and the length for cursors, so that resuming detects a change.
+	weighted.traits = weighted.withFact("row weights (%s)", digest(weights))
+	weighted.traits = weighted.withFact("an epoch length of %d", length)
+
+	// Random draws keep neither buckets of similar length nor the rows of a shard together.
+	weighted.sorted = false
+	weighted.scatteredBy = "calling weighted" // warnings quote this as the cause
+	return weighted, nil
 }

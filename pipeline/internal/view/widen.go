@@ -6,8 +6,12 @@ import "github.com/shardfeed/shardfeed/batch"
 func copyAs(to []byte, toType batch.Type, values []byte, fromType batch.Type) {
 	if toType == fromType {
 		copy(to, values)
-	} else if !widenVectors(to, values, fromType) { // no SIMD version applies
-		wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Data: to})
-		batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: fromType}, Data: values}) // writes into to
+		return
 	}
+	if widenVectors(to, values, fromType) { // the SIMD fast path has done the conversion
+		return
+	}
+	// batch.Append converts each value to int64. Appending to wide[:0] writes the results into the memory of to.
+	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Data: to})
+	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: fromType}, Data: values})
 }
