@@ -33,7 +33,7 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn if set_epoch has moved away from the epoch of a loaded state. loaded comes from Position.left_behind."""
+    """Warn that set_epoch(epoch) has abandoned a state that was saved in epoch `loaded`, unless that is None."""
     if loaded is not None:
         warn(
             f"The loaded state was saved in epoch {loaded}, but set_epoch({epoch}) was called, so the Loader will "
@@ -75,30 +75,32 @@ def _under_trainer(
     trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object
 ) -> Iterator[str]:
     """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
-    groups = reader.source.files.groups if reader.source.files else ""
-    if groups == "pack":
-        yield trainers.attention_leak(trainer, batch)
+    grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
+    if grouping == "pack":
+        yield trainers.attention_leak(trainer, batch)  # the model may let packed documents attend to each other
     if own is not None or not trainers.trains_on(trainer, loader):
         return
-    if not groups:
-        yield trainers.lost_groups(trainer)
-    unsplit = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
-    if unsplit and trainer.accelerator.split_batches:
+    if not grouping:
+        yield trainers.lost_groups(trainer)  # the Trainer may expect its own sampler to choose each batch's rows
+    # split_batches means that the Trainer's batch size is to be divided among the ranks, which a Loader does not do.
+    each_rank_has_full_batch = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
+    if each_rank_has_full_batch and trainer.accelerator.split_batches:
         yield SPLIT_BATCHES
 
 
-def _overlap(own: OwnSampler, rows: int, world: int) -> str:
+def _overlap(sampler: OwnSampler, rows: int, world_size: int) -> str:
     """Return a warning if a custom sampler does not appear to shard the dataset across ranks, or "" otherwise."""
-    drawn, batch_size = own.indices()
-    if world == 1 or own.has_rank():
+    indices_per_rank, batch_size = sampler.indices()
+    if world_size == 1 or sampler.has_rank():
         return ""
-    padding = batch_size * world  # a sampler that shards may pad the last batch of each rank
-    total_exceeds_dataset = drawn * world >= rows + padding
-    each_rank_reads_all = drawn >= rows > 1
+    padding = batch_size * world_size  # a sampler that shards may pad the last batch of each rank
+    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding
+    each_rank_reads_all = indices_per_rank >= rows > 1
     if not total_exceeds_dataset and not each_rank_reads_all:
         return ""
     return (
-        f"The sampler yields {drawn} indices on each of {world} ranks, but the dataset has only {rows} rows, so ranks "
+        f"The sampler yields {indices_per_rank} indices on each of {world_size} ranks, "
+        f"but the dataset has only {rows} rows, so ranks "
         "will read the same rows. Accelerate and Trainer do not shard a Loader's sampler. Use a DistributedSampler, "
         "remove the sampler, or use shardfeed.DataLoader. If the sampler already yields different rows on each rank, "
         "add a `rank` attribute to it to silence this warning."

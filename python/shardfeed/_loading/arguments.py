@@ -41,12 +41,12 @@ def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, 
 
     arguments contains the constructor's named parameters, and more contains its **options.
     """
-    keywords = more.pop("_keywords")
-    more.pop("in_order", None)  # batches are always in order
+    keywords = more.pop("_keywords")  # added by noting_keywords
+    more.pop("in_order", None)  # this DataLoader argument is ignored, since batches are always in order
     for name, advice in _INSTEAD.items():
         if more.pop(name, None):
             raise TypeError(f"Loader does not support the {name} argument. {advice}")
-    check_names(more, arguments.keys() - {"self", "options"})
+    check_names(more, arguments.keys() - {"self", "options"})  # rejects unknown options
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
     given = {name: value for name, value in given.items() if value is not None}  # None means "not set"
     return {**given, **more}
@@ -59,7 +59,7 @@ def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, 
     has_batching_options = batch_size != 1 or drop_last
     if sampler is not None or has_batching_options:
         raise ValueError("batch_sampler cannot be combined with sampler, batch_size or drop_last.")
-    return OwnSampler(batch_sampler, None, False)
+    return OwnSampler(batch_sampler, size=None, drop_last=False)
 
 
 def check_overlap(has_sampler: bool, persistent: bool) -> None:
@@ -75,10 +75,11 @@ def check_overlap(has_sampler: bool, persistent: bool) -> None:
 
 def advise_collate_rows(error: Exception) -> None:
     """Append advice to an error if it looks as if collate_fn expected a list of rows but got a dict of columns."""
+    # Iterating over a dict yields its keys, so such a function gets strings where it expects rows.
     patterns = {
-        KeyError: "0$",
-        TypeError: "string indices",
-        AttributeError: "'str' object",
+        KeyError: "0$",  # batch[0]
+        TypeError: "string indices",  # row["label"]
+        AttributeError: "'str' object",  # row.items()
         ValueError: ".* (values to unpack|has a variable-length list type)",  # the latter comes from Go
     }
     if any(type(error) is kind and re.match(pattern, str(error)) for kind, pattern in patterns.items()):

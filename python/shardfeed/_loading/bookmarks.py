@@ -6,6 +6,8 @@ delivered. Go encodes them as a string of space-separated words: see pipeline/in
 Python requests the bookmarks at each state_dict call, and about once per second during an iteration. It caches each
 answer with its position, an (epoch, batch) pair. Resuming with bookmarks from an earlier position still yields the
 right rows, but repeats some work.
+
+A Feed is the connection to the reader process.
 """
 
 from __future__ import annotations
@@ -69,6 +71,7 @@ class Bookmarks:
         """Record that the batch at (epoch, batch) is delivered to the training loop."""
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
             _report_jump(feed, self._reached, (epoch, batch))
+            # Drop the answers at or after the new position, and cache a fresh one.
             self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _CACHE_SIZE)
             self._reached = epoch, batch
             self.ask(feed, epoch, batch)
@@ -86,7 +89,9 @@ class Bookmarks:
         """Return the newest cached bookmarks at or before the given position."""
         wanted = self.limit(epoch, batch)
         earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
-        position, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
+        if not earlier:
+            return self._loaded
+        position, text = max(earlier, key=lambda seen: seen[0])
         return text if position == wanted else _with_count_position(text, position)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
@@ -97,7 +102,7 @@ class Bookmarks:
     def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
         """Request the bookmarks for resuming at (epoch, batch). Use the cache if the reader process does not answer."""
         epoch, batch = self.limit(epoch, batch)
-        if feed is None or feed.forked or feed.broken:
+        if feed is None or feed.forked or feed.broken:  # there is no reader process that this process can use
             return self.known(epoch, batch)
         with suppress(RuntimeError, OSError):
             calls = feed.connect()  # a signal handler may have interrupted a call on the usual socket
@@ -117,14 +122,18 @@ class Bookmarks:
 
 
 def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
-    """Label the row counts in older bookmarks (the words that start with #) with the position they were taken at."""
+    """Label the row counts in older bookmarks with the position at which they were taken.
+
+    A count is a word that starts with "#". At epoch 0, batch 12, it gets the suffix "@0.12", unless it has one already.
+    """
     mark = "@{}.{}".format(*position)
     return " ".join(word + mark if word.startswith("#") and "@" not in word else word for word in bookmarks.split())
 
 
 def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
     """Tell Go that the training loop has jumped, so that it does not count the skipped batches as delivered."""
-    steps = {"Epoch": reached[0], "Index": reached[1] - 1}, {"Epoch": position[0], "Index": position[1]}
+    last_delivered = {"Epoch": reached[0], "Index": reached[1] - 1}
+    destination = {"Epoch": position[0], "Index": position[1]}
     if feed is not None:
         with suppress(RuntimeError):  # if the process has exited, reading the next batch reports it
-            feed.calls().call({"Jump": steps})
+            feed.calls().call({"Jump": (last_delivered, destination)})

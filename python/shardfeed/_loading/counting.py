@@ -19,6 +19,9 @@ The program expects 50 more batches in this epoch. It receives the last 20 batch
 the first 30 of the next. The same shift applies to all later epochs.
 
 An endless Stream has no epochs to count, so its Loader simply loads the state.
+
+In this file, `position` is the Loader's own Position, and `reader` manages the Go process that samples its rows.
+reader.table describes the data. Its entry "batches" is the length of an epoch.
 """
 
 from __future__ import annotations
@@ -42,18 +45,22 @@ def record(position: Position, reader: Reader, count: Count | None, accumulation
     if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
         return count.saved
     shift = 0 if count is None else count.shift
-    # The program does not know about Loader.skip. An epoch length of 0 makes a resume use the saved position.
+    # The program's count omits the batches passed to Loader.skip. In that case, record an epoch length of 0. It will
+    # not match the real length on resume, so the saved position will be used.
     batches = 0 if position.has_skipped else reader.table["batches"]
     return {"state": position.state(reader), "batches": batches, "accumulation": accumulation, "shift": shift}
 
 
 def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
-    """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs."""
+    """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs.
+
+    For example, parts(0, 80, 50, 100) is [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
+    """
     start = epoch * epoch_length + first
     pairs = []
     while remaining:
-        epoch, first = divmod(start, epoch_length)
-        batches = range(first, min(first + remaining, epoch_length))
+        epoch, offset = divmod(start, epoch_length)
+        batches = range(offset, min(offset + remaining, epoch_length))
         pairs.append((epoch, batches))
         start += len(batches)
         remaining -= len(batches)
@@ -73,6 +80,7 @@ def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> b
     current = position.state(reader)
     if state["seed"] != current["seed"]:
         return False
+    # The field `optimizer` is the order as it would be if each optimizer step were a single batch.
     return reader.parse_order(state["order"]).optimizer == reader.parse_order(current["order"]).optimizer
 
 
@@ -138,9 +146,11 @@ class Count:
             self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(saved["shift"])
 
-        if not self._load_state(state, position, reader):
+        # The counted position is unreliable, so resume at the saved one.
+        was_loaded = self._load_state(state, position, reader)
+        if not was_loaded:
             return 0
-        epoch, batch, _ = position.start(reader)
+        epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
         return int(epoch * epoch_length + batch - counted)
 
     def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
@@ -184,7 +194,8 @@ class Count:
 
 def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
     """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
-    return needs_state(reader) and not position.is_named()
+    was_epoch_set = position.is_named()
+    return needs_state(reader) and not was_epoch_set
 
 
 def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:

@@ -34,65 +34,78 @@ class Dealer:
     ) -> Generator[tuple[Step, Any], None, None]:
         """Yield each step with its result, in order. Raise Failure if a step failed.
 
-        next_epoch_steps is used for overlap_epochs. lookahead is the exact number of steps to read
-        ahead from steps. If it is 0, the prefetch depth is used.
+        next_epoch_steps is None without overlap_epochs.
+
+        Normally a step is taken from `steps` only when it can be submitted. A nonzero lookahead instead fixes how far
+        ahead steps are taken, so that a custom sampler runs at the same times even if the prefetch depth changes.
         """
-        waiting: dict[int, Step] = {}  # submitted steps, by ticket
-        drawn: deque[Step] = deque()  # steps that were read ahead, but not yet submitted
+        in_flight: dict[int, Step] = {}  # submitted steps, by ticket
+        unsubmitted: deque[Step] = deque()  # steps that were read ahead, but not yet submitted
 
         def fill() -> None:
-            self.pool.grow()
+            """Submit steps until the prefetch depth is reached."""
+            self.pool.grow()  # adjusts the number of workers for num_workers="auto"
             depth = self.pool.pacer.depth()
-            missing = (lookahead or depth) - len(waiting) - len(drawn)
-            drawn.extend(islice(steps, max(0, missing)))
-            while drawn and len(waiting) < depth:
-                step = drawn.popleft()
-                waiting[self._submit(step)] = step
-            if len(waiting) < depth:
-                self._prefetch_next_epoch(next_epoch_steps, depth - len(waiting))
+            missing = (lookahead or depth) - len(in_flight) - len(unsubmitted)
+            unsubmitted.extend(islice(steps, max(0, missing)))
+            while unsubmitted and len(in_flight) < depth:
+                step = unsubmitted.popleft()
+                in_flight[self._submit(step)] = step
+            if len(in_flight) < depth:
+                self._prefetch_next_epoch(next_epoch_steps, depth - len(in_flight))
 
         try:
             fill()
-            while waiting:
-                ticket = next(iter(waiting))
+            while in_flight:
+                ticket = next(iter(in_flight))  # the oldest
                 result = self._result(ticket)
-                step = waiting.pop(ticket)
+                step = in_flight.pop(ticket)
                 fill()
                 yield step, result
-                del result
-        except RuntimeError:
+                del result  # lets the batch buffer be reused
+        except RuntimeError:  # for example, a worker has died or timed out
             self.pool.abort()
             raise
         finally:
-            self.pool.forget(waiting, cancel=True)
-            self.pool.return_loans()
+            self.pool.forget(in_flight, cancel=True)
+            self.pool.return_loans()  # tells the workers which batch buffers they can reuse
 
     def again(self, step: Step) -> Any:
         """Run one step again in the middle of an iteration, and return its result."""
+        # A separate Dealer leaves this one's speculative steps alone.
         [(_, result)] = Dealer(self.pool, self._waiting_for).results(iter([step]), None, 0)
         return result
 
     def discard(self, unless: int | None = None) -> None:
         """Cancel the speculative steps, except if they belong to the epoch `unless`."""
-        if self._speculative and self._speculative[0][1].epoch != unless:
+        if not self._speculative:
+            return
+        _, first_step = self._speculative[0]
+        if first_step.epoch != unless:
             self.pool.forget([ticket for ticket, _ in self._speculative], cancel=True)
             self._speculative.clear()
 
     def _submit(self, step: Step) -> int:
         """Submit a step and return its ticket. Reuse the next speculative step if it is the same."""
-        if self._speculative and self._speculative[0][1] == step:
-            return self._speculative.popleft()[0]
+        if self._speculative:
+            ticket, speculative_step = self._speculative[0]
+            if speculative_step == step:
+                self._speculative.popleft()
+                return ticket
         self.discard()
-        return self.pool.submit(step, step.number)
+        return self.pool.submit(step, step.number)  # the number selects the worker, round-robin
 
     def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, free_slots: int) -> None:
         """Fill the free slots of the queue with steps of the next epoch, once the current epoch has no more."""
         self.pool.return_loans()  # used batch buffers normally return to a worker with its next task, but none may come
         with suppress(OSError, ValueError):  # the next epoch will raise the error itself
-            for step in islice(next_epoch_steps or (), max(0, free_slots - len(self._speculative))):
-                self._speculative.append((self.pool.submit(step, step.number), step))
+            unused_slots = max(0, free_slots - len(self._speculative))
+            for step in islice(next_epoch_steps or (), unused_slots):
+                ticket = self.pool.submit(step, step.number)
+                self._speculative.append((ticket, step))
 
     def _result(self, ticket: int) -> Any:
+        """Wait for a ticket's result. Raise RuntimeError on timeout, or Failure if the user's code has failed."""
         pool = self.pool
         if not pool.wait([ticket]):
             if awaited := self._waiting_for():
@@ -102,7 +115,7 @@ class Dealer:
                 )
             raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s: {pool.hanging(ticket)}")
         result = pool.take(ticket)
-        pool.deliver(ticket)
+        pool.deliver(ticket)  # records the batch's timing, and lets the workers prefetch further
         if isinstance(result, Failure):
             # Raise a copy. Raising result itself would create a reference cycle through its traceback.
             raise Failure(result.error, result.where, result.trace)

@@ -27,7 +27,11 @@ class Start(NamedTuple):
 
 
 def relabel(step: Step, batch: object, epoch: int) -> Step:
-    """Set the real epoch on a batch and its step, replacing the number used for seeding (see Position.seed_epoch)."""
+    """Set the real epoch on a batch and its step.
+
+    If a program repeats an epoch of its custom sampler, the batches are built under an artificial epoch number, so that
+    they get different seeds (see Position.seed_epoch). The training loop must not see that number.
+    """
     if isinstance(batch, Batch):
         batch.epoch = epoch
     return step._replace(epoch=epoch)
@@ -44,14 +48,15 @@ def finish(
         try:
             batch = times.call(collate_fn, batch)
         except Exception as error:
-            advise_collate_rows(error)
+            advise_collate_rows(error)  # adds a hint if collate_fn expected a list of rows
             raise
     if device is not None:
-        batch = apply(lambda value: value.to(device), batch, "to")
+        batch = apply(lambda value: value.to(device), batch, "to")  # visits each nested value that has a `to` method
     return batch
 
 
 def collate_unless_empty(collate: Callable[[Any], Any], batch: Any) -> Any:
     """Call collate on a batch, unless the batch is empty because drop_bad dropped all its rows."""
+    # Such a Batch has neither columns nor row indices.
     is_empty = isinstance(batch, Batch) and not batch and len(batch._samples) == 0
     return batch if is_empty else collate(batch)

@@ -17,6 +17,16 @@ the most recent batch, which is called the owner.
 
 Two kinds of data add to the state. A Stream adds bookmarks, the positions in its files (see bookmarks.py). A custom
 sampler ("own sampler" in names) adds a SamplerNote, with a digest of the indices yielded so far (see sampler.py).
+
+With a custom sampler, there are three epoch numbers. Suppose that a program calls sampler.set_epoch(3) once, and then
+runs two loops. During the second loop:
+
+- step.epoch is 4, because the Position counts every iteration.
+- sampler_epoch is 3: the value that the sampler itself reports.
+- _told is 3: the epoch that the program last set. The difference from step.epoch, here 1, is called the repeat.
+
+Most methods receive the Reader, which manages the Go process that samples the rows. reader.place has the rank and world
+size, reader.request has the Loader's options, and reader.table describes the data ("batches" is the epoch's length).
 """
 
 from __future__ import annotations
@@ -99,21 +109,25 @@ class Position:
 
     def state(self, reader: Reader, back: int = 0) -> State:
         """Return the state dict, as it was `back` calls to next() ago."""
-        step, state, settings, sampler_epoch, told = self._snapshot()
+        step, state, settings, sampler_epoch, last_set_epoch = self._snapshot()
         if back and self._history:
             if back > len(self._history):
                 raise ValueError(
                     f"back={back} is out of range: the Loader can currently rewind at most {len(self._history)} calls "
                     f"to next(). It keeps a history of up to {_HISTORY} calls, which load_state_dict() clears."
                 )
-            step, state, settings, sampler_epoch, told = self._history[-back]
-        if step is not None:
-            note = SamplerNote(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, told))
+            step, state, settings, sampler_epoch, last_set_epoch = self._history[-back]
+        if step is not None:  # the position is just after the last delivered batch
+            note = SamplerNote(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, last_set_epoch))
             return _with_bookmarks(_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
+
+        # The position is the start of an iteration. Look up the rank again, in case a process group now exists.
         place = reader.ranks.find()
         settings = _settings(reader, place if place.known else reader.place)
-        if settings["order"] == OWN_SAMPLER and (sampler_epoch or state["epoch"]):
-            settings["order"] = SamplerNote(sampler_epoch, repeat=_repeat(state["epoch"], told)).text()
+        is_past_first_epoch = sampler_epoch or state["epoch"]
+        if settings["order"] == OWN_SAMPLER and is_past_first_epoch:
+            settings["order"] = SamplerNote(sampler_epoch, repeat=_repeat(state["epoch"], last_set_epoch)).text()
+        # The entries of state take precedence. The two zeros only fix the order of the keys.
         return _with_bookmarks({"epoch": 0, "batch": 0, **settings, **state}, reader)
 
     def epoch_and_batch(self) -> tuple[int, int]:
@@ -142,11 +156,11 @@ class Position:
     def check(self, claim: Claim, reader: Reader) -> None:
         """Raise RuntimeError if an iteration continues after a state with a different position was loaded."""
         step = claim.step
-        if claim.loads == self._loads:
+        if claim.loads == self._loads:  # nothing was loaded since the iteration began
             return
-        if step is None or step.last:
+        if step is None or step.last:  # the iteration has delivered either no batch or all of them
             return
-        state = {**claim.settings, **self._next()}
+        state = {**claim.settings, **self._next_start()}
         same_run = not self.changed and claim.settings["order"] in (state["order"], OWN_SAMPLER)
         same_position = (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)
         if not (self._loaded and same_run and same_position):
@@ -181,7 +195,8 @@ class Position:
         """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
         self._go_to(epoch)
         self._named = True
-        if self._told is not None and not self._next()["batch"]:
+        tracks_sampler_epoch = self._told is not None
+        if tracks_sampler_epoch and self._next_start()["batch"] == 0:
             self._told = epoch
 
     def seed_epoch(self, epoch: int) -> int:
@@ -205,7 +220,7 @@ class Position:
             return
         if sampler_epoch == self.sampler_epoch:
             return
-        start = self._next()
+        start = self._next_start()
         if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler, whose epoch hasn't been set yet
             return
         if start["batch"] and not _note(start).last:  # in mid-epoch, OwnSampler.resume verifies the sampler instead
@@ -224,6 +239,9 @@ class Position:
         self._history.clear()
         self._named = False
         self.has_skipped = False
+
+        # Restore the custom sampler's epoch from the state's note. If the note has none, use the state's own epoch
+        # where the two must be equal. Otherwise the state is from an older release, and sampler_epoch stays None.
         self.sampler_epoch = _note(loaded).epoch if has_epoch else None
         lacks_sampler_epoch = has_epoch and self.sampler_epoch is None
         is_handwritten = "order" not in loaded
@@ -234,13 +252,14 @@ class Position:
 
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
         """Start the next iteration at a batch, unless the loaded position is later. length is the batches per epoch."""
-        epoch, skip, _ = self.start(reader)
+        epoch, start_batch, _ = self.start(reader)
         epoch_was_set = self._named or self.sampler_epoch
-        if batch < skip == length and not epoch_was_set:
+        is_epoch_finished = start_batch == length
+        if is_epoch_finished and batch < start_batch and not epoch_was_set:
             # The loaded epoch is finished, so a program that skips steps % length batches means the next epoch.
-            epoch, skip = epoch + 1, 0
+            epoch, start_batch = epoch + 1, 0
             self._go_to(epoch)
-        if batch > skip:
+        if batch > start_batch:
             self.move_to(epoch, batch, reader)
 
     def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
@@ -258,11 +277,15 @@ class Position:
             raise ValueError("Cannot skip batches because the Loader is empty.")
         state = _with_own_bookmarks(state)
         epoch, batch, _ = _resume(state, reader)
-        epochs, last = divmod(batch + batches - 1, length)
-        if epochs and is_endless(reader):
+        # Locate the last skipped batch, rather than the one after it, which may be in the next epoch.
+        epochs_ahead, last_skipped = divmod(batch + batches - 1, length)
+        if epochs_ahead and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: this exceeds the maximum length of a Stream.")
         running = self._running_claim() or self.skipper
-        self._load({**state, **_settings(reader, reader.place), "epoch": epoch + epochs, "batch": last + 1}, reader)
+        self._load(
+            {**state, **_settings(reader, reader.place), "epoch": epoch + epochs_ahead, "batch": last_skipped + 1},
+            reader,
+        )
         self._history.clear()
         self.has_skipped = True
         self.skipper = running
@@ -300,29 +323,33 @@ class Position:
             return None
         if self.epoch == loaded["epoch"]:
             return None
+        # An order is "staged" if the data changed earlier in the run.
         may_miscount = self.changed or self.has_skipped or reader.parse_order(loaded.get("order")).staged
         if not may_miscount:
             return None
         _, batch, _ = _resume(loaded, reader)
         is_finished = batch >= reader.table["batches"]
-        return None if is_finished and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
+        if is_finished and self.epoch == loaded["epoch"] + 1:
+            return None
+        return int(loaded["epoch"])
 
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
         """Return the next iteration's epoch and first batch, and the digest that a custom sampler must reproduce."""
         if not self._loaded:
             return self._start_of_endless(reader) if is_endless(reader) else (self.epoch, 0, None)
-        state = {**self._loaded, **self._next()}
+        state = {**self._loaded, **self._next_start()}
         try:
             return _resume(state, reader)
         except ValueError:
             if not self._copied:
                 raise
-        again = _resume({**state, "batch": 0}, reader)
+        # The state comes from a pickle, which the user did not ask to resume, so restart the epoch instead of failing.
+        start_of_epoch = _resume({**state, "batch": 0}, reader)
         warn(
             f"The Loader was pickled after {state['batch']} batches with a different world size, "
             f"so epoch {self.epoch} will restart from the beginning."
         )
-        return again
+        return start_of_epoch
 
     def _start_of_endless(self, reader: Reader) -> tuple[int, int, str | None]:
         """Implement start for an endless Stream, which continues after the last delivered batch."""
@@ -348,7 +375,7 @@ class Position:
         sampler_epoch: int | None,
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
-        last = _note(self._loaded).last and skip > 0
+        is_epoch_finished = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
@@ -357,7 +384,7 @@ class Position:
         self._loaded = {}
         self.skipper = None
         self._settings = _settings(reader, reader.place)
-        note = SamplerNote(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
+        note = SamplerNote(self.sampler_epoch, last=is_epoch_finished, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
         self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
         return self._claim
@@ -370,12 +397,12 @@ class Position:
             other._go_to(self.epoch)
             return other
         state = self.state(reader)
-        if not self.step:
+        if not self.step:  # do not add the current batch size or rank, which may differ for the copy
             state = _with_bookmarks({"order": state["order"], **self._state}, reader)
         other._loaded = _with_own_bookmarks(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
-        other._copied = self._copied or not self._loaded
+        other._copied = self._copied or not self._loaded  # a state that the user loaded keeps counting as such
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
         return other
@@ -390,7 +417,7 @@ class Position:
                 loaded[name] = integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = _after_change(loaded, reader)
-        _resume(loaded, reader, group_may_start=not reader.place.known)
+        _resume(loaded, reader, group_may_start=not reader.place.known)  # raises if the state is incompatible
         self._loaded = loaded
         self._copied = False
         self.owner = None
@@ -412,7 +439,7 @@ class Position:
         is_owner = self._claim is claim and self.step is claim.step
         was_peek = claim.given == 1 and outer.given > 1
         if is_owner and was_peek:
-            self._history.pop()
+            self._history.pop()  # forgets the peek's call of next()
             self._return_to(outer)
 
     def _running_claim(self) -> Claim | None:
@@ -434,9 +461,9 @@ class Position:
         """Move to the start of an epoch, or to the loaded position if it is in that epoch."""
         self.epoch = epoch
         self.step = None
-        self._state = self._next()
+        self._state = self._next_start()
 
-    def _next(self) -> State:
+    def _next_start(self) -> State:
         """Return the loaded state if it applies to the next iteration, or else the start of that iteration's epoch."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
@@ -477,8 +504,9 @@ def _state(epoch: int, batch: int, settings: State, digest: str | None, note: Sa
         return state
     if digest and batch:
         state["indices"] = digest
-        # At the end of an epoch, a digest mismatch makes OwnSampler.resume start the next epoch. Only one rank checks
-        # the note's digest, and it must not advance alone, so omit the digest there if there are several ranks.
+        # The note repeats the digest, for checkpoints that keep only one rank's state. Only that rank verifies it.
+        # At the end of an epoch, a mismatch would make that rank alone start the next epoch (see OwnSampler.resume),
+        # so the note has the digest only in mid-epoch, or if there is a single rank.
         if not note.last or settings["world_size"] == 1:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
@@ -486,6 +514,7 @@ def _state(epoch: int, batch: int, settings: State, digest: str | None, note: Sa
 
 
 def _note(state: Mapping[str, Any]) -> SamplerNote:
+    """Return the SamplerNote in a state's "order" string, or an empty one if there is none."""
     return parse_note(state.get("order")) or SamplerNote()
 
 
@@ -540,8 +569,9 @@ def _after_change(state: State, reader: Reader) -> State:
     This ensures that Go applies the change only once, at the saved position, however often the result is resumed.
     """
     current = _settings(reader, reader.place)
-    epoch, skip = _resume_in_go({**current, **state}, reader)
-    if state.get("order", current["order"]) == reader.table["order"]:
+    epoch, skip = _resume_in_go({**current, **state}, reader)  # this also updates reader.table["order"]
+    is_order_unchanged = state.get("order", current["order"]) == reader.table["order"]
+    if is_order_unchanged:
         return state
     if is_endless(reader):
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
@@ -580,6 +610,8 @@ def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str 
 
     Most checkpoints contain the state of only one rank. That rank then verifies its sampler for the whole group.
     """
+    # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
+    # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
     prefers_note = in_group() or "indices" not in saved
     if note is not None and note.batch == saved["batch"] and prefers_note:
         return note.indices if note.rank == rank else None

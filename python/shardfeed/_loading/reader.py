@@ -10,6 +10,9 @@ Terms used in this file:
 - A cursor is Go's form of a saved state. Its "order" also records the run's history, such as changes to a mixture.
 - Bookmarks are a Stream's positions in its files: see bookmarks.py.
 - A bucket is a group of rows of similar length, which is sampled as a unit.
+- A BatchQueue is a sequence of batches that Go prefetches. feed.start opens one, feed.take returns its next batch, and
+  feed.end closes it. feed.streams has the open queues, and is unrelated to the Stream class.
+- `skip` is the number of the first batch to read in an epoch.
 """
 
 from __future__ import annotations
@@ -69,8 +72,8 @@ class Reader:
         self._timeout = timeout
         self._ahead: tuple[BatchQueue, int] | None = None  # the queue that prefetches the next epoch, and that epoch
         self._read = False  # whether any iteration has started
-        self.lifetime = Lifetime("Loader")
-        self.thread_warning = ThreadWarning()
+        self.lifetime = Lifetime("Loader")  # tracks the resources that Loader.close releases
+        self.thread_warning = ThreadWarning()  # warns if user code runs outside the main thread
 
     def __getstate__(self) -> dict[str, object]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
@@ -121,7 +124,9 @@ class Reader:
             self.table["order"] = order
         if self._bookmarks is not None:
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
+            # When this cursor is replayed in a new process, Go must not require the bookmarks of the other ranks.
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
+        # Decide what a restarted process must be told.
         if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
         elif resumed["Recorded"]:
@@ -160,7 +165,7 @@ class Reader:
             return
         self._start_workers(feed, epoch, workers)
         try:
-            feed.describe()
+            feed.describe()  # waits until the transform's output columns are known
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
         else:
@@ -187,11 +192,12 @@ class Reader:
 
     def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
         """Start the transform workers, unless the current ones can be reused or the transforms run in this process."""
-        earlier = feed.workers
-        running = earlier is not None and earlier.are_running()
-        if feed.in_loop() is not None or (running and workers.persistent):
+        old_workers = feed.workers
+        are_running = old_workers is not None and old_workers.are_running()
+        runs_in_this_process = feed.in_loop() is not None
+        if runs_in_this_process or (are_running and workers.persistent):
             return
-        if not running:
+        if not are_running:
             self._stop_prefetching()  # prefetching failed when the previous workers exited
         source = self.source
         spec = TransformSpec(
@@ -202,9 +208,9 @@ class Reader:
             if workers.are_wanted() and not self._in_loop:
                 feed.workers = InWorkers.start(spec, workers, feed)
         finally:
-            if earlier is not None:
-                earlier.close()
-        if feed.workers is None:
+            if old_workers is not None:
+                old_workers.close()
+        if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
             still_needed = [each for each in self._in_loop if each.is_needed()]
             self._in_loop = [*still_needed, InLoop(source.transforms, feed, self.thread_warning)]
 
@@ -242,13 +248,7 @@ class Reader:
         if skip >= end:
             return
         feed = self.ready()
-        queue = None
-        if prefetch_next and self._ahead is not None:
-            queue, prefetched_epoch = self._ahead
-            self._ahead = None
-            if (epoch, skip) != (prefetched_epoch, 0):
-                feed.end(queue)
-                queue = None
+        queue = self._take_prefetched_queue(feed, epoch, skip) if prefetch_next else None
         # After a mid-epoch resume, prefetching the next epoch would download shards that this epoch no longer needs.
         prefetch_next = prefetch_next and skip == 0
         queue = queue or feed.start(epoch, skip, _NO_END if prefetch_next else epoch + 1)
@@ -287,6 +287,17 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
 
+    def _take_prefetched_queue(self, feed: Feed, epoch: int, skip: int) -> BatchQueue | None:
+        """Return the queue that the previous iteration left open, if it starts at (epoch, skip). If not, close it."""
+        if self._ahead is None:
+            return None
+        queue, prefetched_epoch = self._ahead
+        self._ahead = None
+        if epoch == prefetched_epoch and skip == 0:
+            return queue
+        feed.end(queue)
+        return None
+
     def _take_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
     ) -> tuple[object, tuple[int, ...], bool]:
@@ -309,14 +320,18 @@ class Reader:
             for step, batch in batches:
                 samples = step.samples.tolist()
                 if self.table["buckets"] or self.table["streams"]:
-                    positions: Sequence[int] = self._by_sample(step.number // self.accumulation(), samples)
+                    positions: Sequence[int] = self._positions_from_samples(step.number // self.accumulation(), samples)
                 else:
                     positions = self._positions(step, place)
                 sources = batch.sources if batch.sources is None else batch.sources.tolist()
                 yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
 
     def _positions(self, step: Step, place: Place) -> range:
-        """Return each sample's position in the epoch, which seeds it. The range may be longer than the batch."""
+        """Return each sample's position in the epoch, which seeds it. The range may be longer than the batch.
+
+        For example, with 2 ranks and batch_size=4, step 1 covers positions 8 to 15. Rank 1 normally gets 9, 11, 13 and
+        15. If the sampling order gives each rank a contiguous part ("slots"), it gets 12 to 15.
+        """
         rank, world, _ = place
         global_batch = self.request["BatchSize"] * world * self.accumulation()
         optimizer_step, micro_batch = divmod(step.number, self.accumulation())
@@ -334,17 +349,20 @@ class Reader:
         for step in self.checked(steps):
             if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
                 samples, sources = self.calls().resolve(step.samples)
-                positions = self._by_sample(step.number, samples) if self.table["buckets"] else step.positions
+                positions = (
+                    self._positions_from_samples(step.number, samples) if self.table["buckets"] else step.positions
+                )
                 step = step._replace(samples=samples, positions=positions, sources=sources)
             yield step
 
     def with_replacements(self, step: Step, samples: list[Any]) -> Step:
         """Return the step with its bad samples replaced. A replacement may come from a different source."""
         if step.sources is not None and not self.table["buckets"]:
-            step = step._replace(sources=self.calls().resolve(samples)[1] if samples else [])
+            sources = self.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)
+            step = step._replace(sources=sources)
         return step._replace(samples=samples)
 
-    def _by_sample(self, step: int, samples: list[int]) -> list[int]:
+    def _positions_from_samples(self, step: int, samples: list[int]) -> list[int]:
         """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank."""
         return [step * self.table["samples"] + sample for sample in samples]
 
@@ -362,7 +380,8 @@ class Reader:
         waiting: deque[Step] = deque()
         try:
             while True:
-                for step in itertools.islice(steps, self.table["prefetch"] + 1 - len(waiting)):
+                free_slots = self.table["prefetch"] + 1 - len(waiting)
+                for step in itertools.islice(steps, free_slots):
                     feed.add_step(queue, step.samples)
                     waiting.append(step)
                 if not waiting:
@@ -402,13 +421,13 @@ class Reader:
             self._timeout,
             files.warned if files else None,
         )
-        if files:
+        if files:  # record which files this process found, so that later processes read the same ones
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed = feed
         self.table = feed.table
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)
-        self.lifetime.own(feed, _end, lambda each: each.process.kill())
+        self.lifetime.own(feed, release=_end, wake=lambda each: each.process.kill())
         self.lifetime.own(self, Reader._forget_transforms)
         self._is_new = True
         if feed.table["streams"] and self._bookmarks is None:
@@ -445,6 +464,7 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
         return why
     if isinstance(error, WorkerEnded):
         return RuntimeError("This iterator's workers have exited. Call iter(loader) again to restart them.")
+    # If the transform ran in this process, its original exception is still available.
     in_loop = feed.in_loop()
     failure: Failure = error if in_loop is None else in_loop.original(error)
     used_cuda_in_fork = failure.trace and _CUDA_IN_FORK.search(str(failure.error))
@@ -452,6 +472,7 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
 
 
 def _end(feed: Feed) -> None:
+    """Stop a reader process and its transform workers."""
     if feed.workers is not None:
         feed.workers.abort()
     feed.close()

@@ -42,7 +42,7 @@ from .starting import Workers
 
 Results = Generator[tuple[Step, Result], None, None]
 
-_MEMORY_WARNING = (
+_STATEFUL_WARNING = (
     "%s The transform's state is not shared between workers, and is lost when training resumes. "
     "Make the transform's output depend only on the current row."
 )
@@ -97,29 +97,14 @@ class Runner:
         self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
     ) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
-        feed, source, request = reader.ready(), reader.source, reader.request
-        native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
-        spec = BatchSpec(
-            source,
-            reader.table["samples"],
-            request["Seed"],
-            reader.place.rank,
-            request["OwnSampler"],
-            reader.tensors,
-            native,
-            self.drops,
-        )
-        spec.notes_draws = bool(self.seed_warning)
-        spec.notes_memory = self.drops or bool(source.files and source.files.streams())
-        spec.origins = request.get("Origins", False)
-        spec.drop_bad = request.get("DropBad", False)
-        spec.epoch = epoch
-        spec.init = self._init
-        steps = reader.resolved(steps)
-        in_process = not self._settings().are_wanted()
-        uses_native = native.verdicts and not native.obstacle
+        feed = reader.ready()
+        spec = self._batch_spec(reader, epoch, times)
+        steps = reader.resolved(steps)  # validates a custom sampler's steps, and expands its buckets into rows
+        in_process = not self._worker_options().are_wanted()
+        # "Native" image transforms run in Go, which is possible only if the program has not patched their libraries.
+        uses_native = spec.native.verdicts and not spec.native.obstacle
         if uses_native and not in_process:
-            stock.changed()  # check the image libraries for patches now, so forked workers inherit the cached work
+            stock.changed()  # the result is unused: this only fills a cache that forked workers inherit
         is_first = True
         times.runs_code = True
         run = _in_process if in_process else self._in_workers
@@ -131,23 +116,10 @@ class Runner:
                     times.native.add(result.native, is_first)
                     times.read_ahead.add(result.read_ahead)
                     is_first = False
-                    if result.unseeded:
-                        self._warn_once(generators.WARNING, result.unseeded)
-                    if result.used_new_seeds:
-                        self._warn_once("%s", init_generators.WARNING)
-                    self.finding = max(self.finding, result.finding)
-                    if self.finding.is_certain and not self.drops:  # shardfeed.write issues its own warning
-                        self._warn_once(_MEMORY_WARNING, self.finding.warning("the Loader's transform"))
-                    if result.drew:
-                        warn(self.seed_warning)
+                    self._warn_about_user_code(result)
                     if result.skipped:
-                        self._count(result.skipped, source.skip_bad)
-                    if result.samples is not None:
-                        step = reader.with_replacements(step, result.samples)
-                    if result.drops is not None:
-                        step = step._replace(dropped=result.drops.rows, padded=result.drops.padded)
-                    if result.origins is not None:
-                        step = step._replace(origins=result.origins)
+                        self._count_bad_rows(result.skipped, spec.source.skip_bad)
+                    step = _as_built(step, result, reader)
                     if result.warnings_wait:
                         feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings
                     if isinstance(result.batch, Batch):
@@ -162,6 +134,42 @@ class Runner:
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
+    def _batch_spec(self, reader: Reader, epoch: int, times: Times) -> BatchSpec:
+        """Collect the user's code and the settings that a BatchBuilder requires."""
+        source, request = reader.source, reader.request
+        native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
+        spec = BatchSpec(
+            source,
+            reader.table["samples"],
+            request["Seed"],
+            reader.place.rank,
+            request["OwnSampler"],
+            reader.tensors,
+            native,
+            self.drops,
+        )
+        # Choose whether to check the transform for the use of random numbers, and for being stateful.
+        spec.notes_draws = bool(self.seed_warning)
+        spec.notes_memory = self.drops or bool(source.files and source.files.streams())
+        spec.origins = request.get("Origins", False)
+        spec.drop_bad = request.get("DropBad", False)
+        spec.epoch = epoch
+        spec.init = self._init
+        return spec
+
+    def _warn_about_user_code(self, result: Result) -> None:
+        """Warn if building a batch has shown that the user's code is not reproducible."""
+        if result.unseeded:  # the code uses a random number generator of its own
+            self._warn_once(generators.WARNING, result.unseeded)
+        if result.used_new_seeds:  # it uses a generator that had to be reseeded after a resume
+            self._warn_once("%s", init_generators.WARNING)
+        self.finding = max(self.finding, result.finding)
+        is_for_write = self.drops  # shardfeed.write has its own warning about stateful transforms
+        if self.finding.is_certain and not is_for_write:
+            self._warn_once(_STATEFUL_WARNING, self.finding.warning("the Loader's transform"))
+        if result.drew:  # the first row has used random numbers
+            warn(self.seed_warning)
+
     @property
     def skipped(self) -> int:
         """The number of bad rows so far."""
@@ -175,7 +183,8 @@ class Runner:
     def discard(self, unless: int | None = None) -> None:
         """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
         if self._running is not None:
-            self._running[0].discard(unless)
+            dealer, _, _ = self._running
+            dealer.discard(unless)
 
     def _reusable_dealer(self, feed: Feed, source: Source) -> Dealer | None:
         """Return the Dealer of the persistent workers, if they were started for this Feed and Source."""
@@ -196,24 +205,24 @@ class Runner:
         if dealer is not None and dealer.pool.workers:
             self._warn_of_stale_epochs()
         try:
-            if dealer is None or not dealer.pool.workers:
+            if dealer is None or not dealer.pool.workers:  # there are no running workers to reuse
                 self._running = None
                 pacer.begin(self._pace(reader))
                 if pacer.settings.auto and not spec.own_sampler:
                     pacer.start_with_at_most(reader.table["batches"])
-                spec.reseeding = Reseeding(pacer.settings.auto, self._resumed_at)
+                spec.reseeding = Reseeding(for_each_batch=pacer.settings.auto, resumed_at=self._resumed_at)
                 dealer = self._new_dealer(spec, feed, pacer)
                 if dealer is None:
-                    self._workers = 0
+                    self._workers = 0  # later iterations do not try again
                     yield from _in_process(spec, feed, steps, reader, pacer)
                     return
-                reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)
+                reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)  # Loader.close will stop these workers
                 self._running = (dealer, feed, spec.source) if self._persistent else None
                 self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
             self._latest = weakref.ref(dealer.pool)
             # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
             may_overlap = self.overlaps and not reader.table["streams"]
-            next_epoch_steps = reader.steps(spec.epoch + 1, 0, False) if may_overlap else None
+            next_epoch_steps = reader.steps(spec.epoch + 1, skip=0, prefetch_next=False) if may_overlap else None
             lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
             if pacer.settings.auto:
                 steps = _counted(steps, pacer)
@@ -244,17 +253,19 @@ class Runner:
 
     def _new_dealer(self, spec: BatchSpec, feed: Feed, pacer: Pacer) -> Dealer | None:
         """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
+        needs_reader_process = spec.source.asks_feed
 
         def connect(number: int) -> Calls | None:
-            return feed.connect() if spec.source.asks_feed else None
+            return feed.connect() if needs_reader_process else None
 
-        new_pool = partial(Pool, self._timeout, pacer, feed.process.pid if spec.source.asks_feed else 0)
-        pool = self._settings().start(spec, pacer.workers, connect, new_pool)
+        reader_pid = feed.process.pid if needs_reader_process else 0
+        new_pool = partial(Pool, self._timeout, pacer, reader_pid)
+        pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
         if pool is None:
             return None
         return Dealer(pool, feed.waiting)
 
-    def _settings(self) -> Workers:
+    def _worker_options(self) -> Workers:
         return Workers(self._workers, self._method, self._init, self._persistent)
 
     def _warn_once(self, warning: str, subject: str) -> None:
@@ -262,7 +273,7 @@ class Runner:
             self._warned |= {warning}
             warn(warning % subject)
 
-    def _count(self, skipped: dict[int | str, Failure], limit: int) -> None:
+    def _count_bad_rows(self, skipped: dict[int | str, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""
         for row, failure in skipped.items():
             if not may_skip(row, self._skipped, limit):
@@ -281,6 +292,7 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
     with closing(builder):
         for step in steps:
             stopwatch.start()
+            # like_a_worker applies a worker's torch settings, and restores the random number generators afterwards.
             with reader.thread_warning.watching(), like_a_worker():
                 result = builder.build(step)
             if result is None:  # the builder found a bad row, and must know which rows may replace it
@@ -290,6 +302,17 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
             assert result is not None
             pacer.add_cost(stopwatch.stop())
             yield step, result
+
+
+def _as_built(step: Step, result: Result, reader: Reader) -> Step:
+    """Update a step with the rows that were replaced or dropped while building its batch, and with their origins."""
+    if result.samples is not None:
+        step = reader.with_replacements(step, result.samples)
+    if result.drops is not None:
+        step = step._replace(dropped=result.drops.rows, padded=result.drops.padded)
+    if result.origins is not None:
+        step = step._replace(origins=result.origins)
+    return step
 
 
 def _counted(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
@@ -310,7 +333,8 @@ def _with_allowed(step: Step) -> Step:
 def _label(batch: Batch, step: Step, tensors: bool) -> None:
     """Set the same metadata on a batch built by user code as on a batch built by Go."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
-    batch._samples = numpy.array(step.samples, None if len(step.samples) else "int64")
+    dtype = None if len(step.samples) else "int64"  # NumPy would make an empty array float64
+    batch._samples = numpy.array(step.samples, dtype)
     batch._tensors = tensors
     if step.dropped:
         batch.dropped = step.dropped

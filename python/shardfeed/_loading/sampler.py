@@ -37,13 +37,15 @@ class OwnSampler:
     def batches(self) -> int:
         """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
         whole, rest = divmod(len(self._sampler), self._size or 1)
-        return whole + bool(rest and not self._drop_last)
+        has_partial_batch = rest > 0 and not self._drop_last
+        return whole + 1 if has_partial_batch else whole
 
     def frozen(self) -> OwnSampler:
         """Return a sampler that yields the same batches in every epoch."""
         if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
             return self
-        return OwnSampler(list(self._kept(self._batches())), None, False)
+        batches = list(self._apply_drop_last(self._batches()))
+        return OwnSampler(batches, size=None, drop_last=False)
 
     def length(self) -> int | None:
         """Return the number of steps in an epoch, or None if the sampler has no len."""
@@ -75,11 +77,12 @@ class OwnSampler:
         batches = self.length()
         if not batches:
             return 0, 1
-        if self._size is not None:
+        if self._size is not None:  # a sampler of single indices
             return len(self._sampler), self._size
-        if isinstance(self._sampler, (list, tuple)):
+        if isinstance(self._sampler, (list, tuple)):  # a list of batches
             sizes = [len(batch) if isinstance(batch, Sized) else 1 for batch in self._sampler]
             return sum(sizes), max(sizes)
+        # Any other batch sampler may have the attributes of PyTorch's BatchSampler.
         size = getattr(self._sampler, "batch_size", None)
         size = size if isinstance(size, int) else 1
         inner = getattr(self._sampler, "sampler", None)
@@ -126,7 +129,7 @@ class OwnSampler:
     def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
         """Yield the steps of an epoch, each with the digest of all indices so far."""
         batches, allowed = self._with_allowed(rows)
-        batches = self._kept(batches)
+        batches = self._apply_drop_last(batches)
         digest = blake2b(digest_size=8)
         position = 0
         samples = next(batches, None)
@@ -154,18 +157,23 @@ class OwnSampler:
 
     def _with_allowed(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
         """Return the batches of an epoch, and the rows that may replace a bad one, or None if all may."""
+        # The rows that a list or a built-in PyTorch sampler can yield are known in advance.
         known = known_rows(self._sampler, rows) if rows else ALL
-        if known is None:
+        if known is None:  # for any other sampler, find them out from the batches that it yields
             sampled = SampledRows(self._batches(), rows)
             return sampled, Allowed(sampled.rows)
-        return self._batches(), None if known == ALL else Allowed(lambda: known)
+        if known == ALL:
+            return self._batches(), None
+        return self._batches(), Allowed(lambda: known)
 
-    def _kept(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
+    def _apply_drop_last(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
         """Apply drop_last."""
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
     def _batches(self) -> Iterator[list[Any]]:
-        if self._size is None:
+        """Run the sampler, and yield the indices of each batch, including a final partial batch."""
+        is_batch_sampler = self._size is None
+        if is_batch_sampler:
             for given in map(_plain, self._sampler):
                 if not isinstance(given, Iterable):
                     raise TypeError(

@@ -29,17 +29,25 @@ class Workers(NamedTuple):
         return self.count > 0
 
     def start(self, spec: WorkerSpec, count: int, connect: Connect, new_pool: Callable[[], Pool]) -> Pool | None:
-        """Start `count` workers. If they cannot start and were not explicitly requested, warn and return None."""
-        spawn_by_default()
+        """Start `count` workers in a Pool from new_pool. spec is their code, and connect links each to Go.
+
+        Start methods other than fork fail if the code cannot be pickled, or the main module cannot be imported again.
+        The first of these rules that applies then decides what happens:
+
+        1. If the method is forkserver only because that is Python's default, use fork instead.
+        2. If the user passed num_workers or multiprocessing_context, raise TypeError.
+        3. Otherwise, warn and return None, so that the code runs in the main process.
+        """
+        spawn_by_default()  # has no effect on Linux
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
-        asked = bool(self.count or self.method)
+        was_requested = bool(self.count or self.method)
         # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
         may_fork = self.method is None and method == default == "forkserver"
-        has_fallback = may_fork or not asked
+        has_fallback = may_fork or not was_requested
         # Outside Linux, the default is not fork, which may surprise a program that was written on Linux.
         may_expect_fork = self.method is None and not is_linux()
-        # Workers that are not forked import the main module again, so check first whether that is safe.
+        # Check the main module in advance if we can fall back, or if the user may not know that it is imported again.
         checks_main_module = method != "fork" and (has_fallback or may_expect_fork)
         try:
             if checks_main_module and (obstacle := main_module.obstacle()):
@@ -48,13 +56,14 @@ class Workers(NamedTuple):
         except TypeError as error:
             if may_fork:
                 return _start(spec, count, connect, "fork", new_pool())
-            if asked:
+            if was_requested:
                 raise
             warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
 
 
 def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
+    """Start a pool's workers with one start method. Report any pickling failure as a TypeError."""
     try:
         pool.start(multiprocessing.get_context(method), spec, count, connect)
     except BaseException as error:

@@ -26,7 +26,7 @@ _NOTE = re.compile(
     f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?"
     f"(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
 )
-_NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")
+_NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")  # one entry of "0: sampler …; 1: sampler …"
 
 
 class Order(NamedTuple):
@@ -92,21 +92,23 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
         raise ValueError(f"{caller} received an empty list. Pass a state dict, or a list with one state per rank.")
     first = states[0]
     for index, state in enumerate(states):
-        name = difference(first, state)
-        if name is not None:
+        differing_key = difference(first, state)
+        if differing_key is not None:
             raise ValueError(
-                f"State {index} in the list has {name}={state.get(name)!r}, but state 0 has {first.get(name)!r}. "
+                f"State {index} in the list has {differing_key}={state.get(differing_key)!r}, "
+                f"but state 0 has {first.get(differing_key)!r}. "
                 f"All states passed to {caller} must have been saved by the same run at the same step."
             )
     if any(BOOKMARKS in state for state in states):
         return {**first, BOOKMARKS: _all_bookmarks(states)}
+    # With a custom sampler, pick this rank's own state. Other states have no "rank", and are all equal.
     return next((state for state in states if state.get("rank") == rank), first)
 
 
 class NoStateError(ValueError, KeyError):
     """The dict is not a Loader state. This is also a KeyError, since programs may catch that for missing keys."""
 
-    __str__ = ValueError.__str__
+    __str__ = ValueError.__str__  # KeyError would put the message in quotes
 
 
 def check_keys(state: Mapping[str, Any]) -> None:
@@ -134,36 +136,39 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the note of
     each rank: "0: sampler …; 1: sampler …".
     """
-    first_rank, first = next(iter(states.items()))
+    first_rank, first_state = next(iter(states.items()))
     for rank, state in states.items():
-        name = difference(first, state)
+        name = difference(first_state, state)
         if name is not None:
             raise ValueError(
                 f"The state of rank {rank} has {name}={state.get(name)!r}, but rank {first_rank} has "
-                f"{first.get(name)!r}. All ranks must create the same Loader and save at the same step."
+                f"{first_state.get(name)!r}. All ranks must create the same Loader and save at the same step."
             )
-    if BOOKMARKS in first:
-        return {**first, BOOKMARKS: _all_bookmarks(list(states.values()))}
-    if parse_note(first["order"]) is None:
-        return dict(first)
-    # torch.distributed.checkpoint would not load "indices", which a new Loader's state lacks. The notes carry it.
-    shared = {name: value for name, value in first.items() if name != "indices"}
+    if BOOKMARKS in first_state:
+        return {**first_state, BOOKMARKS: _all_bookmarks(list(states.values()))}
+    has_custom_sampler = parse_note(first_state["order"]) is not None
+    if not has_custom_sampler:
+        return dict(first_state)
+    # Drop the digest under "indices", since the notes include it. torch.distributed.checkpoint would not restore that
+    # key anyway, because it loads only the keys that a new Loader's state has.
+    shared = {name: value for name, value in first_state.items() if name != "indices"}
     return {**shared, "order": _all_notes(states)}
 
 
 def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
     """Return an "order" string that contains the SamplerNote of every rank."""
-    notes: dict[int, str] = {}  # by data-parallel rank
+    notes: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
     for process, state in states.items():
         note = parse_note(state["order"]) or SamplerNote()
         if "indices" in state:
             note = note._replace(rank=state["rank"], batch=state["batch"], indices=state["indices"])
-        if notes.setdefault(state["rank"], note.text()) != note.text():
+        first_note_of_rank = notes.setdefault(state["rank"], note.text())
+        if first_note_of_rank != note.text():
             raise ValueError(
                 f"Process {process} shares rank={state['rank']} with another process, but their samplers yielded "
                 "different indices. Use the same seed for both samplers, or pass a different rank to each Loader."
             )
-    if len(set(notes.values())) == 1:
+    if len(set(notes.values())) == 1:  # all ranks agree, so one note is enough
         return next(iter(notes.values()))
     return "; ".join(f"{rank}: {note}" for rank, note in notes.items())
 

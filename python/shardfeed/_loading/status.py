@@ -1,6 +1,9 @@
 """Implement Loader.__repr__, Loader.stats and Loader.close.
 
-A closed Loader still reports its statistics and state, so close fetches them from the reader process first.
+A closed Loader still reports its statistics and state, so Loader.close calls last_answers before close.
+
+The functions receive the parts of a Loader. The Reader manages the reader process, and its `table` describes the data.
+The Runner runs the user's code, if there is any. Times accumulates the timings of the training loop.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ def of_loader(loader: object, batch_size: int | None, reader: Reader, position: 
     """Yield the parts of a Loader's repr: its data, settings and position."""
     yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
     unit = "bucket" if reader.table["buckets"] else "row"
+    # counted formats a number with its unit, as in "3 rows".
     yield "endless" if is_endless(reader) else counted(reader.table["rows"], unit)
     yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
@@ -33,33 +37,39 @@ def of_loader(loader: object, batch_size: int | None, reader: Reader, position: 
 
 def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     """Return the result of Loader.stats. Any thread may call this."""
-    if times.at_close is not None:
+    if times.at_close is not None:  # the Loader is closed, and these are its final statistics
         return times.at_close
     calls = reader.running().connect()  # a new connection, since the training loop may be using the usual one
     calls.limit(_TIMEOUT, lambda _: TimeoutError("The reader process is not responding."), all_calls=True)
     with calls.socket:
-        go = calls.call({"Stats": True})
+        reader_stats = calls.call({"Stats": True})
+    # Setup describes the Loader's configuration, so that the statistics can include suitable advice.
     setup = Setup(
         cores=reader.table["cores"],
-        for_gaps="make epochs longer",  # the advice for data stalls between epochs
+        for_gaps=_advice_for_epoch_gaps(reader, runner),
         auto=reader.request.get("AutoWorkers", False),
         streams=has_streams(reader),
     )
     setup.has_custom_dataset = has_custom_dataset(reader.source.data)
-    setup.collates_in_loop = times.collated > times.wait / 4
+    setup.collates_in_loop = times.collated > times.wait / 4  # collate_fn causes much of the wait for batches
+    return times.stats(setup, reader_stats)
+
+
+def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
+    """Return what the user can do if training waits for data between epochs."""
     if reader.request["OwnSampler"]:
-        setup.for_gaps = "remove the custom sampler and set overlap_epochs=True"
-    elif runner is not None and not runner.overlaps and not setup.streams:
-        setup.for_gaps = "set overlap_epochs=True and use persistent workers"
-    return times.stats(setup, go)
+        return "remove the custom sampler and set overlap_epochs=True"
+    if runner is not None and not runner.overlaps and not has_streams(reader):
+        return "set overlap_epochs=True and use persistent workers"
+    return "make epochs longer"
 
 
 def last_answers(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
     """Fetch what a Loader must still report after close. Return the stats, or None if the reader process is gone."""
-    feed = reader.feed
+    feed = reader.feed  # the connection to the reader process
     if feed is None or reader.lifetime.closed:
         return None
-    if feed.forked or feed.broken:
+    if feed.forked or feed.broken:  # the connection belongs to the parent of this fork, or no longer works
         return None
     stats = None
     with suppress(RuntimeError, OSError, ValueError):

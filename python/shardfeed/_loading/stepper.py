@@ -18,15 +18,16 @@ from .runner import Runner
 class Stepper:
     """Runs steps (lists of rows) that the caller chooses, instead of iterating over the Loader.
 
-    The collator receives None in place of each dropped or bad row.
+    The Reader manages the Go process that reads the rows, and the Runner runs the user's code on them. A step has the
+    rows' indices (`samples`), and their places in the epoch (`positions`). A span is a range of positions.
     """
 
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
         self._reader, self._runner, self._times = reader, runner, times
-        self.table: dict[str, Any] = reader.table  # see Go's feed.Table
+        self.table: dict[str, Any] = reader.table  # the Go process's description of the data
         self.options = reader.source.files.options if reader.source.files else {}
         self.skip_bad = reader.source.skip_bad
-        runner.drops = True
+        runner.drops = True  # the collator receives None in place of each dropped or bad row
 
     @property
     def finding(self) -> Finding:
@@ -62,20 +63,26 @@ class Stepper:
                 yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 
     def _steps(self, span: range) -> Generator[Step, None, None]:
-        """Yield the Loader's steps that overlap span, trimmed to span. The reader process prefetches their rows."""
-        size = self._reader.request["BatchSize"]
-        first, end = span.start, span.stop
-        first_step = first // size
-        end_step = -(-end // size)  # rounded up
-        for step in islice(self._reader.steps(0, first_step, False), end_step - first_step):
-            within = slice(max(0, first - step.positions[0]), end - step.positions[0])
+        """Yield the Loader's steps that overlap span, trimmed to span. The reader process prefetches their rows.
+
+        With a batch size of 4, range(6, 10) gives positions 6 and 7 of step 1, and then 8 and 9 of step 2.
+        """
+        batch_size = self._reader.request["BatchSize"]
+        first_step = span.start // batch_size
+        end_step = -(-span.stop // batch_size)  # rounded up
+        for step in islice(self._reader.steps(epoch=0, skip=first_step, prefetch_next=False), end_step - first_step):
+            step_start = step.positions[0]
+            within = slice(max(0, span.start - step_start), span.stop - step_start)
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
     def run(
         self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str
     ) -> Generator[tuple[Step, Any], None, None]:
-        """Yield each step with its collated batch. See Runner for has_one_worker and seed_warning."""
+        """Yield each step with its collated batch.
+
+        With has_one_worker, at most one worker is started. seed_warning is issued if the first row uses random numbers.
+        """
         self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning
         yield from self._runner.batches(self._reader, 0, steps, self._times)

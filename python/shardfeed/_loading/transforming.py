@@ -44,15 +44,19 @@ class InWorkers:
     """Runs the jobs in worker processes. The Feed is responsible for closing them."""
 
     def __init__(self, pool: Pool, names: Sequence[str]) -> None:
-        pool.close.atexit = False  # the workers block on Go, so at exit the reader process must stop first
+        # pool.close is a finalizer. Don't run it at exit: the workers block on Go, which must therefore stop first.
+        pool.close.atexit = False
         self._pool = pool
         self._task = _Serve(f"the transform {' or '.join(dict.fromkeys(names))}")
+        # Give each worker its one task. The ticket identifies the result, which arrives when the worker stops serving.
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
-        pool = workers.start(spec, feed.table["workers"], partial(_enlisted, feed), partial(Pool, 0))
+        connect = partial(_enlisted, feed)
+        new_pool = partial(Pool, timeout=0)
+        pool = workers.start(spec, feed.table["workers"], connect, new_pool)
         return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
 
     def are_running(self) -> bool:
@@ -69,9 +73,9 @@ class InWorkers:
                     result = self._pool.take(ticket)
                     if isinstance(result, Failure):
                         return result.explained()
-                    if result is not None:
+                    if result is not None:  # this worker has stopped normally
                         self._tickets.remove(ticket)
-        except RuntimeError as error:
+        except RuntimeError as error:  # the pool has found a dead worker, and the error describes it
             return error.with_traceback(None)
         finally:
             self.abort()
@@ -95,13 +99,14 @@ class InLoop:
     """Runs the jobs in the main process while the training loop waits for a batch."""
 
     def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
-        self._transformer = Transformer(transforms, [NO_ROW, 0], in_loop=True)
+        status = [NO_ROW, 0]  # stands in for a worker's status array: no current row, and no request to exit
+        self._transformer = Transformer(transforms, status, in_loop=True)
         self._feed = feed
         self._calls: Calls | None = None
         self._lock = threading.Lock()
         self._thread_warning = thread_warning
         self._connected()  # register now, or Go would report that the workers failed to start
-        feed.in_loop = weakref.ref(self)
+        feed.in_loop = weakref.ref(self)  # the Feed now calls work_until whenever it waits for Go
 
     def work_until(self, waiting: socket.socket, timeout: float) -> None:
         """Run jobs until `waiting` is readable. Raise socket.timeout after `timeout` idle seconds (0 for no limit)."""
@@ -127,18 +132,20 @@ class InLoop:
 
     def original(self, failure: Failure) -> Failure:
         """Restore the transform's original exception, with its traceback, in a Failure that came back from Go."""
+        # The Transformer keeps its recent failures, keyed by their message.
         own = self._transformer.failures.pop(str(failure), failure)
         return Failure(own.error, failure.where, own.trace)
 
     def _connected(self) -> Calls:
         """Return the connection for jobs. If there is no usable one, register with Go and request the first job."""
         if self._calls is None or not self._calls.usable():
-            self._calls = _enlisted(self._feed, jobs.LOOP)
+            self._calls = _enlisted(self._feed, jobs.LOOP)  # LOOP is the worker number of the main process
             weakref.finalize(self, self._calls.socket.close)
-            jobs.send(self._calls, [])
+            jobs.send(self._calls, [])  # sending a result, even an empty one, requests the next job
         return self._calls
 
     def _do_job(self, calls: Calls) -> None:
+        """Receive a job, run it with a worker's torch settings, and send back the result."""
         try:
             job = jobs.receive(calls)
             with self._thread_warning.watching(), like_a_worker():

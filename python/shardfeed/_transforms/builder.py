@@ -3,8 +3,15 @@
 A Step lists the row numbers of one batch. The rows come either from the user's Dataset, or from the reader process,
 which is the Go process that reads files. The reader process sends all rows of a step in one buffer, the "payload".
 
+Three kinds of number identify a sample. For a step with samples [70, 12] and positions [64, 65], the second sample has
+k = 1 (its index in the step), row = 12 (its index in the dataset) and position = 65 (its place in the epoch, which
+determines its seed). The methods pass around `rows`, a copy of step.samples in which they record replacements.
+
 A row is "bad" if reading or transforming it raises an error. With skip_bad, a different row replaces it, and with
 drop_bad, it is omitted. A row is "lost" if its whole shard is unreadable. The reader process replaces lost rows itself.
+
+A replacement must be a row that the user's sampler could have chosen. Steps omit this set of "allowed" rows until it is
+needed. The builder then abandons the batch, and the training process sends the step again with the set.
 
 write() also uses a Loader to run its transform, with two differences. Bad rows become None instead of being replaced.
 And the reader process may "hold" the source rows, so that it can copy the unchanged values to the output (copies.py).
@@ -70,27 +77,28 @@ class BatchSpec:
     """A Loader's user code and its settings. It is pickled for workers that aren't forked."""
 
     source: Source
-    length: int
+    length: int  # the number of samples in the dataset
     seed: int
     rank: int
     own_sampler: bool  # whether the user has passed a sampler
     tensors: bool  # whether batches contain torch tensors
-    native: Settings
+    native: Settings  # the settings for running image transforms in Go
     drops: bool = False  # set by write(): the collator gets None for bad rows and for rows that the transform drops
     drop_bad: bool = False  # the Loader option that omits bad rows before collating
-    notes_draws: bool = False  # whether to set Result.drew
-    notes_memory: bool = False  # whether to set Result.finding
+    notes_draws: bool = False  # whether to check if the first sample uses random numbers (Result.drew)
+    notes_memory: bool = False  # whether to check if the transform is stateful (Result.finding)
     origins: bool = False  # whether to set Result.origins
     epoch: int = 0  # the epoch in which the workers start
     init: WorkerInit | None = None  # the worker_init_fn
-    reseeding: Reseeding = Reseeding()
+    reseeding: Reseeding = Reseeding()  # when to reseed the random number generators that worker_init_fn seeds
 
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
-        if self.drops:
-            expect_many_rows()
-        code = code_of(self.source)
-        generators = GeneratorWatch(code, in_loop=False)
+        is_for_write = self.drops
+        if is_for_write:
+            expect_many_rows()  # tunes memory management
+        code = code_of(self.source)  # the Dataset, transform and collator
+        generators = GeneratorWatch(code, in_loop=False)  # detects unseeded random number generators
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
         to_reseed = self.reseeding.generators_of(self.init, [*code, self.source.dataset])
         prepare_worker(
@@ -100,9 +108,13 @@ class BatchSpec:
         return builder.build if to_reseed is None else partial(self._build_with_reseeding, builder, to_reseed)
 
     def _build_with_reseeding(self, builder: BatchBuilder, to_reseed: InitGenerators, step: Step) -> Result | None:
+        """Build a batch in a worker whose worker_init_fn has seeded generators that must be reseeded."""
         to_reseed.begin_batch(f"{self.seed} {step.epoch} {self.rank} {step.number}")
         result = builder.build(step)
-        if result is not None and to_reseed.end_batch():
+        if result is None:
+            return None
+        used_new_seeds = to_reseed.end_batch()
+        if used_new_seeds:
             return result._replace(used_new_seeds=True)
         return result
 
@@ -138,20 +150,20 @@ class BatchBuilder:
         self._source = spec.source
         self._generators = generators
         self._reader = context.calls  # the connection to the reader process, or None
-        self._stacker = context.stacker
-        self._status = context.status
+        self._stacker = context.stacker  # stacks the samples' arrays in the batch's memory
+        self._status = context.status  # an array of integers that is shared with the training process
         self._for_write = spec.drops
 
         # Reading. write() seeds each row separately, so it never uses __getitems__.
         self._uses_getitems = _reads_batches(self._source.data) and not self._for_write
         self._has_streams = bool(self._source.files and self._source.files.streams())
-        self._holdout = Holdout(self._source.data)
+        self._holdout = Holdout(self._source.data)  # keeps a wrapped Dataset's replacements within the user's split
         self._read_ahead = Scheduler(self._source.data, context, attrgetter("samples"), self._holdout)
         self._allowed: Allowed | None = None  # the most recently received set of rows that the user's sampler allows
 
         # Decoding and transforming images natively, which means in a Go process that belongs to this builder.
         self._runner = NativeRunner(spec.native, context.memory, context.workers)
-        self._recorder = Recorder(self._runner)
+        self._recorder = Recorder(self._runner)  # defers the image operations of user code, so that Go can run them
         self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not self._for_write)
         self._native = (
             NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
@@ -172,6 +184,7 @@ class BatchBuilder:
 
     def _wrap_transform(self, transform: Transform, tracking: Tracking | None) -> Callable[[Sample], Sample]:
         """Return a function that applies the transform to a row, or to a list of rows if it is batched."""
+        # Without tracking, the functions of `passing` preserve the stored types of values, which `known` lists.
         known = getattr(self._source.collator, "_known", passing.NOTHING) if self._for_write else passing.NOTHING
         if self._is_batched:
             if tracking is None:
@@ -212,10 +225,9 @@ class BatchBuilder:
         self._runner.note_batch(step.epoch, step.number)
         try:
             self._read_ahead.begin_batch(step)
-            with (
-                self._recorder.batch(len(rows)),
-                stored_times.remembering() if self._reader_holds_rows else nullcontext(),
-            ):
+            # For write(), remember the exact stored value of each time that is decoded.
+            remember_times = stored_times.remembering() if self._reader_holds_rows else nullcontext()
+            with self._recorder.batch(len(rows)), remember_times:
                 batch = self._batch(step, rows)
             origins = self._origins(rows)
         except _AllowedRowsMissing:
@@ -232,9 +244,10 @@ class BatchBuilder:
             self._status[CURRENT_ROW] = NO_ROW
             self._stacker.partial_stacks.clear()
             self._decoder.finish()
-            report = self._recorder.report(None if self._native is None else self._native.finish())
+            columns_report = None if self._native is None else self._native.finish()
+            report = self._recorder.report(columns_report)
         self._decode_seconds += report.seconds
-        self._generators.look()
+        self._generators.look()  # updates self._generators.unseeded
         user_seconds = perf_counter() - began - self._wait_seconds - self._decode_seconds
         replaced = rows if self._skipped or self._has_lost_rows else None
         warned = bool(self._warnings)
@@ -280,7 +293,8 @@ class BatchBuilder:
             rows[:] = self._kept(rows)
             if not rows:  # few collators accept an empty list
                 return Batch()
-        seeder("collate", self._spec.seed, step.epoch, self._spec.rank)(step.number)
+        seed_collator = seeder("collate", self._spec.seed, step.epoch, self._spec.rank)
+        seed_collator(step.number)
         self._recorder.begin_collating()
         return self._collate(samples)
 
@@ -290,7 +304,8 @@ class BatchBuilder:
 
     def _drop(self, k: int, row: Index, error: BaseException) -> None:
         """Leave out row k of the step, or raise its Failure if skip_bad doesn't cover the error."""
-        failure = self._skipped[int(row)] = self._skippable(row, error)
+        failure = self._failure_or_raise(row, error)
+        self._skipped[int(row)] = failure
         self._dropped[k] = f"{type(failure.error).__name__}: {failure.error}"
 
     def _transform_batched(self, step: Step, rows: list[Index]) -> list[Sample]:
@@ -305,7 +320,7 @@ class BatchBuilder:
             return made
 
         def skip(k: int, error: BaseException) -> None:
-            self._skipped[int(rows[k])] = self._skippable(rows[k], error)
+            self._skipped[int(rows[k])] = self._failure_or_raise(rows[k], error)
 
         read = partial(self._samples, step, rows)
         samples = read()
@@ -313,6 +328,7 @@ class BatchBuilder:
         for first in range(0, len(samples), CALL_ROWS):
             part = range(first, min(first + CALL_ROWS, len(samples)))
             try:
+                # If the call fails, this rereads the rows, retries them one by one, and passes the bad ones to skip.
                 results += call_together(part, samples, read, call, skip)
             except Failure:
                 raise
@@ -324,7 +340,8 @@ class BatchBuilder:
         return results
 
     def _collate(self, samples: Sample) -> Collated:
-        if self._reader_holds_rows:
+        """Combine the samples into a batch, with the collator if there is one."""
+        if self._reader_holds_rows:  # write()'s collator encodes the samples, and sends them to the reader process
             assert self._reader is not None
             encode: Any = self._source.collator
             return encode(samples, partial(self._reader.put, warnings=self._warnings))
@@ -338,12 +355,15 @@ class BatchBuilder:
         """Read and transform the samples. In rows, each bad row's number is overwritten with its replacement's."""
         spec = self._spec
         transform = None if self._is_batched else self._source.transform
-        seed_key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
+        # Without a custom sampler, positions are global, so a sample's seed need not depend on the rank.
+        rank_key = spec.rank if spec.own_sampler else "all"
+        seed_key = "sample", spec.seed, step.epoch, rank_key
         preloaded = self._preload(step, rows, seed_key)
         if transform is None:
             if self._uses_getitems:
                 return preloaded  # the result of __getitems__ may have a form that only the collator understands
-            are_all_good = type(preloaded) is list and not self._has_lost_rows  # see _source_rows
+            # Held rows arrive as a plain list only if all of them could be decoded.
+            are_all_good = type(preloaded) is list and not self._has_lost_rows
             if self._reader_holds_rows and are_all_good:
                 return preloaded
         return self._load_each(step, rows, preloaded, transform, seeder(*seed_key))
@@ -378,6 +398,7 @@ class BatchBuilder:
         """Seed, read and transform the samples one by one, and handle bad rows."""
         spec, status, stacker = self._spec, self._status, self._stacker
         data = self._source.data
+        # write()'s internal datasets identify themselves with _makes_new_rows.
         has_user_dataset = data is not None and not hasattr(data, "_makes_new_rows")
         runs_user_code = transform is not None or has_user_dataset
         needs_seed = runs_user_code or not self._for_write
@@ -388,6 +409,7 @@ class BatchBuilder:
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if status[MUST_EXIT]:
                 raise SystemExit
+            # If the row was lost, `rows` already has the number of its replacement.
             is_lost = self._has_lost_rows and row != step.samples[k]
             if is_lost and self._for_write:  # writing the replacement would duplicate a row
                 samples.append(None)
@@ -425,7 +447,7 @@ class BatchBuilder:
 
             if stacks_early:
                 sample = stacker.stack_early(sample, k, len(rows))
-                stacks_early = bool(stacker.partial_stacks)
+                stacks_early = bool(stacker.partial_stacks)  # stop if the first sample had no large array
             samples.append(sample)
         return samples
 
@@ -436,6 +458,7 @@ class BatchBuilder:
         return self._source.has_images and not self._runner.known_obstacle()
 
     def _read_with_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
+        """Fetch rows with their images still encoded, and decode those in this builder's own Go process."""
         payload = self._payload(step, rows, unchecked=True)
         began = perf_counter()
         preloaded = self._decoder.counted_rows(payload)
@@ -445,7 +468,7 @@ class BatchBuilder:
     def _item_or_error(self, step: Step, row: int, preloaded: Sequence[Sample], k: int) -> Sample:
         """Return preloaded row k. If its image couldn't be decoded, read the row again to get the usual error."""
         with suppress(NotDecoded):
-            return self._item(preloaded, k)
+            return self._timed_item(preloaded, k)
         return self._read_one(step, row)
 
     def _read_all(self, step: Step, rows: list[Index]) -> Any:
@@ -480,8 +503,8 @@ class BatchBuilder:
         samples = self._read(step, kept) if kept else []
         if self._source.transform is None:
             return samples
-        places = (k for k in range(len(rows)) if k not in self._dropped)
-        return {k: samples[i] for i, k in enumerate(places)}
+        kept_indices = (k for k in range(len(rows)) if k not in self._dropped)
+        return {k: samples[i] for i, k in enumerate(kept_indices)}
 
     def _read(self, step: Step, rows: list[Index]) -> Any:
         """Return untransformed samples. In rows, each lost row's number is overwritten with its replacement's."""
@@ -499,7 +522,7 @@ class BatchBuilder:
         self._keep_files()
         files = HeldFiles(partial(self._reader.exchange, {"HeldFiles": True}))
         self._files = weakref.ref(files)
-        if type(step.samples) is HeldRows:
+        if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
             payload = self._reader.exchange({"Held": step.samples.number}, self._warnings.append)
             return _source_rows(payload, step.samples.names, files)
         return _source_rows(self._payload(step, rows), None, files)
@@ -511,11 +534,11 @@ class BatchBuilder:
 
     def _read_one(self, step: Step, row: int) -> Sample:
         """Read one row again, with decoded images. It can't be replaced, since its other columns are already in use."""
-        read = [row]
-        samples = self._read(step, read)
-        if read != [row]:
+        rows_read = [row]
+        samples = self._read(step, rows_read)
+        if rows_read != [row]:
             raise OSError("The shard that contains this row became unavailable while the row was being read.")
-        return self._item(samples, 0)
+        return self._timed_item(samples, 0)
 
     def _read_natively(
         self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
@@ -533,17 +556,18 @@ class BatchBuilder:
         assert self._reader is not None
         began = perf_counter()
         payload = self._reader.rows(step.epoch, step.number, rows, self._warnings, files, unchecked=unchecked)
-        if self._source.skip_bad and (read := samples_in(payload)) != rows:
+        # With skip_bad, the row numbers in the payload may differ from those requested.
+        if self._source.skip_bad and (rows_read := samples_in(payload)) != rows:
             # Lost rows were replaced. If the user's sampler excludes a replacement, ask again with the allowed set.
             allowed = self._allowed_in(step)
-            if not all(allows(allowed, row) for row in read):
+            if not all(allows(allowed, row) for row in rows_read):
                 payload = self._reader.rows(step.epoch, step.number, rows, self._warnings, files, allowed, unchecked)
             rows[:] = samples_in(payload)
             self._has_lost_rows = True
         self._wait_seconds += perf_counter() - began
         return payload
 
-    def _item(self, rows: Sequence[Sample], k: int) -> Sample:
+    def _timed_item(self, rows: Sequence[Sample], k: int) -> Sample:
         """Return rows[k], and measure the time, because a payload's rows are decoded on access."""
         began = perf_counter()
         row = rows[k]
@@ -552,34 +576,41 @@ class BatchBuilder:
 
     def _replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
         """Find a good row to replace a bad one, and return its number and sample. Raise if skip_bad is exceeded."""
-        first = failure = self._skippable(row, error)
-        bad = int(row)
+        original_failure = self._failure_or_raise(row, error)
+        # These two describe the most recent bad row, since a candidate may turn out to be bad as well.
+        failure = original_failure
+        bad_row = int(row)
         if self._for_write:
-            self._skipped[bad] = failure
-            return bad, None
-        for other in self._replacements(step, bad):
-            origin = self._origin(bad)
-            if not may_skip(origin or bad, self._skipped, self._source.skip_bad):
-                raise Failure(failure.error, (origin or f"row {bad}") + too_many(self._source.skip_bad))
-            self._skipped[origin or bad] = failure
-            self._status[CURRENT_ROW] = other
+            self._skipped[bad_row] = failure
+            return bad_row, None
+        for candidate in self._replacements(step, bad_row):
+            stream_origin = self._stream_origin(bad_row)
+            skipped_key = stream_origin or bad_row
+            if not may_skip(skipped_key, self._skipped, self._source.skip_bad):
+                raise Failure(failure.error, (stream_origin or f"row {bad_row}") + too_many(self._source.skip_bad))
+            self._skipped[skipped_key] = failure
+            self._status[CURRENT_ROW] = candidate
             seed()
             try:
-                read = [other]
-                samples = self._read(step, read)
+                rows_read = [candidate]  # _read overwrites this number if the candidate is lost
+                samples = self._read(step, rows_read)
                 if self._source.transform is not None:
-                    return read[0], _transformed(self._source.transform, samples[0])
-                return read[0], None if self._uses_getitems else samples[0]
-            except BaseException as again:
-                bad, failure = other, self._skippable(other, again)
-        raise Failure(first.error, f"row {row} (no readable row was found to replace it)")
+                    sample = _transformed(self._source.transform, samples[0])
+                elif self._uses_getitems:
+                    sample = None  # the caller reads the whole batch again
+                else:
+                    sample = samples[0]
+                return rows_read[0], sample
+            except BaseException as candidate_error:
+                bad_row, failure = candidate, self._failure_or_raise(candidate, candidate_error)
+        raise Failure(original_failure.error, f"row {row} (no readable row was found to replace it)")
 
-    def _skippable(self, row: Index, raised: BaseException) -> Failure:
+    def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
         if isinstance(raised, (_AllowedRowsMissing, Failure)):
             raise raised
         error = as_exception(raised)
-        failure = Failure(error, self._origin(row) or f"row {row!r}")
+        failure = Failure(error, self._stream_origin(row) or f"row {row!r}")
         if not self._source.skip_bad or not isinstance(row, numbers.Integral) or not is_bad_row(error):
             raise failure
         return failure
@@ -594,13 +625,14 @@ class BatchBuilder:
         """Return the set of rows that the user's sampler allows."""
         if step.allowed is None:
             return ALL
+        # A step always has the key that identifies the set, but includes the rows only on request. Cache them.
         if step.allowed.rows is not None:
             self._allowed = step.allowed
         if self._allowed is None or self._allowed.key != step.allowed.key:
             raise _AllowedRowsMissing
         return self._allowed.rows or ALL
 
-    def _origin(self, row: Index) -> str:
+    def _stream_origin(self, row: Index) -> str:
         """Describe a stream sample by file and row, because its number changes in each pass. Otherwise return ""."""
         if self._reader is None or not self._has_streams:
             return ""
@@ -615,7 +647,7 @@ def _transformed(
         try:
             row = passing.call(transform, row, known)
         except Exception as error:
-            advise_column(error, row)
+            advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
             raise
         if row is None and not drops:
             raise TypeError("The transform returned None. It must return the transformed row.")

@@ -4,6 +4,9 @@ Converting a value to Python can lose information, such as its exact type or a t
 each row that the transform returns: every unchanged value is replaced by a Copy, which names a source column and row.
 The Go writer then takes the value from the source. Python encodes all other values.
 
+For example, source row 3 is {"id": 9000, "text": "Hi"}, and the transform lowercases the text. The marked result is
+{"id": Copy(column="id", row=3), "text": "hi"}.
+
 How we recognize an unchanged value depends on its type:
 
   - Immutable values, such as numbers and strings, are recognized by identity, even under a different key.
@@ -88,10 +91,9 @@ class MarkedColumns:
 
     def as_rows(self) -> list[Sample]:
         """Convert the columns to a list of marked rows."""
-        marked = [
-            [value if row is None else Copy(name, row, value) for row, value in zip(*each)]
-            for name, each in self.columns.items()
-        ]
+        marked = []  # the values of each column
+        for name, (source_rows, values) in self.columns.items():
+            marked.append([value if row is None else Copy(name, row, value) for row, value in zip(source_rows, values)])
         return [dict(zip(self.columns, values)) for values in zip(*marked)]
 
 
@@ -116,27 +118,36 @@ class Tracking:
 
     def call(self, function: Callable[[Sample], Sample], touched: Collection[str] | None, row: Sample) -> Sample:
         """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
-        given = _CallInputs(self, touched)
-        return given.marked(function(given.add(row)), row)
+        inputs = _CallInputs(self, touched)
+        result = function(inputs.add(row))
+        return inputs.marked(result, row)
 
     def call_batched(
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
     ) -> list[Sample] | MarkedColumns:
         """Transform a list of rows, and return the marked results."""
-        given = _CallInputs(self, None)
-        results = function(given.add_all(rows))
-        return given.marked_by_column(results) or list(map(given.marked, results, given.origins(results)))
+        inputs = _CallInputs(self, None)
+        results = function(inputs.add_all(rows))
+        columns = inputs.marked_by_column(results)
+        if columns is not None:
+            return columns
+        return list(map(inputs.marked, results, inputs.origins(results)))
 
     def all_copied(self, row: SourceRow) -> _Row:
         """Mark a row for a write() without a transform."""
         if self.only is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
+        # Some values cannot be copied. Apply the usual rules, with dict as a transform that changes nothing.
         result: _Row = self.call(dict, (), row)
         return result
 
 
 class _CallInputs:
-    """The input values of one transform call. It keeps them alive, so that their ids aren't reused."""
+    """The input values of one transform call. It keeps them alive, so that their ids aren't reused.
+
+    Before the call, add or add_all records immutable values in _unchanged, and mutable ones in _watched. After the
+    call, the watched values that still match their snapshots join _unchanged, where each output value is looked up.
+    """
 
     def __init__(self, tracking: Tracking, touched: Collection[str] | None) -> None:
         self._tracking = tracking
@@ -152,18 +163,19 @@ class _CallInputs:
 
     def add(self, row: Sample) -> Sample:
         """Record an input row's values, and return the dict to pass to the transform."""
-        if type(row) is not SourceRow:
-            originals.prepare(row)
+        if type(row) is not SourceRow:  # the row comes from Python code, so Go has nothing to copy from
+            originals.prepare(row)  # links the row's images to their files
             return row
         self._rows.append(row)
         for name, value in row.items():
             if not self._is_tracked(name):
                 continue
             is_immutable = type(value) in _SCALARS or not can_change(type(value))
-            if is_immutable or self._is_safe(name):
+            if is_immutable or self._stays_unchanged(name):
                 self._unchanged[name][id(value)] = row.number
             else:
-                self._watched.append((name, (row.number,), (value,), (self._snapshotter().of(value),)))
+                snapshot = self._snapshotter().of(value)
+                self._watched.append((name, (row.number,), (value,), (snapshot,)))
         return self._with_codes(dict(row))
 
     def add_all(self, rows: list[Sample]) -> list[Sample]:
@@ -190,6 +202,7 @@ class _CallInputs:
         return list(map(self._with_codes, plain)) if self._tracking.classes else plain
 
     def _is_tracked(self, name: str) -> bool:
+        """Report whether to look for a column's values in the output. Labels that become Codes need no tracking."""
         only = self._tracking.only
         return (only is None or name in only) and not self._has_codes(name)
 
@@ -198,19 +211,20 @@ class _CallInputs:
         return name in self._tracking.classes and (self._touched is None or name in self._touched)
 
     def _with_codes(self, row: _Row) -> _Row:
+        """Replace a row's class labels with Codes, in place, and return the row."""
         for name, stored in self._tracking.classes.items():
             if type(row.get(name)) is int and self._has_codes(name):
                 row[name] = Code.of(row[name], stored, name)
         return row
 
-    def _is_safe(self, name: str) -> bool:
+    def _stays_unchanged(self, name: str) -> bool:
         """Report whether a column is known to stay unchanged, so that it needs no snapshot."""
         is_untouched = self._touched is not None and name not in self._touched
         return is_untouched and not self._tracking.changes_images
 
     def _snapshotter(self) -> Snapshots:
         if self._snapshots is None:
-            self._snapshots = Snapshots(not self._tracking.changes_images)
+            self._snapshots = Snapshots(takes_arrays=not self._tracking.changes_images)
         return self._snapshots
 
     def origins(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
@@ -246,7 +260,8 @@ class _CallInputs:
         marked = {}
         for name, values in columns:
             rows = list(map(self._unchanged[name].get, map(id, values)))
-            if None in rows and set(map(type, values)) != {str}:  # _mark_unmatched would return strings as they are
+            has_unmatched = None in rows
+            if has_unmatched and set(map(type, values)) != {str}:  # new strings need no further work
                 each = zip(rows, values, self.origins(results))
                 values = [
                     self._mark_unmatched(name, value, results[0], origin) if row is None else value
@@ -260,17 +275,19 @@ class _CallInputs:
         if self._is_checked:
             return
         self._is_checked = True
-        for name, rows, values, before in self._watched:
+        for name, rows, values, old_snapshots in self._watched:
             unchanged = self._unchanged[name]
-            for row, value, then, now in zip(rows, values, before, self._snapshotter().of_each(values)):
-                if then is not None and then == now:
+            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
+                if old is not None and old == new:
                     unchanged[id(value)] = row
 
-    def _mark_unmatched(self, name: object, value: Sample, names: Collection[object], origin: _Row | None) -> Sample:
+    def _mark_unmatched(
+        self, name: object, value: Sample, output_keys: Collection[object], origin: _Row | None
+    ) -> Sample:
         """Mark an output value that wasn't found by identity under its own key.
 
         It may still be a source value that was renamed or duplicated. If it is new, return a private copy of it.
-        names are the keys of the output row, and origin is the corresponding input row, if known.
+        output_keys are all keys of the output row, and origin is the corresponding input row, if known.
         """
         kind = type(value)
         if kind is str or kind is Code or value is None:
@@ -284,7 +301,8 @@ class _CallInputs:
         if kind in _TIMES and self._equals_input_time(name, value):
             return Copy(str(name), self._rows[0].number, value)
         if kind is bool or (kind is int and value in _INTERNED_INTS):
-            return self._renamed(name, value, names, origin) or value
+            return self._renamed(name, value, output_keys, origin) or value
+        # Look for the same object in any source column, and then for an equal object.
         for column, rows in self._unchanged.items():
             if id(value) in rows and not _may_be_interned(value):
                 return Copy(column, rows[id(value)], value)
@@ -298,19 +316,22 @@ class _CallInputs:
             return False
         return repr(value) == repr(self._rows[0][name])
 
-    def _renamed(self, name: object, value: int, names: Collection[object], origin: Any) -> Copy | None:
+    def _renamed(self, name: object, value: int, output_keys: Collection[object], origin: Any) -> Copy | None:
         """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
         input_keys = self._rows[0]
         if name in input_keys:
             return None
-        if origin is None and type(value) is not bool:
+        if origin is None and type(value) is not bool:  # an integer must be confirmed by its own input row
             return None
-        removed = [column for column in input_keys if column in self._tracking.small and column not in names]
+        removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
         if len(removed) > 1:
             # Prefer the removed key that was at the same position as the new key.
-            positions_correspond = name in names and len(names) == len(input_keys)
-            if positions_correspond and (previous := list(input_keys)[list(names).index(name)]) in removed:
-                removed.insert(0, previous)
+            positions_correspond = name in output_keys and len(output_keys) == len(input_keys)
+            if positions_correspond:
+                position = list(output_keys).index(name)
+                old_key = list(input_keys)[position]
+                if old_key in removed:
+                    removed.insert(0, old_key)
         for column in removed:
             row = self._unchanged[column].get(id(value))
             if row is None:
@@ -332,7 +353,10 @@ class _CallInputs:
         """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
         if self._sizes is None:
             self._sizes = {_size(value) for _, _, values, _ in self._watched for value in values}
-        if _size(value) not in self._sizes or (snapshot := self._snapshotter().of(value)) is None:
+        if _size(value) not in self._sizes:
+            return None
+        snapshot = self._snapshotter().of(value)
+        if snapshot is None:
             return None
         if self._by_snapshot is None:
             self._by_snapshot = {}

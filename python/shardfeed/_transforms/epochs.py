@@ -20,13 +20,16 @@ class EpochWatch:
     """Records the attributes of every user object that has a set_epoch method, at the time the workers start."""
 
     def __init__(self, source: Source) -> None:
-        self._copied = [(each, _attributes(each)) for each in reachable(code_of(source)) if _has_set_epoch(each)]
+        # code_of returns the Dataset, transform and collator, and reachable adds everything that they refer to.
+        user_objects = reachable(code_of(source))
+        self._copied = [(each, _attributes(each)) for each in user_objects if _has_set_epoch(each)]
 
     def changed(self) -> str:
         """Return the class name of an object whose attributes have changed since then, or ""."""
         for each, before in self._copied:
             for name, value in _attributes(each).items():
                 # An attribute that was None or missing has probably just been initialized lazily, like an open file.
+                # An attribute that is named after the epoch always counts, though.
                 is_lazy = before.get(name) is None and "epoch" not in str(name).lower()
                 if value != before.get(name) and not is_lazy:
                     return type(each).__name__
@@ -34,6 +37,7 @@ class EpochWatch:
 
 
 def _has_set_epoch(value: object) -> bool:
+    """Report whether an object has a set_epoch method, and is neither a sampler nor part of shardfeed."""
     kind = type(value)
     if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
         return False
@@ -58,6 +62,6 @@ def _summary(value: object) -> object:
         return repr(value)
     if isinstance(value, list):
         return [id(item) for item in value[:64]]
-    if isinstance(value, numpy.ndarray) and value.base is None:
+    if isinstance(value, numpy.ndarray) and value.base is None:  # the array owns its memory, so it is not shared
         return value.flat[:64].tobytes()
     return id(value)

@@ -6,6 +6,9 @@ possible, into memory that the training process can read. There are two cases:
   - A Stream's images have already been validated, so they can be decoded lazily, when their pixels are needed.
   - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
 
+A Content holds one image's encoded bytes and, once it is decoded, its pixels. A lazy image is a Pillow image that gets
+its pixels from a Content on first use. rows.decode unpickles a payload, and calls back to create each image.
+
 All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never call Go.
 """
 
@@ -50,29 +53,31 @@ class ImageDecoder:
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a Stream's payload. Call finish after the batch."""
-        new: list[Content] = []
+        pending: list[Content] = []  # the images that have been unpickled but not decoded
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
-            new.append(Content(encoded, mode, size, self._decode))
-            made = lazy_images.lazy(new[-1])
+            content = Content(encoded, mode, size, self._decode)
+            pending.append(content)
+            lazy_image = lazy_images.lazy(content)
             if not self._stays_lazy:
-                self._images.append(weakref.ref(made))
-            return made
+                self._images.append(weakref.ref(lazy_image))
+            return lazy_image
 
-        return _BulkDecodedRows(rows.decode(payload, True, image), new, self._decode)
+        return _BulkDecodedRows(rows.decode(payload, True, image), pending, self._decode)
 
     def finish(self) -> None:
         """Convert the batch's decoded lazy images to ordinary Pillow images, unless stays_lazy is set."""
         images, self._images = self._images, []
         for reference in images:
             image = reference()
-            content = lazy_pixels.promise_of(image)
+            content = lazy_pixels.promise_of(image)  # None if the image is gone, or no longer lazy
             if content is not None and content.pixels is not None:
                 lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Decode the unchecked images of a Dataset's payload and return its rows. Indexing may raise NotDecoded."""
-        contents = {key: Content(*encoded, self._decode) for key, encoded in rows.unchecked(payload).items()}
+        encoded_images = rows.unchecked(payload)  # (bytes, mode, size), keyed by byte range in the payload
+        contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
         self._try_decode(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # otherwise each image would keep the whole payload alive
@@ -86,7 +91,9 @@ class ImageDecoder:
         return rows.decode(payload, make_image=image)
 
     def _decode(self, contents: list[Content]) -> None:
-        if error := self._try_decode([content for content in contents if content.pixels is None]):
+        """Decode validated images, skipping those that already have pixels."""
+        error = self._try_decode([content for content in contents if content.pixels is None])
+        if error:
             # This isn't the fault of a row, so use an error type that skip_bad never skips.
             raise ConnectionError(
                 f"The image decoding process failed: {error}. Set SHARDFEED_NATIVE=0 to disable this process."
@@ -96,6 +103,7 @@ class ImageDecoder:
         """Decode some images. Return the first error, or ""."""
         if not contents:
             return ""
+        # A mode such as "RGB" has one letter per channel, and each channel takes one byte per pixel.
         sizes = [len(content.mode) * content.size[0] * content.size[1] for content in contents]
         with self._lock:
             self.decoded += len(contents)
@@ -108,17 +116,17 @@ class ImageDecoder:
 class _BulkDecodedRows(Sequence[Sample]):
     """Wraps rows that are accessed in order, so that all their images are decoded in a single call.
 
-    Accessing one of payload_rows appends its images to the list `new`. The first time that happens, we also access all
-    later rows, and then decode the whole list.
+    Accessing one of payload_rows appends its images to the list `pending`. The first time that happens, we also access
+    all later rows, and then decode the whole list.
     """
 
     def __init__(
-        self, payload_rows: Sequence[Sample], new: list[Content], decode: Callable[[list[Content]], None]
+        self, payload_rows: Sequence[Sample], pending: list[Content], decode: Callable[[list[Content]], None]
     ) -> None:
         self._rows = payload_rows
-        self._new = new
+        self._pending = pending
         self._decode = decode
-        self._ahead: dict[int, Sample] = {}
+        self._ahead: dict[int, Sample] = {}  # the rows that were accessed early, by index
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -127,10 +135,10 @@ class _BulkDecodedRows(Sequence[Sample]):
         if k in self._ahead:
             return self._ahead.pop(k)
         row = self._rows[k]
-        if self._new:
+        if self._pending:
             for later in range(k + 1, len(self._rows)):
                 with suppress(Exception):  # a bad row raises its error again when the caller reaches it
                     self._ahead[later] = self._rows[later]
-            self._decode(self._new)
-            self._new.clear()
+            self._decode(self._pending)
+            self._pending.clear()
         return row

@@ -6,6 +6,9 @@ protocol.
 
 The first jobs are "trials", whose only purpose is to detect the transform's output columns. They normally run in a
 throwaway TrialProcess, so that they don't affect a stateful transform (stream_trials.py).
+
+Three watchers observe the calls. A DrawWatch finds out whether the transform needs seeds. A GeneratorWatch looks for
+random number generators that we cannot seed, and a StateWatch for a stateful transform. The last two cause warnings.
 """
 
 from __future__ import annotations
@@ -46,7 +49,8 @@ from .tokens import Tokens
 
 _ALL_ROWS = -1  # the row number for an error that no single row has caused
 _KEPT_FAILURES = 64
-_SEED = seeder("stream")
+_seed_generators = seeder("stream")  # seeds the global random number generators from a row's seed
+_MIN_ROWS_PER_DECODE = 16  # a transform rarely uses images if it decodes at most one per this many rows
 _STATEFUL_ADVICE = (
     " Each worker has its own copy of this state, which is lost on resume, so the output is not reproducible. For "
     "example, a deduplication filter misses some duplicates, or drops every row on the second pass over the data. "
@@ -88,9 +92,10 @@ class TransformSpec:
         except BaseException:
             calls.socket.close()
             raise
-        return lambda _: _serve(calls, transformer)
+        return lambda _: _serve(calls, transformer)  # the worker's only task is to serve all jobs
 
     def _prepare(self, context: WorkerContext) -> Transformer:
+        """Set up this process like a PyTorch worker, call worker_init_fn, and return the Transformer."""
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         expect_many_rows()
         recreate = partial(self._prepare_trial, context.number, context.workers)
@@ -107,6 +112,7 @@ class TransformSpec:
 def _serve(calls: Calls, transformer: Transformer) -> bool:
     """Run jobs until the reader process exits or dismisses this worker."""
     with calls.socket, suppress(Ended):
+        # Sending a result also requests the next job. The first request has an empty result.
         result: list[Any] = []
         while True:
             jobs.send(calls, result)
@@ -126,22 +132,23 @@ class DrawWatch:
     """
 
     def __init__(self, function: Transform) -> None:
-        self.seen = not _STATE_ACCESSORS.isdisjoint(names_in([function]))  # whether the transform needs seeds
+        names_in_code = names_in([function])
+        self.needs_seeds = not _STATE_ACCESSORS.isdisjoint(names_in_code)
         self._watched = 0  # the number of calls that have been observed
 
     def can_skip_seeding(self) -> bool:
         """Report whether the transform has processed its first rows without using random numbers."""
-        return not self.seen and self._watched >= _FIRST_ROWS
+        return not self.needs_seeds and self._watched >= _FIRST_ROWS
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Set `seen` if the code in this context uses random numbers."""
-        before = None if self.seen else (get_states(), seed_uses())
+        """Set needs_seeds if the code in this context changes a global generator's state or calls sample_seed."""
+        before = None if self.needs_seeds else (get_states(), seed_uses())
         try:
             yield
         finally:
             self._watched += 1
-            self.seen = self.seen or before != (get_states(), seed_uses())
+            self.needs_seeds = self.needs_seeds or before != (get_states(), seed_uses())
 
 
 class Transformer:
@@ -175,7 +182,8 @@ class Transformer:
         self._draws = [DrawWatch(transform.function) for transform in transforms]
         self._keys: list[set[object]] = [set() for _ in transforms]  # the keys of the output rows, when packing
         self._rows = [0] * len(transforms)  # the number of input rows so far
-        # NativeRunner divides the cores among the readers. One core is enough, since we decode one image at a time.
+        # NativeRunner divides the cores by the number of readers. Claiming one reader per core leaves it a single
+        # core, which is enough because we decode one image at a time.
         readers = os.cpu_count() or 1
         self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
@@ -189,47 +197,50 @@ class Transformer:
         """Return the result of a job."""
         if job.is_trial:
             return self._trials.do(job, self._do)
-        self._trials.end()
+        self._trials.end()  # regular jobs have begun, so the TrialProcess is no longer needed
         return jobs.encode(*self._do(job))
 
     def _do(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
         """Do a job in this process, and return the description and the columns of its result."""
         self._stopwatch.start()
         self._has_done_trials = self._has_done_trials or job.is_trial
-        watch = self._watches[job.transform]
-        was_certain = watch.finding.is_certain
+        state_watch = self._watches[job.transform]
+        was_stateful = state_watch.finding.is_certain
         self.generators.begin_batch()
         attempt = self._run(job)
-        self.generators.look()
+        self.generators.look()  # updates self.generators.unseeded
         keys = sorted(map(str, self._keys[job.transform]))
-        if not attempt.has_failed() and (error := self._trials.difference(job.transform, keys)):
-            attempt.bad.append((_ALL_ROWS, error, True))
+        if not attempt.has_failed():
+            mismatch = self._trials.difference(job.transform, keys)  # an error if the trial had different keys
+            if mismatch is not None:
+                attempt.fail(_ALL_ROWS, mismatch)
         columns = [] if attempt.has_failed() else attempt.output.columns()
         cost = self._stopwatch.stop()
 
-        description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": cost.seconds}
+        description = {"Bad": [self._record_failure(*bad) for bad in attempt.bad], "Seconds": cost.seconds}
         description["Computing"] = cost.seconds * min(1, cost.computing)
         if job.is_trial:
             description["Keys"] = keys  # for StreamTrials
         if isinstance(attempt.output, Tokens):
-            description["LeftOut"] = attempt.output.left_out
+            description["LeftOut"] = attempt.output.left_out  # the keys whose arrays are omitted by packing
         # A trial omits leading empty documents, so its output rows don't line up with attempt.inputs.
         if not attempt.has_failed() and not job.is_trial:
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
+        self._rows[job.transform] += len(job.seeds)
         description["Defer"] = self._should_defer_decoding(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        if watch.finding.is_certain and not was_certain:  # this job has revealed that the transform is stateful
+        if state_watch.finding.is_certain and not was_stateful:  # this job has revealed that the transform is stateful
             advice = _STATEFUL_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
             description["Remembers"] = (
-                watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
+                state_watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
             )
         return description, columns
 
     def _should_defer_decoding(self, job: jobs.Job) -> bool:
         """Report whether Go should leave future images undecoded, which pays off if the transform rarely uses them."""
-        self._rows[job.transform] += len(job.seeds)
-        return is_enabled() and 16 * self._decoders[job.transform].decoded <= self._rows[job.transform]
+        decoded_images = self._decoders[job.transform].decoded
+        return is_enabled() and _MIN_ROWS_PER_DECODE * decoded_images <= self._rows[job.transform]
 
     def _run(self, job: jobs.Job) -> _TransformAttempt:
         """Transform the rows of a job, with the same result as if every call were seeded.
@@ -239,10 +250,11 @@ class Transformer:
         output, so a transform that is known to be stateful is always seeded.
         """
         transform = self._transforms[job.transform]
-        draws = self._draws[job.transform]
-        watch = self._watches[job.transform]
-        draws.seen = draws.seen or watch.finding.is_certain
-        is_seeded = transform.batched or not draws.can_skip_seeding()
+        draw_watch = self._draws[job.transform]
+        state_watch = self._watches[job.transform]
+        is_stateful = state_watch.finding.is_certain
+        draw_watch.needs_seeds = draw_watch.needs_seeds or is_stateful
+        is_seeded = transform.batched or not draw_watch.can_skip_seeding()
         output: Output
         if job.packed:
             output = Tokens(job.per_token, job.tokens, self._keys[job.transform], job.keep, job.optional, job.is_trial)
@@ -250,28 +262,29 @@ class Transformer:
             output = PickledRows()
             call_preserving_types = passing.call_batched if transform.batched else passing.call
             transform = transform._replace(function=partial(call_preserving_types, transform.function))
-        attempt = _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], watch)
-        watch.begin_batch(len(job.seeds))
+        attempt = _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], state_watch)
+        state_watch.begin_batch(len(job.seeds))
         if transform.batched:
             attempt.run_batched()
         elif is_seeded:
-            attempt.run_per_row(draws)
-        else:
-            _SEED(job.seeds[0])
-            with draws.watching():
+            attempt.run_per_row(draw_watch)
+        else:  # seed and observe the job as a whole, instead of each row
+            _seed_generators(job.seeds[0])
+            with draw_watch.watching():
                 attempt.run_per_row(None)
-        watch.end_batch()
-        if draws.seen and not is_seeded:
+        state_watch.end_batch()
+        if draw_watch.needs_seeds and not is_seeded:
             return self._run(job)
         return attempt
 
-    def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
+    def _record_failure(self, row: int, error: Exception, fatal: bool) -> Json:
         """Describe a failed row as Go's jobs.Bad. Go adds the file and position that the row came from."""
         self._failure_count += 1
         failure = Failure(error, f"failure {self._failure_count}")
         self.failures[str(failure)] = failure
         if len(self.failures) > self._max_failures:
-            del self.failures[next(iter(self.failures))]
+            oldest = next(iter(self.failures))
+            del self.failures[oldest]
         why = f"{type(error).__name__}: {error}"[:1000].encode(errors="replace").decode()
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
 
@@ -298,6 +311,10 @@ class _TransformAttempt:
         self._decoder = decoder
         self._watch = watch
 
+    def fail(self, row: int, error: Exception) -> None:
+        """Record a fatal error, which ends the attempt."""
+        self.bad.append((row, error, True))
+
     def has_failed(self) -> bool:
         """Report whether there was a fatal error. Even without one, Go may find that too many rows were skipped."""
         if not self.bad:
@@ -323,13 +340,13 @@ class _TransformAttempt:
                 if draws is None:
                     result = function(row)
                     if type(result) is not dict and isinstance(result, Iterator):
-                        result = drained(result)
+                        result = drained(result)  # converts a generator to a list
                 else:
-                    _SEED(seeds[k])
+                    _seed_generators(seeds[k])
                     with draws.watching():
                         result = drained(function(row))
             except BaseException as error:
-                advise_column(error, row)
+                advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
                 if self._skip(k, error):
                     continue
                 return
@@ -339,12 +356,12 @@ class _TransformAttempt:
                     add(result)
                     inputs.append(k)
                 else:
-                    made = rows_of(result)
-                    for each in made:
+                    output_rows = rows_of(result)
+                    for each in output_rows:
                         add(each)
-                    inputs += [k] * len(made)
+                    inputs += [k] * len(output_rows)
             except Exception as error:
-                self.bad.append((k, error, True))
+                self.fail(k, error)
                 return
 
     def run_batched(self) -> None:
@@ -361,7 +378,8 @@ class _TransformAttempt:
 
     def _readable(self) -> dict[int, Sample]:
         """Return the rows that can be decoded, by their numbers."""
-        if (decoded := rows.all_good(self._job.payload, self._decoder.undecoded)) is not None:
+        decoded = rows.all_good(self._job.payload, self._decoder.undecoded)  # None if any row is bad
+        if decoded is not None:
             return dict(enumerate(decoded))
         good = {}
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
@@ -372,17 +390,19 @@ class _TransformAttempt:
         return good
 
     def _call(self, batch: dict[int, Sample]) -> Sample:
-        _SEED(self._job.seeds[next(iter(batch))])
+        """Call the batched transform on rows that are keyed by index, with the seed of the first row."""
+        first_index = next(iter(batch))
+        _seed_generators(self._job.seeds[first_index])
         result = call_with_rows(self._transform.function, list(batch.values()))
         self._watch.after_call(len(batch))
         return result
 
     def _retry(self, error: Exception) -> None:
         """Call a batched transform on one row at a time, to find the rows that caused error."""
-        if not is_bad_row(error):
-            self.bad.append((_ALL_ROWS, error, True))
+        if not is_bad_row(error):  # skip_bad never covers this kind of error
+            self.fail(_ALL_ROWS, error)
             return
-        self.bad.clear()
+        self.bad.clear()  # _readable records the unreadable rows again
         good = self._readable()  # the transform may have changed the rows
         unreadable = len(self.bad)
         for k, row in good.items():
@@ -397,17 +417,18 @@ class _TransformAttempt:
             if self.has_failed():
                 return
         if len(self.bad) == unreadable:  # every row works on its own
-            self.bad.append((_ALL_ROWS, error, True))
+            self.fail(_ALL_ROWS, error)
 
-    def _add_batch(self, k: int, given: list[int], result: Sample) -> None:
-        """Add the result of a batched call on the rows listed in `given`. Report any error as belonging to row k."""
+    def _add_batch(self, blamed_row: int, input_indices: list[int], result: Sample) -> None:
+        """Add the result of a batched call on the rows at input_indices. Attribute any error to blamed_row."""
         try:
-            made = rows_of_batch(result)
+            output_rows = rows_of_batch(result)
+            # An output row may name its input row under the key __input__, which must not reach the batch.
             # Packing ignores scalar values, so there is no need to remove the __input__ key for it.
-            self.output.add_all(made if self._job.packed else list(map(without_input, made)))
-            self.inputs += inputs_of(made, given, strict=self._job.origins)
+            self.output.add_all(output_rows if self._job.packed else list(map(without_input, output_rows)))
+            self.inputs += inputs_of(output_rows, input_indices, strict=self._job.origins)
         except Exception as error:
-            self.bad.append((k, error, True))
+            self.fail(blamed_row, error)
 
     def _skip(self, k: int, raised: BaseException) -> bool:
         """Record that row k has failed, and report whether the job can continue."""

@@ -1,7 +1,8 @@
 """Collect the columns that are listed in pack's `keep` option from the output rows of a Stream's transform.
 
 Such a column, for example pixel_values, accompanies a document through sequence packing. Each row's value is an array,
-and its "items" are the entries along the first axis. The Go side is pipeline/internal/keep.
+and its "items" are the entries along the first axis. For example, two rows with shapes [2, 3, 8, 8] and [1, 3, 8, 8]
+make a column of 3 items of shape [3, 8, 8], with offsets [0, 2, 3]. The Go side is pipeline/internal/keep.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ class Kept:
         """Copy the values of a row, if it has any."""
         self.is_named = self.is_named or self._name in row
         value = row.get(self._name)
-        items = 0 if is_empty(value) else self._add_array(*self._as_array(value))
+        items = 0
+        if not is_empty(value):
+            dtype, array = self._as_array(value)
+            items = self._add_array(dtype, array)
         self._offsets.append(self._offsets[-1] + items)
 
     def joined(self) -> Column:
@@ -88,7 +92,9 @@ class Kept:
                 f"Columns listed in `keep` must contain numbers or numeric arrays, but column {self._name!r} contains "
                 f"{value!r:.60}. Convert the column, or remove it from `keep`."
             )
-        array = array.astype("uint8" if array.dtype == bool else array.dtype.newbyteorder("="), copy=False)
+        # Go expects booleans as bytes, and numbers in this machine's byte order.
+        go_dtype = "uint8" if array.dtype == bool else array.dtype.newbyteorder("=")
+        array = array.astype(go_dtype, copy=False)
         return array.dtype.name, array
 
 

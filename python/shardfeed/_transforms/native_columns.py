@@ -2,6 +2,9 @@
 
 A Plan is a column's transform, translated for Go. A payload is the buffer with one batch's rows, whose images are still
 encoded. Any column or image that Go can't handle falls back to the user's transform in Python.
+
+A NativeBatch has Go's results for one column of a batch. It is "stacked" if Go has written them into one tensor, which
+can serve as the batch's column without a copy. NativeRunner.note records why something had to run in Python.
 """
 
 from __future__ import annotations
@@ -71,7 +74,7 @@ class NativeColumns:
 
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
-        images = undecoded(payload, name)
+        images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
         unconverted_plan = None  # the plan for images that aren't converted to RGB
         if any(image and not image.rgb for image in images):
             unconverted_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
@@ -81,6 +84,7 @@ class NativeColumns:
             if image is None or plan is None:
                 jobs.append(None)
                 continue
+            # If the transforms may see the file's metadata, Go must be able to provide it as Pillow would.
             is_supported = not image.has_info or plan.admits(image.file)
             jobs.append(SampleJob(plan, image.file, seed) if is_supported else None)
         return jobs
@@ -90,19 +94,24 @@ class NativeColumns:
 
         read_again returns the row with decoded images, for the fallback to Python.
         """
+        # With several transforms, record torch's state, to detect whether an earlier one uses the generator.
         seeded = _torch_state() if self._plans and len(self._transforms) > 1 else None
         result = dict(row)
         decoded = None
         for name, function in self._transforms.items():
             if not isinstance(row[name], Undecoded):
+                # The value was never sent to Go, so transform it as usual.
                 result.update(passing.call_by_column({name: function}, {name: row[name]}))
             elif not self._has_native_result(name, k, seeded):
+                # Fall back to Python.
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
             elif self._source.collator is None and self._batches[name].is_stacked:
+                # The result is already in the batch. Only advance torch's generator, as the transform would have.
                 self._batches[name].skip(k)
                 result[name] = _IN_BATCH
             else:
+                # Take Go's result, and apply any remaining transforms in Python.
                 result[name] = self._batches[name].finish(k)
         return result
 
@@ -111,7 +120,7 @@ class NativeColumns:
         native = self._batches[name]
         if not native.has(k):
             return False
-        may_conflict = seeded is not None and native.drawn(k)
+        may_conflict = seeded is not None and native.drawn(k)  # drawn counts the random numbers that Go has used
         if may_conflict and seeded != _torch_state():
             self._runner.note(f"the transform of a column before {name!r} uses torch's global random number generator")
             self._discarded += 1
@@ -130,7 +139,8 @@ class NativeColumns:
                 continue
             # Insert the images that Python has transformed into Go's stack. If one doesn't fit, give up on that stack.
             from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
-            if all(native.put(k, image) for k, image in from_python.items()):
+            all_fit = all(native.put(k, image) for k, image in from_python.items())
+            if all_fit:
                 for row, image in zip(rows, native.stacked):
                     row[name] = image
                 stacks[id(rows[0][name])] = native.stacked
@@ -140,6 +150,7 @@ class NativeColumns:
                         row[name] = native.unstacked(k)
 
         def stack(values: Sequence[Sample]) -> Collated:
+            """Stack one column's values for Source.join, or return Go's stack if they are its rows."""
             return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
 
         return self._source.join(rows, stack)

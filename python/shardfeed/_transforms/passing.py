@@ -47,8 +47,9 @@ def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
     has_stored_types = known.types or known.classes or StoredList in map(type, row.values())
     if not has_stored_types:
         return function(row)
-    given = _CallInputs(known, is_one_row=True)
-    return given.restored(function(given.plain(row)))
+    inputs = _CallInputs(known, is_one_row=True)
+    result = function(inputs.plain(row))
+    return inputs.restored(result)
 
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
@@ -57,9 +58,9 @@ def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING
     has_stored_types = known.types or known.classes or any(has_stored_list)
     if not has_stored_types:
         return function(rows)
-    given = _CallInputs(known, is_one_row=len(rows) == 1)
-    result = function([given.plain(row) if type(row) is dict else row for row in rows])
-    return given.restored(list(result) if type(result) is tuple else result)
+    inputs = _CallInputs(known, is_one_row=len(rows) == 1)
+    result = function([inputs.plain(row) if type(row) is dict else row for row in rows])
+    return inputs.restored(list(result) if type(result) is tuple else result)
 
 
 def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NOTHING) -> _Row:
@@ -88,16 +89,19 @@ class _CallInputs:
     def plain(self, row: _Row) -> _Row:
         """Record an input row's typed values, and return the row to pass to the transform."""
         row = row.copy()
+        # Tag the class labels with their column.
         for name in self._known.classes:
             if type(row.get(name)) is int:
                 row[name] = Code.of(row[name], self._known.types.get(name, "int64"), name)
             elif isinstance(row.get(name), list):
                 row[name] = StoredList(row[name], getattr(row[name], "stored", "int64"), name)
         self._last = row.copy()
+        # Index the lists and numbers. The transform gets copies of the lists, so that changes can be detected.
         for name, value in self._last.items():
             kind = type(value)
             if kind is StoredList:
-                row[name] = copy_row(list(value)) if value and type(value[0]) is list else list(value)
+                is_nested = value and type(value[0]) is list
+                row[name] = copy_row(list(value)) if is_nested else list(value)
                 self._lists.setdefault(_key(value), []).append((name, value))
             elif (kind is int or kind is float) and name in self._known.types:
                 self._numbers.setdefault(id(value), {})[name] = value
@@ -115,25 +119,26 @@ class _CallInputs:
             return (self.restored(row) for row in result)
         return result
 
-    def _restored_value(self, name: Any, value: Sample, names: Collection[object]) -> Sample:
-        """Restore the type of the value under the key `name`. names are all keys of the output row."""
+    def _restored_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
+        """Restore the type of the value under the key `name`. output_keys are all keys of the output row."""
         kind = type(value)
-        before = self._last.get(name) if self._is_one_row else None
+        input_value = self._last.get(name) if self._is_one_row else None
         if kind is list and self._lists:
-            for column, stored in self._lists.get(_key(value), ()):
+            for column, input_list in self._lists.get(_key(value), ()):
                 is_same_or_new_key = column == name or name not in self._last
-                if is_same_or_new_key and _are_equal(value, stored):
-                    return StoredList(value, stored.stored, stored.column)
-        if type(before) is Code:
-            if kind is int and value == before:  # as after int(label)
-                return before
-            if is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
-                return ConvertedCode.around(value, before.column)
+                if is_same_or_new_key and _are_equal(value, input_list):
+                    return StoredList(value, input_list.stored, input_list.column)
+        if type(input_value) is Code:
+            if kind is int and value == input_value:  # as after int(label)
+                return input_value
+            if is_integer_scalar(value) and int(value) == input_value:  # as after torch.tensor(label)
+                return ConvertedCode.around(value, input_value.column)
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
-                is_renamed = name not in self._last and column not in names
+                is_renamed = name not in self._last and column not in output_keys
                 if column == name or is_renamed:
-                    return (StoredInt if kind is int else StoredFloat).of(value, self._known.types[column])
+                    stored_class = StoredInt if kind is int else StoredFloat
+                    return stored_class.of(value, self._known.types[column])
         return value
 
 

@@ -50,17 +50,19 @@ class PickledRows:
             self.add(row)
 
     def columns(self) -> list[Column]:
-        """Return the pickles and the digests."""
-        ends = numpy.array([0, *accumulate(map(len, self._pickles))])
-        if ends[-1] >= 2**31:
+        """Return the pickles and the digests, as two columns of bytes with the offset at which each row starts."""
+        offsets = numpy.array([0, *accumulate(map(len, self._pickles))])
+        if offsets[-1] >= 2**31:
             raise ValueError(
-                f"The transform returned {ends[-1]} bytes for one group of input rows, which exceeds the 2 GiB limit. "
+                f"The transform returned {offsets[-1]} bytes for one group of input rows, "
+                "which exceeds the 2 GiB limit. "
                 "Return fewer or smaller rows."
             )
         digests = numpy.array(self._digests, "<u4")
+        digest_offsets = numpy.arange(0, digests.nbytes + 1, 4, dtype="int32")
         return [
-            Column("row", "uint8", ends.astype("int32"), b"".join(self._pickles)),
-            Column("digest", "uint8", numpy.arange(0, digests.nbytes + 1, 4, dtype="int32"), digests),
+            Column("row", "uint8", offsets.astype("int32"), b"".join(self._pickles)),
+            Column("digest", "uint8", digest_offsets, digests),
         ]
 
 
@@ -83,8 +85,10 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
     if isinstance(value, numpy.ndarray):
         return _of_array(value)
     if isinstance(value, Mapping):
+        if not depth:
+            return 0
         total = 0  # a sum doesn't depend on the order of the keys
-        for key, item in value.items() if depth else ():
+        for key, item in value.items():
             item_digest = digest(item, depth - 1).to_bytes(4, "little")
             total += crc32(item_digest, digest(key, depth - 1))
         return total & 0xFFFFFFFF
@@ -98,10 +102,11 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
 
 
 def _of_list(items: Sequence[Sample], depth: int) -> int:
+    """Return the digest of a list. A list of integers has the same digest as the equivalent array."""
     if items and isinstance(items[0], _INTEGERS):
         try:
             return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
-        except (struct.error, TypeError):
+        except (struct.error, TypeError):  # not all items are 64-bit integers
             pass
     if not depth or set(map(type, items)) == {float}:
         return _of_shape([len(items)])
@@ -109,6 +114,7 @@ def _of_list(items: Sequence[Sample], depth: int) -> int:
 
 
 def _of_array(values: Array) -> int:
+    """Return the digest of an array: of its values if they are integers other than pixels, or else of its shape."""
     is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2
     if values.dtype.kind not in "biu" or is_image:
         return _of_shape(values.shape)

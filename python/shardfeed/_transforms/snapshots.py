@@ -35,11 +35,15 @@ class _Unknown(Exception):
 
 
 class Snapshots(pickle.Pickler):
-    """Takes snapshots, which are comparable only while this object is alive. Arrays get one only with takes_arrays."""
+    """Takes snapshots, which can be compared only while this object is alive.
+
+    If takes_arrays is false, a value that is or contains a NumPy array has no snapshot.
+    """
 
     def __init__(self, takes_arrays: bool) -> None:
-        self._parts: list[bytes] = []
-        super().__init__(SimpleNamespace(write=self._parts.append), 4)  # protocol 5 wouldn't copy the memory of arrays
+        self._parts: list[bytes] = []  # the chunks that the pickler has written
+        file = SimpleNamespace(write=self._parts.append)
+        super().__init__(file, protocol=4)  # protocol 5 wouldn't copy the memory of arrays
         self.fast = True  # disables the memo, so that object identity doesn't affect the pickle
         self._takes_arrays = takes_arrays
         self._originals: list[object] = []  # keeps the originals alive, so that their ids aren't reused
@@ -73,11 +77,14 @@ class Snapshots(pickle.Pickler):
         """Pickle known types as usual, replace unmodified images by the id of their original, and reject the rest."""
         kind = type(value)
         if not originals.is_image_type(kind):
-            is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
-            if is_known or inspect.isroutine(value):  # such as the function that unpickles a known value
-                return NotImplemented
-        original = originals.unchanged(value)
+            package = kind.__module__.partition(".")[0]
+            is_excluded_array = kind is numpy.ndarray and not self._takes_arrays
+            is_known = package in _KNOWN and not is_excluded_array
+            if is_known or inspect.isroutine(value):  # pickles refer to the functions that rebuild their values
+                return NotImplemented  # pickle the value as usual
+        original = originals.unchanged(value)  # None for anything but an unmodified image
         if original is None:
             raise _Unknown
         self._originals.append(original)
-        return complex, (id(original),)  # unambiguous, because source rows never contain complex numbers
+        # Pickle the id as a complex number. Source rows never contain those, so it cannot be mistaken for data.
+        return complex, (id(original),)

@@ -59,6 +59,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
     with open(memory_file("shardfeed-trial"), "w+b") as file:
         file.writelines([pickle.dumps(settings["sys_path"]), pickle.dumps(settings), pickled])
         file.seek(0)
+        # The child starts with a job scheduler's signals blocked, so that they cannot kill it during startup.
         with starting_child, signals.held_back("subprocess"):
             return subprocess.Popen(
                 command, stdin=file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, pass_fds=descriptors
@@ -77,6 +78,7 @@ def receive() -> Any:
 
 
 def _attempt(dumps: Callable[[object], bytes], code: object) -> bytes | None:
+    """Return dumps(code), or None if that fails."""
     with suppress(Exception):  # cloudpickle may be missing, and pickling user objects can raise any error
         return dumps(code)
     return None
@@ -99,6 +101,7 @@ def _by_value(code: object) -> bytes:
 
 
 def _is_users_file(name: str, module: object) -> bool:
+    """Report whether an entry of sys.modules is an ordinary module, not an alias, from one of the user's files."""
     if type(module) is not ModuleType or module.__name__ != name:
         return False
     return bool(vars(module).get("__file__")) and is_users(module)

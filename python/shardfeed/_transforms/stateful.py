@@ -55,8 +55,10 @@ _CONTAINERS = (dict, list, set, deque, tuple)
 _RECORDS = (SimpleNamespace, Namespace, UserDict, UserList)  # library classes that contain only the user's data
 
 _Variables = Iterable[tuple[str, Any]]  # names and values
-# A fingerprint's key is (variable name, id of the owner or container, aspect). The aspect is "value" for the variable
-# itself. For a container's contents it is "start" or "deep", and the fingerprint is (length, checksum).
+# A fingerprint's key is (variable name, id of the owner or container, aspect). There are three aspects:
+#   "value"  the variable itself, which changes on assignment
+#   "start"  a container's (length, checksum of its first few items)
+#   "deep"   a container's (length, checksum of many items), computed only in deep scans
 _Key = tuple[str, int, str]
 _Fingerprints = dict[_Key, Any]
 
@@ -65,7 +67,7 @@ class Finding(NamedTuple):
     """Whether a transform is stateful. Findings from several workers are combined with max, so field order matters."""
 
     is_certain: bool = False  # a variable has changed twice
-    is_cleared: bool = False  # the calls have shown nothing but initialization
+    is_cleared: bool = False  # the transform appears stateless: any changes so far look like initialization
     # The variable that has changed twice. If there has been only one call, this is a suspect that the call changed.
     variable: str = ""
 
@@ -87,12 +89,12 @@ class StateWatch:
     def __init__(self, transform: object, in_loop: bool) -> None:
         self.finding = Finding()
         self._transform, self._in_loop = transform, in_loop
-        self._variables = _OwnVariables(None)
+        self._variables = _OwnVariables(None)  # empty until the first batch
         self._fingerprints: _Fingerprints = {}
-        self._changed: set[object] = set()  # the keys of the fingerprints that have changed once
+        self._changed_once: set[object] = set()  # the keys of the fingerprints that have changed once
         self._batches = self._calls = 0
-        self._rows = 0  # rows since the last batch that was scanned
-        self._unseen = 0  # rows transformed since the last scan
+        self._rows_since_watched_batch = 0  # rows since the last batch that was scanned
+        self._rows_since_scan = 0  # rows transformed since the last scan
         self._per_call_budget = _PER_CALL_BUDGET
         self._is_watching = False  # whether the current batch is scanned
         self._is_deep = False  # whether the current batch gets a deep scan
@@ -100,25 +102,25 @@ class StateWatch:
     def begin_batch(self, rows: int) -> None:
         """Decide whether to scan a batch with this many rows, and take the baseline scan if one is needed."""
         self._batches += 1
-        self._rows += rows
+        self._rows_since_watched_batch += rows
         self._is_deep = self._batches & (self._batches - 1) == 0  # a power of two
-        is_due = (
-            self._is_deep or self._per_call_budget > 0 or self._rows >= _ROWS_PER_FINGERPRINT * len(self._fingerprints)
-        )
+        scans_every_call = self._per_call_budget > 0
+        has_enough_rows = self._rows_since_watched_batch >= _ROWS_PER_FINGERPRINT * len(self._fingerprints)
+        is_due = self._is_deep or scans_every_call or has_enough_rows
         self._is_watching = is_due and not self.finding.is_certain
         if not self._is_watching:
             return
-        self._rows = 0
+        self._rows_since_watched_batch = 0
         if self._batches == 1:
             self._variables = _OwnVariables(self._transform)
         if self._in_loop or self._batches == 1:
             self._fingerprints = self._variables.fingerprints(self._is_deep)
-            self._unseen = 0
+            self._rows_since_scan = 0
 
     def after_call(self, rows: int = 1) -> None:
         """Record a call of the transform on this many rows. The earliest calls are each followed by a scan."""
         self._calls += 1
-        self._unseen += rows
+        self._rows_since_scan += rows
         if self._is_watching and self._per_call_budget > 0:
             self._scan(is_deep=self._calls == 1)
 
@@ -132,17 +134,19 @@ class StateWatch:
         """Compare the variables with the previous scan, and update the finding."""
         before = self._fingerprints
         now = self._variables.fingerprints(is_deep)
-        max_growth = min(self._unseen, _MAX_GROWTH)
-        self._unseen = 0
+        max_growth = min(self._rows_since_scan, _MAX_GROWTH)
+        self._rows_since_scan = 0
         self._per_call_budget -= len(now) + 4  # a scan has a fixed cost, even if there are no variables
 
+        # A key that the previous scan did not have counts as unchanged.
         changed = [key for key, fingerprint in now.items() if before.get(key, fingerprint) != fingerprint]
         changed_twice = []
         suspects = []
         for key in changed:
             name, _, aspect = key
-            growth = now[key][0] - before[key][0] if aspect == "start" else 0
-            if key in self._changed or 1 < growth <= max_growth:
+            added_items = now[key][0] - before[key][0] if aspect == "start" else 0
+            grows_with_rows = 1 < added_items <= max_growth
+            if key in self._changed_once or grows_with_rows:
                 changed_twice.append(name)
             if not isinstance(before[key], (bool, type(None))):  # a change of a flag or of None suggests initialization
                 suspects.append(name)
@@ -152,9 +156,9 @@ class StateWatch:
             self._is_watching = False
         elif self._calls == 1 and suspects:
             self.finding = Finding(variable=suspects[0])
-        elif self._calls > 1 or not self.finding.variable:
+        elif self._calls > 1 or not self.finding.variable:  # a suspect stands until there is a second call
             self.finding = Finding(is_cleared=True)
-        self._changed.update(changed)
+        self._changed_once.update(changed)
         if not is_deep:  # keep the results of the last deep scan for the next one
             now.update({key: fingerprint for key, fingerprint in before.items() if key[2] == "deep"})
         self._fingerprints = now
@@ -173,7 +177,7 @@ class _OwnVariables:
     def fingerprints(self, is_deep: bool) -> _Fingerprints:
         """Scan the variables breadth first, and return their fingerprints."""
         fingerprints: _Fingerprints = {}
-        waiting = deque(("", owner) for owner in self._owners)
+        waiting = deque(("", owner) for owner in self._owners)  # (name of the variable, its value)
         seen: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
         items_left = _DEEP_ITEMS if is_deep else 0
         while waiting and len(seen) < _MAX_VALUES:
@@ -185,13 +189,15 @@ class _OwnVariables:
                 for variable, held in self._variables_of(value, name):
                     fingerprints[variable, id(value), "value"] = _fingerprint(held)
                     waiting.append((variable, held))
+
+                # If the value is a container, fingerprint its items too.
                 if (contents := _contents(value, _FEW_ITEMS)) is None:
                     continue
                 name = name or type(value).__name__
                 fingerprints[name, id(value), "start"] = contents.length, contents.checksum
                 children = contents.objects[-_SAMPLED_ITEMS:] if contents.length > _FEW_ITEMS else contents.objects
                 waiting.extend((name, item) for item in children)
-                deep_items = min(contents.length, items_left // 2)
+                deep_items = min(contents.length, items_left // 2)  # leave half for the remaining containers
                 if deep_items > _FEW_ITEMS and (deep := _contents(value, deep_items)):
                     fingerprints[name, id(value), "deep"] = deep.length, deep.checksum
                     items_left -= deep_items
@@ -215,7 +221,7 @@ class _OwnVariables:
         if kind is GeneratorType:
             return _prefixed(value.__name__, value.gi_frame.f_locals) if value.gi_frame else ()
         if issubclass(kind, ModuleType):
-            return _prefixed(value.__name__, self._named(vars(value)))
+            return _prefixed(value.__name__, self._mentioned_in_code(vars(value)))
         if issubclass(kind, type):
             return [
                 variable
@@ -224,18 +230,21 @@ class _OwnVariables:
                 for variable in _prefixed(base.__name__, vars(base))
             ]
         attributes = _attributes_of(value)
-        return _prefixed(kind.__name__, self._named(attributes) if _extends_library(kind) else attributes)
+        # A library base class may change its own attributes, so then watch only those that the user's code mentions.
+        return _prefixed(kind.__name__, self._mentioned_in_code(attributes) if _extends_library(kind) else attributes)
 
-    def _named(self, variables: Mapping[str, Any]) -> dict[str, Any]:
+    def _mentioned_in_code(self, variables: Mapping[str, Any]) -> dict[str, Any]:
         """Return the variables whose names occur in the user's code."""
         return {name: value for name, value in list(variables.items()) if name in self._names}
 
 
 def _prefixed(owner: str, variables: Mapping[str, Any]) -> _Variables:
+    """Return the variables under names of the form "owner.name", omitting those that start with two underscores."""
     return [(f"{owner}.{name}", value) for name, value in list(variables.items()) if not str(name).startswith("__")]
 
 
 def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
+    """Yield a function's closure variables, the globals and modules it uses, its defaults and its attributes."""
     code = function.__code__
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):
         with suppress(ValueError):  # the variable has no value yet
@@ -252,17 +261,21 @@ def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
 
 
 def _arguments_of(call: partial[Any]) -> _Variables:
+    """Return the bound arguments of a partial, named after the function's parameters where those are known."""
     names = call.func.__code__.co_varnames if type(call.func) is FunctionType else ()
     numbered = (f"argument {number} of partial" for number in itertools.count(len(names)))
     return [*zip(itertools.chain(names, numbered), call.args), *call.keywords.items()]
 
 
 def _attributes_of(value: object) -> dict[str, Any]:
+    """Return an object's attributes from __dict__ and __slots__, without running any of its own code."""
     attributes: dict[str, Any] = {}
     with suppress(AttributeError):  # it has only slots
         attributes.update(object.__getattribute__(value, "__dict__"))
     for base in type(value).__mro__:
-        for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
+        if "__slots__" not in vars(base):
+            continue
+        for name, slot in vars(base).items():
             if type(slot) is MemberDescriptorType:
                 with suppress(AttributeError):  # it has no value yet
                     attributes[name] = slot.__get__(value)

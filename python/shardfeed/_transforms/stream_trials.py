@@ -32,7 +32,7 @@ RunJob = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # runs a job, and
 class _Answer(NamedTuple):
     """The outcome of a job in the TrialProcess."""
 
-    result: bytes
+    result: bytes  # the encoded reply for Go
     has_rows: bool
     has_bad_rows: bool
     keys: list[str]  # the keys of the output rows
@@ -48,29 +48,41 @@ class StreamTrials:
         self._trial: TrialProcess | None = None
         self._keys: dict[int, list[str]] = {}  # each transform's output keys in the trial, until they are verified
 
-    def do(self, job: jobs.Job, do: RunJob) -> list[Any]:
-        """Return the result of a trial job."""
+    def do(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
+        """Return the encoded result of a trial job. run_job runs a job in whichever process calls it."""
         if not job.packed:
             self._unknown.discard(job.transform)
             return _result_without_call()
-        answer: _Answer | None = None
-        # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
-        if not has_shared_queue([self._transforms[job.transform].function]):
-            self._trial = self._trial or TrialProcess(partial(_in_trial, do))
-            answer = self._trial.call(job._replace(payload=bytearray(job.payload)))
-        if answer is None or (answer.has_bad_rows and not answer.has_rows):
-            return jobs.encode(*do(job))  # the trial failed, so run the job in this process
+        answer = self._ask_trial_process(job, run_job)
+        if answer is None or (answer.has_bad_rows and not answer.has_rows):  # the trial has failed
+            return _run_here(job, run_job)
         if answer.has_rows:
-            if not is_linux():  # a spawned process may behave differently from this one, unlike a fork
-                self._keys[job.transform] = answer.keys
-            self._empty_jobs = 0
-            self._unknown.discard(job.transform)
-            if not self._unknown:
-                self.end()
+            self._note_columns_found(job.transform, answer.keys)
             return [answer.result]
         self._empty_jobs += 1
-        # The transform may be catching errors that occur only in the TrialProcess, so eventually try it here.
-        return jobs.encode(*do(job)) if self._empty_jobs > _MAX_EMPTY_JOBS else [answer.result]
+        if self._empty_jobs > _MAX_EMPTY_JOBS:
+            # The transform may be dropping its rows because of errors that occur only in the TrialProcess.
+            return _run_here(job, run_job)
+        return [answer.result]
+
+    def _ask_trial_process(self, job: jobs.Job, run_job: RunJob) -> _Answer | None:
+        """Run a job in the TrialProcess, starting it if necessary. Return None if the job cannot run there."""
+        if has_shared_queue([self._transforms[job.transform].function]):
+            # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
+            return None
+        self._trial = self._trial or TrialProcess(partial(_in_trial, run_job))
+        picklable_job = job._replace(payload=bytearray(job.payload))
+        answer: _Answer | None = self._trial.call(picklable_job)
+        return answer
+
+    def _note_columns_found(self, transform: int, keys: list[str]) -> None:
+        """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
+        if not is_linux():  # the process was spawned, and may behave differently, so verify the keys later
+            self._keys[transform] = keys
+        self._empty_jobs = 0
+        self._unknown.discard(transform)
+        if not self._unknown:
+            self.end()
 
     def difference(self, transform: int, keys: list[str]) -> ValueError | None:
         """Return an error if a transform's first real rows have different keys than in the trial.
@@ -79,8 +91,8 @@ class StreamTrials:
         """
         if not keys:
             return None
-        tried = self._keys.pop(transform, keys)
-        if tried == keys:
+        tried = self._keys.pop(transform, None)
+        if tried is None or tried == keys:
             return None
         return ValueError(
             f"The transform returned rows with keys {keys}, but it returned keys {tried} in a trial run in a "
@@ -95,11 +107,18 @@ class StreamTrials:
             self._trial = None
 
 
-def _in_trial(do: RunJob, job: jobs.Job) -> _Answer:
+def _run_here(job: jobs.Job, run_job: RunJob) -> list[Any]:
+    """Run a job in this process, and return its encoded result."""
+    description, columns = run_job(job)
+    return jobs.encode(description, columns)
+
+
+def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
     """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
-    description, columns = do(job)
+    description, columns = run_job(job)
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
-    return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]), description["Keys"])
+    has_rows = any(len(column.values) for column in columns)
+    return _Answer(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])
 
 
 def _result_without_call() -> list[Any]:

@@ -1,7 +1,10 @@
 """Convert the output rows of a Stream's transform into columns for sequence packing, which is done in Go.
 
 Each row is one document. It has a list of token IDs, and possibly other per-token lists such as labels. Each of these
-keys becomes a Column, with the concatenated values of all rows and the offset of each row.
+keys becomes a Column, with the concatenated values of all rows and the offset of each row. For example, the rows
+{"input_ids": [5, 6]} and {"input_ids": [7]} give the values [5, 6, 7] and the offsets [0, 2, 3].
+
+NumPy's dtype.kind is "b" for booleans, "i" and "u" for signed and unsigned integers, and "f" for floats.
 """
 
 from __future__ import annotations
@@ -52,18 +55,18 @@ class Tokens:
         self._names, self._tokens, self._keys = names, tokens, keys
         self._optional = optional
         self._is_trial = is_trial
-        self._columns: list[_TokenColumn] = []
+        self._columns: list[_TokenColumn] = []  # empty until a row reveals the columns
         self._kept = {name: Kept(name) for name in keep}
         self._undecided: list[str] = []  # candidates for left_out that have had only empty values so far
 
     def add(self, row: Sample) -> None:
-        """Copy the numbers of a row."""
-        whole = row
+        """Append a row's values to the columns. Empty documents are skipped while the columns are unknown."""
+        row_with_kept = row
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
         matches_earlier_rows = self._columns and type(row) is dict and row.keys() == self._keys
         if not matches_earlier_rows:
-            self._check(row)
+            self._check_keys_and_find_columns(row)
         if self._undecided:
             self._find_arrays(row)
         for column in self._columns:
@@ -75,7 +78,7 @@ class Tokens:
                 column.add([] if value is None and column.name in self._optional else value)
         if self._kept and self._columns:
             for kept in self._kept.values():
-                kept.add(whole)
+                kept.add(row_with_kept)
 
     def add_all(self, rows: list[Sample]) -> None:
         """Add several rows. Once the columns are known, uniform rows take a faster path."""
@@ -110,7 +113,8 @@ class Tokens:
             return []
         if self._is_trial:  # a column without values has no type yet
             columns = [column for column in columns if len(column.values) or column.name not in self._optional]
-        return columns + [kept.joined() for kept in self._kept.values() if kept.is_named]
+        kept_columns = [kept.joined() for kept in self._kept.values() if kept.is_named]  # those that some row has had
+        return columns + kept_columns
 
     def _find_arrays(self, row: Sample) -> None:
         """Move undecided keys to left_out if their first non-empty value is an array."""
@@ -119,7 +123,7 @@ class Tokens:
             if is_array(row[name]):
                 self.left_out.append(name)
 
-    def _check(self, row: Sample) -> None:
+    def _check_keys_and_find_columns(self, row: Sample) -> None:
         """Check the keys of a row. The first row with tokens decides the columns."""
         if not isinstance(row, Mapping):
             raise TypeError(
@@ -128,14 +132,15 @@ class Tokens:
             )
         if not self._keys:
             self._keys.update(row)
-        if self._keys.symmetric_difference(row).difference(self._optional):
+        differing_keys = self._keys.symmetric_difference(row)
+        if differing_keys.difference(self._optional):
             raise ValueError(
                 f"The transform returned rows with different keys: {sorted(self._keys, key=str)} and "
                 f"{sorted(row, key=str)}. Return the same keys for every row, or declare the optional ones: "
                 "per-document values such as images in the `keep` option of `pack`, and per-token values in the "
                 "Stream's `fill` option."
             )
-        if self._names is not None:
+        if self._names is not None:  # keys that the user did not list are not packed, so they may belong in left_out
             known = {*self._names, *self._undecided, *self.left_out}
             self._undecided += [
                 name for name in dict.fromkeys([*row, *self._keys]) if isinstance(name, str) and name not in known
@@ -145,13 +150,15 @@ class Tokens:
 
     def _choose_columns(self, row: Mapping[Any, Sample]) -> None:
         """Create the per-token columns based on a row, unless it is an empty document that doesn't reveal them."""
-        tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
+        token_key = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
         names = self._names or [
-            name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))
+            name
+            for name, value in row.items()
+            if name == token_key or (isinstance(name, str) and _numeric_length(value))
         ]
-        if self._names is None and _length(row.get(tokens)) == 0:
+        if self._names is None and _numeric_length(row.get(token_key)) == 0:
             return  # the token column is empty
-        if not names and any(_length(value) == 0 for value in row.values()):
+        if not names and any(_numeric_length(value) == 0 for value in row.values()):
             return  # the token column is unknown, and all lists are empty
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
@@ -159,17 +166,17 @@ class Tokens:
                 f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
                 'Return a dict such as {"input_ids": ids}.'
             )
-        required = [*names, tokens] if tokens else names
+        required = [*names, token_key] if token_key else names
         for name in required:
             if name not in row and name not in self._optional:
                 raise ValueError(
                     f"Sequence packing requires column {name!r}, but the transform returned only the keys {list(row)}."
                 )
-        is_only_candidate = not tokens and len(names) == 1
-        self._columns = [_TokenColumn(name, is_tokens=name == tokens or is_only_candidate) for name in names]
-        if self._names is None and tokens:  # a detected list is per-token only if it is as long as the tokens
+        is_only_candidate = not token_key and len(names) == 1
+        self._columns = [_TokenColumn(name, is_tokens=name == token_key or is_only_candidate) for name in names]
+        if self._names is None and token_key:  # a detected list is per-token only if it is as long as the tokens
             for column in self._columns:
-                column.is_needed = _length(row[column.name]) == _length(row[tokens])
+                column.is_needed = _numeric_length(row[column.name]) == _numeric_length(row[token_key])
         if self._is_trial:
             self._columns += [
                 _TokenColumn(name, is_tokens=False, is_needed=False) for name in self._optional if name not in names
@@ -188,6 +195,7 @@ class _TokenColumn:
         self._is_tokens = is_tokens
 
     def add(self, value: Sample) -> None:
+        """Append one row's value, starting a new run if its dtype differs from the previous row's."""
         encoded = _integers(value) if type(value) is list else None
         dtype, data = encoded or self._encode_other(value)
         if dtype is not self.dtype:
@@ -221,7 +229,7 @@ class _TokenColumn:
 
     def _encode_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
         """Return the dtype and bytes of an array, a tensor, or a list that _integers can't encode."""
-        if not self.is_needed and not _length(value):
+        if not self.is_needed and not _numeric_length(value):
             return _INT32, b""
         numbers = _array(value)
         if numbers is None or numbers.ndim != 1:
@@ -255,7 +263,7 @@ class _TokenColumn:
                 f"Cannot pack column {name!r}: expected a 1-D array, but got shape {list(numbers.shape)}. {advice}"
             )
         vector_kind = kind if ndim == 1 else None
-        if _has_huge_integer(value) or vector_kind == "u":
+        if _has_huge_integer(value) or vector_kind == "u":  # unsigned integers are rejected only for their size
             raise ValueError(f"Column {name!r} contains an integer that is out of range for int64.")
         if numbers is not None and vector_kind in ("b", "f"):
             raise TypeError(f"Token IDs must be integers, but column {name!r} has dtype {numbers.dtype}.")
@@ -285,7 +293,7 @@ def _array(value: Sample) -> Array | None:
     return None
 
 
-def _length(value: Sample) -> int | None:
+def _numeric_length(value: Sample) -> int | None:
     """Return the length of a sequence of numbers, or None for any other value."""
     numbers = None if isinstance(value, (str, bytes, Mapping)) else _array(value)
     return len(numbers) if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf" else None
@@ -298,9 +306,10 @@ def _has_huge_integer(value: Sample) -> bool:
 
 
 def _common_type(runs: Sequence[Array]) -> str:
-    floats = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
-    if floats:
-        return "float32" if max(floats) <= 4 and len(floats) == len(runs) else "float64"
+    """Return the dtype for the concatenated runs: a 32-bit type if it suffices, or else a 64-bit type."""
+    float_sizes = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
+    if float_sizes:
+        return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(runs) else "float64"
     return "int32" if all(map(_fits_int32, runs)) else "int64"
 
 

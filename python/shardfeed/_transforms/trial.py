@@ -50,18 +50,18 @@ class TrialProcess:
     """A copy of this process that calls a function on request. It is killed on close() or garbage collection."""
 
     def __init__(self, function: Function) -> None:
-        self._pipe, theirs = map(_connection, socket.socketpair())
-        watched, lifeline = Pipe(duplex=False)
+        self._pipe, child_pipe = map(_connection, socket.socketpair())
+        child_lifeline, lifeline = Pipe(duplex=False)
         self._is_fork = is_linux()
-        spawned = None
+        spawned = None  # the Popen object, if the process is spawned rather than forked
         if self._is_fork:
-            self._pid = _fork(function, theirs, watched)
+            self._pid = _fork(function, child_pipe, child_lifeline)
         else:
             with suppress(OSError, RuntimeError):
-                spawned = spawning.spawn(_serve_spawned, [theirs.fileno(), watched.fileno()], function)
+                spawned = spawning.spawn(_serve_spawned, [child_pipe.fileno(), child_lifeline.fileno()], function)
             self._pid = spawned.pid if spawned else None
-        theirs.close()
-        watched.close()
+        child_pipe.close()
+        child_lifeline.close()
         self.close = weakref.finalize(self, _end, os.getpid(), self._pid, spawned, self._pipe, lifeline)
         if not self._is_fork and not self._has_started():
             self.close()
@@ -93,7 +93,8 @@ class TrialProcess:
             now = time.monotonic()
             earlier = switches
             switches = _switches(self._pid) if self._is_fork else None
-            if switches is None or switches != earlier:
+            has_run = switches is None or switches != earlier  # a spawned process is assumed to be running
+            if has_run:
                 last_ran = now
             if now - last_ran > _BLOCKED_SECONDS or now - began > _CALL_SECONDS:
                 return None
@@ -115,7 +116,7 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
         warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but _wait handles that
         pid = os.fork()
-    if pid == 0:
+    if pid == 0:  # in the child, where _serve never returns
         _serve(partial(_leave_parent, function, pipe, lifeline), pipe, lifeline)
     return pid
 
@@ -159,6 +160,7 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
     try:
         gc.freeze()  # keeps the finalizers of the parent's garbage from running here
         end_with(lifeline)
+        # Ignore signals as a worker does, except for the SIGINT that TrialProcess._interrupt sends.
         signals.leave_to_loop()
         signal.signal(signal.SIGINT, signal.default_int_handler)
         os.environ["TOKENIZERS_PARALLELISM"] = "false"  # a fork doesn't have the tokenizer's thread pool
@@ -170,6 +172,7 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
 
 
 def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
+    """Run a spawned trial process. It receives the user's function, and then reports that it has started."""
     pipe = Connection(pipe_descriptor)
     os.set_inheritable(pipe_descriptor, False)  # the parent detects this process's exit by the pipe closing
 
@@ -182,7 +185,7 @@ def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
 
 
 def _leave_parent(function: Function, pipe: Connection, lifeline: Connection) -> Function:
-    """Prepare a fork, and return its function."""
+    """Detach a fork from its parent's files and connections. Return function unchanged, for _serve."""
     _replace_descriptors({pipe.fileno(), lifeline.fileno()})
     return function
 
@@ -200,14 +203,16 @@ def _replace_descriptors(kept: set[int]) -> None:
             mode = os.fstat(descriptor).st_mode
         except OSError:  # this was the directory listing's own descriptor, which is closed now
             continue
-        if descriptor <= 2 or fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
+        is_standard_stream = descriptor <= 2
+        if is_standard_stream or fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
             os.dup2(null, descriptor)
         elif stat.S_ISSOCK(mode) or stat.S_ISFIFO(mode):
             os.dup2(null, descriptor)
         elif stat.S_ISREG(mode):
-            own = os.open(f"/proc/self/fd/{descriptor}", os.O_RDONLY)
-            os.lseek(own, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
-            os.dup2(own, descriptor)
-            os.close(own)
+            reopened = os.open(f"/proc/self/fd/{descriptor}", os.O_RDONLY)
+            offset = os.lseek(descriptor, 0, os.SEEK_CUR)
+            os.lseek(reopened, offset, os.SEEK_SET)
+            os.dup2(reopened, descriptor)
+            os.close(reopened)
     sys.stdin = open(null, closefd=False)  # in a notebook, these streams don't use descriptors 0 to 2
     sys.stdout = sys.stderr = open(null, "w", closefd=False)

@@ -19,8 +19,8 @@ class Channel:
     def __init__(self, end: socket.socket, blocks: bool) -> None:
         end.setblocking(blocks)  # macOS ignores MSG_DONTWAIT when it sends
         self.socket = end
-        self.unsent = bytearray()
-        self._receiver = frames.Receiver(end, 1 << 16)
+        self.unsent = bytearray()  # posted bytes that did not fit into the socket yet
+        self._receiver = frames.Receiver(end, 1 << 16)  # splits the incoming bytes into messages
         self.descriptors = self._receiver.descriptors  # the file descriptors received so far
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:

@@ -1,4 +1,9 @@
-"""Copy a row, because the code that produced it may reuse the same dict or array for the next row."""
+"""Copy a row, because the code that produced it may reuse the same dict or array for the next row.
+
+Rows from shardfeed's files contain some special values. Code, StoredInt, StoredFloat and StoredList are numbers and
+lists that remember their type in the file. An image may have an "original", which represents its encoded bytes and can
+create the image again. A lazy image is one that is decoded only when its pixels are used.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +57,7 @@ def _copy_other(value: Sample) -> Sample:
         return value.detach().clone()
     if _is_instance(value, "PIL.Image", "Image"):
         return _copy_image(value)
-    if isinstance(value, tuple) and hasattr(value, "_make"):
+    if isinstance(value, tuple) and hasattr(value, "_make"):  # a named tuple
         return value._make([copy_row(item) for item in value])
     if isinstance(value, memoryview):
         return bytes(value)
@@ -99,10 +104,11 @@ def _copy_image(image: Any) -> Any:
         return original.image()  # a new image from the same encoded bytes
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # Pillow hasn't loaded any pixels yet
-    content = lazy_images.content_of(image)
-    memory = originals.memory_of(image)  # must come first, because image.copy() closes the image's in-memory file
-    other = image.copy() if content is None else lazy_images.lazy(content)
-    originals.with_memory(other, *memory)
+    lazy_content = lazy_images.content_of(image)  # None unless this is an unmodified lazy image
+    # Capture the link to the source file first, because image.copy() closes the image's in-memory file.
+    info, attributes = originals.memory_of(image)
+    other = image.copy() if lazy_content is None else lazy_images.lazy(lazy_content)
+    originals.with_memory(other, info, attributes)  # gives the copy the same link
     other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the original class, which copy() loses
     if not getattr(image, "is_animated", False):
         other.format = image.format

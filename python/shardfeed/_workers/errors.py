@@ -19,6 +19,7 @@ class Failure(Exception):
         self.error, self.where, self.trace = error, where, trace
 
     def __reduce__(self) -> tuple[object, ...]:
+        """Pickle the exception as a whole, and also in pieces, which _rebuild uses if the whole cannot be restored."""
         error = self.error
         trace = self.trace or _trace(error)
         types = [(_name(kind), id(kind)) for kind in type(error).__mro__]
@@ -35,8 +36,10 @@ class Failure(Exception):
 
     def explained(self, advice: str = "") -> BaseException:
         """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
-        error, args = self.error, self.error.args
+        error = self.error
+        original_args = error.args
         note = self.note() + advice + (f" Worker traceback:\n{self.trace}" if self.trace else "")
+        # First try to extend the message. An OSError builds it from strerror, and most other types from args.
         if isinstance(error, OSError) and error.strerror:
             error.strerror += f" (in {self.where})"
         else:
@@ -45,7 +48,7 @@ class Failure(Exception):
             if note in str(error):
                 return error
         # The exception's message isn't built from args, so attach the note as its cause instead.
-        error.args = args
+        error.args = original_args
         cause = RuntimeError(note)
         cause.__cause__ = error.__cause__
         error.__cause__ = cause
@@ -55,8 +58,8 @@ class Failure(Exception):
 def _trace(error: BaseException) -> str:
     """Format an exception's traceback. Return "" for shardfeed's own errors about bad input, which need none."""
     modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
-    ours = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
-    if ours and isinstance(error, (OSError, TypeError, ValueError)):
+    is_from_shardfeed = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
+    if is_from_shardfeed and isinstance(error, (OSError, TypeError, ValueError)):
         return ""
     return "".join(traceback.format_exception(type(error), error, error.__traceback__))
 
@@ -104,10 +107,12 @@ def _subclasses(kind: type[BaseException]) -> Iterator[type[BaseException]]:
 
 
 def _name(kind: type) -> str:
+    """Return a class's full name, which is the same in a spawned worker, where __main__ is called __mp_main__."""
     return f"{kind.__module__}.{kind.__qualname__}".replace("__mp_main__", "__main__")
 
 
 def _dumps(value: object) -> bytes:
+    """Pickle a value, or return b"" if that fails."""
     with suppress(Exception):
         return pickle.dumps(value)
     return b""

@@ -3,6 +3,9 @@
 shardfeed seeds only the global generators, so such code isn't reproducible. To detect it, we compare each generator
 with an earlier copy. If it has advanced along the same sequence of numbers, it is unseeded. If it has jumped to a
 different sequence, the user's code has seeded it, which is fine.
+
+Code that sets the same seed again and then uses the generator also looks as if it had advanced. A generator that has a
+seed method is therefore only a suspect the first time, and is reported the second time.
 """
 
 from __future__ import annotations
@@ -44,46 +47,50 @@ class GeneratorWatch:
         self._known: dict[int, RandomGenerator] = {}  # every generator found so far, by id
         self._suspects: set[int] = set()  # the ids of generators that seem to have advanced once
         self._batches = 0
-        self._looking = False
+        self._is_checking = False  # whether the current batch is checked
 
     @contextmanager
     def seeding(self) -> Iterator[None]:
         """Don't watch the generators that worker_init_fn seeds or makes within this context."""
-        self._find()
-        before = self._watched
+        self._watch_new_generators()
+        existing = self._watched
         yield
-        self._find()
-        self._watched = unchanged(before)
+        self._watch_new_generators()  # makes the new generators known, so that later searches skip them
+        self._watched = unchanged(existing)
 
     def begin_batch(self) -> None:
         """Count a batch. If it is one of those that are checked, search for new generators."""
         self._batches += 1
         is_power_of_two = self._batches & (self._batches - 1) == 0
-        self._looking = is_power_of_two and not self.unseeded
-        if not self._looking:
+        self._is_checking = is_power_of_two and not self.unseeded
+        if not self._is_checking:
             return
-        if self._in_loop:
+        if self._in_loop:  # take new copies, to ignore what the training loop did between batches
             self._watched = [(each, copy_of(each)) for each, _ in self._watched]
-        self._find()
+        self._watch_new_generators()
 
     def look(self) -> None:
         """Compare the generators with their earlier copies, and set `unseeded` if one has advanced."""
-        if not self._looking:
+        if not self._is_checking:
             return
-        watched = unchanged(self._watched)
-        for each, before in self._watched:
-            if _output(each, 16) == _output(before, 16) or not has_advanced(each, before):
+        still_watched = unchanged(self._watched)
+        for generator, before in self._watched:
+            is_unused = _output(generator, 16) == _output(before, 16)
+            if is_unused:
                 continue
-            is_numpy_generator = hasattr(each, "bit_generator")  # this class has no seed method
-            if is_numpy_generator or id(each) in self._suspects:
-                public_module = type(each).__module__.split("._")[0]
-                self.unseeded = f"{public_module}.{type(each).__name__}"
-            else:  # reseeding with the previous seed looks like advancing, so wait for a second occurrence
-                self._suspects.add(id(each))
-                watched.append((each, copy_of(each)))
-        self._watched = watched
+            if not has_advanced(generator, before):  # the user's code seeds it, so stop watching it
+                continue
+            has_no_seed_method = hasattr(generator, "bit_generator")  # true for numpy.random.Generator
+            if has_no_seed_method or id(generator) in self._suspects:
+                public_module = type(generator).__module__.split("._")[0]
+                self.unseeded = f"{public_module}.{type(generator).__name__}"
+            else:
+                self._suspects.add(id(generator))
+                still_watched.append((generator, copy_of(generator)))
+        self._watched = still_watched
 
-    def _find(self) -> None:
+    def _watch_new_generators(self) -> None:
+        """Start watching the reachable generators that no earlier search has found."""
         found = {id(each): each for each in reachable(self._code) if is_own(each) and id(each) not in self._known}
         self._known.update(found)
         self._watched = self._watched + [(each, copy_of(each)) for each in found.values()]
@@ -95,12 +102,13 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
     moved = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
     if not moved:
         return []
+    # Rebuild generators from both sets of states, by name. If one cannot be rebuilt, assume that it has advanced.
     earlier, later = copies(before), copies(now)
     return [name for name in moved if name not in later or has_advanced(later[name], earlier[name])]
 
 
 def unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tuple[RandomGenerator, RandomGenerator]]:
-    """Return the generators that still have the state of their copies."""
+    """Return the (generator, earlier copy) pairs whose two members still have the same state."""
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
@@ -140,9 +148,11 @@ def has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
     if _is_torch(generator):
         return bool(generator.initial_seed() == before.initial_seed())
     if isinstance(generator, numpy.random.Generator):  # a PCG generator's increment changes only with its seed
-        now, then = (each.bit_generator.state["state"].get("inc") for each in (generator, before))
-        if now is not None:
-            return bool(now == then)
-    following = _output(generator, 16)
+        increment = generator.bit_generator.state["state"].get("inc")
+        earlier_increment = before.bit_generator.state["state"].get("inc")
+        if increment is not None:
+            return bool(increment == earlier_increment)
+    # If the generator has only advanced, its next bytes occur somewhere in the output of the earlier copy.
     # Try a short search first, which is faster and usually enough.
+    following = _output(generator, 16)
     return any(following in _output(before, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))

@@ -51,24 +51,33 @@ class InitGenerators:
 
     def __init__(self, code: list[object], reseeding: Reseeding) -> None:
         self._code, self._reseeding = code, reseeding
-        self._generators: dict[int, RandomGenerator] = {}  # keyed by their index in the result of _all
+        self._generators: dict[int, RandomGenerator] = {}  # keyed by their index in the result of _reachable_generators
         # The generators that were reseeded for a resume and haven't been used since, each with a copy for comparison.
         self._unused: list[tuple[RandomGenerator, RandomGenerator]] = []
         self._batches = 0
 
     @contextmanager
     def finding(self, worker_seed: int) -> Iterator[None]:
-        """Wrap the call of worker_init_fn, and record which generators it creates or seeds."""
-        before = [(each, copy_of(each)) for each in self._all()]
-        # Comparing outputs would miss a generator that is given the seed it already had. A mark reveals that case.
-        marks = {id(each): _mark(each) for each, _ in before}
-        yield
-        untouched = {id(each) for each, _ in unchanged(before) if _marked_part(each) == marks[id(each)]}
+        """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
+
+        Comparing outputs would miss a generator that is given the seed it already had. So each generator first gets a
+        mark: a harmless change to its state that any seeding erases. It is untouched if both output and mark survive.
+        """
+        before = [(each, copy_of(each)) for each in self._reachable_generators()]
+        marks = {id(each): _mark(each) for each, _ in before}  # None for a type that cannot be marked
+
+        yield  # worker_init_fn runs here
+
+        with_same_output = [each for each, _ in unchanged(before)]
+        untouched = {id(each) for each in with_same_output if _marked_part(each) == marks[id(each)]}
         for generator, original in before:
             if id(generator) in untouched and marks[id(generator)] is not None:
                 set_generator_state(generator, generator_state(original))  # removes the mark
-        self._generators = {number: each for number, each in enumerate(self._all()) if id(each) not in untouched}
-        if not self._reseeding.for_each_batch:
+        self._generators = {
+            number: each for number, each in enumerate(self._reachable_generators()) if id(each) not in untouched
+        }
+
+        if not self._reseeding.for_each_batch:  # the reason is a resume, so reseed once, now
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
             self._unused = [(each, copy_of(each)) for each in self._generators.values()]
 
@@ -90,10 +99,12 @@ class InitGenerators:
         # Ignore generators that the user's code has seeded itself, because those may well be reproducible.
         return any(has_advanced(each, before) for each, before in changed)
 
-    def _all(self) -> list[RandomGenerator]:
+    def _reachable_generators(self) -> list[RandomGenerator]:
+        """Return all generators that are reachable from the user's code, except the global ones."""
         return list(filter(is_own, reachable(self._code, _MAX_OBJECTS)))
 
     def _seed(self, key: str) -> None:
+        """Give each recorded generator a different seed that is derived from key."""
         generator: Any
         for number, generator in self._generators.items():
             seed = int.from_bytes(blake2b(f"{key} generator {number}".encode(), digest_size=4).digest(), "little")
@@ -102,7 +113,7 @@ class InitGenerators:
             elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
                 seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
                 generator.set_state(seeded.get_state(legacy=False))
-            else:
+            else:  # torch calls the method manual_seed
                 getattr(generator, "manual_seed", generator.seed)(seed)
 
 
@@ -136,6 +147,7 @@ def _mark(generator: Any) -> object:
 
 
 def _marked_part(generator: Any) -> object:
+    """Return the part of a generator's state that _mark changes, or None for a type that cannot be marked."""
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
         return state["gauss"]

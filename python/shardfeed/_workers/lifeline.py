@@ -34,6 +34,7 @@ def end_with(lifeline: Connection) -> None:
         signal.signal(number, signal.SIG_IGN)
     os.setpgid(0, 0)
     if is_linux():
+        # Request a signal for any event on the pipe, and make it SIGKILL. A negative owner means a process group.
         fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
         fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
         fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)

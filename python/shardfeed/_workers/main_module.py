@@ -40,18 +40,24 @@ def obstacle() -> str:
 
 def _is_unguarded(file: str) -> bool:
     """Report whether the main module is currently running code outside an `if __name__ == "__main__"` guard."""
-    main = vars(sys.modules["__main__"])
+    main_globals = vars(sys.modules["__main__"])
     innermost = sys._current_frames().get(threading.main_thread().ident or 0)
-    lines = [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main] if innermost else []
-    if not lines or main.get("__name__") != "__main__":
+    # Collect the line numbers of the main module that are on the main thread's call stack.
+    running_lines = (
+        [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main_globals]
+        if innermost
+        else []
+    )
+    if not running_lines or main_globals.get("__name__") != "__main__":
         return False
     try:
         tree = ast.parse("".join(linecache.getlines(file)))
     except (SyntaxError, ValueError):  # the file has changed
         return False
     guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
-    is_guarded = any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
-    return bool(tree.body) and not is_guarded
+    is_guarded = any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in running_lines)
+    has_source = bool(tree.body)  # linecache returns no lines for a file that it cannot read
+    return has_source and not is_guarded
 
 
 def checked(spec: WorkerSpec) -> Any:

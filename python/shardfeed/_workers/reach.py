@@ -25,17 +25,18 @@ from .results import WriteTransforms
 _MAX_OBJECTS = 5000
 _MAX_ITEMS = 64  # items to visit per container; longer containers usually hold data rather than code
 _SHARED_QUEUES = frozenset({"multiprocessing.queues.Queue", "multiprocessing.queues.SimpleQueue"})
-_PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
-_STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
-_OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
+_PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)  # the search skips values of these types
+# Joining with "" adds a trailing slash.
+_STDLIB_DIRECTORY = os.path.join(sysconfig.get_path("stdlib"), "")
+_SHARDFEED_DIRECTORY = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 
 @lru_cache(maxsize=1024)
 def origin(file: str) -> str:
     """Classify a source file as "standard" (the standard library), "package" (an installed package) or "user"."""
-    if package_of(file) or file.startswith(_OWN):
+    if package_of(file) or file.startswith(_SHARDFEED_DIRECTORY):
         return "package"
-    return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
+    return "standard" if file.startswith((_STDLIB_DIRECTORY, "<frozen")) else "user"
 
 
 def origin_of(module: ModuleType | None) -> str:
@@ -97,6 +98,7 @@ def has_shared_queue(code: Iterable[object]) -> bool:
 
 
 def _referents(value: Any) -> Iterable[object]:
+    """Return the objects that the search visits after value. Large containers contribute only their first items."""
     kind = type(value)  # isinstance could run user code by reading __class__
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
@@ -106,7 +108,7 @@ def _referents(value: Any) -> Iterable[object]:
         return itertools.islice(value.values(), 4 * _MAX_ITEMS)  # a higher limit, since it may be a __dict__
     if kind in (list, tuple, set, frozenset, deque):
         return itertools.islice(value, _MAX_ITEMS)
-    if kind is WriteTransforms:
+    if kind is WriteTransforms:  # our wrapper around the functions that the user passed to write()
         return list(value.functions)
     if issubclass(kind, ModuleType) or str(kind.__module__).startswith("shardfeed."):
         return ()

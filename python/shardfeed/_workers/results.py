@@ -117,26 +117,28 @@ def without_input(row: Sample) -> Sample:
 def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int]:
     """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
-    given lists the numbers of the input rows, so an output row maps to given[row["__input__"]]. An invalid __input__
-    raises an error if strict is set. Otherwise, it makes the inputs of all rows unknown.
+    given lists the numbers of the input rows. With given=[4, 6, 7], an output row whose __input__ is 1 maps to 6.
+    A row without __input__ has an unknown input, unless there is only one input row.
+
+    An invalid __input__ raises an error if strict is set. Otherwise, all rows are treated as if they had no __input__.
     """
-    unknown = given[0] if len(given) == 1 else _UNKNOWN_INPUT
+    default = given[0] if len(given) == 1 else _UNKNOWN_INPUT
     if set(map(type, rows)) == {dict}:  # fast path for plain dicts
         if not any(_INPUT_KEY in row for row in rows):
-            return [unknown] * len(rows)
+            return [default] * len(rows)
         with suppress(KeyError, IndexError):
             indices = list(map(_get_input, rows))
             if set(map(type, indices)) == {int} and min(indices) >= 0:
                 return [given[index] for index in indices]
     try:
         return [
-            given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown
+            given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else default
             for row in rows
         ]
     except (TypeError, ValueError):
         if strict:
             raise
-        return [unknown] * len(rows)
+        return [default] * len(rows)
 
 
 def _index(value: Sample, count: int) -> int:
@@ -158,7 +160,10 @@ class WriteTransform(NamedTuple):
     has_one_column: bool = False  # if set, a list of numbers is one row's value rather than a list of rows
 
     def of_row(self, row: Sample) -> Sample:
-        """Transform one row into a row, None or a list of rows. Return [] only if the function itself did."""
+        """Transform one row into a row, a list of rows, or None if there is no output.
+
+        With has_one_column, an empty list is returned as it is, because it may be the column's value.
+        """
         try:
             result = self.function(row)
         except Exception as error:
@@ -208,7 +213,7 @@ class WriteTransforms:
         self._transforms = transforms
         self.functions = [transform.function for transform in transforms]
         self.batched = any(transform.batched for transform in transforms)
-        self._only = transforms[0] if len(transforms) == 1 else None
+        self._only = transforms[0] if len(transforms) == 1 else None  # a single transform takes a faster path
 
     def __call__(self, given: Sample) -> Sample:
         """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
@@ -219,7 +224,9 @@ class WriteTransforms:
         rows = given if self.batched else [given]
         for transform in self._transforms:
             rows = transform.of_rows(rows)
-        return rows if rows or self.batched else None
+        if self.batched:
+            return rows
+        return rows or None
 
 
 def call_together(
@@ -255,6 +262,7 @@ def call_together(
             except BaseException as row_error:
                 skip(k, row_error)
                 has_bad_row = True
-        if not has_bad_row:
+        if not has_bad_row:  # every row works on its own, so raise the error of the whole call
             raise
-    return [output or None] + [None] * (len(part) - 1)
+    first_entry = output or None
+    return [first_entry] + [None] * (len(part) - 1)

@@ -57,9 +57,11 @@ class Sealing:
 
         file = io.BytesIO()
         pickler: Any = ForkingPickler(file)
-        # The types that multiprocessing pickles specially are handles, except for methods and partial functions.
+        # _extra_reducers lists the types that multiprocessing pickles specially. Apart from the callable ones
+        # (methods and partial functions), they are all handles.
         for kind in pickler._extra_reducers:
-            if "__call__" not in vars(kind):
+            is_handle = "__call__" not in vars(kind)
+            if is_handle:
                 pickler.dispatch_table[kind] = set_aside
         pickler.dump(self._spec)
         return Sealed, (file.getvalue(), handles)

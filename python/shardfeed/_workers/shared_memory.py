@@ -12,6 +12,8 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
     to Outbox.take_back. The segment is free once neither process refers to it.
  4. A free segment is "warm" at first: it still has its physical pages, and is preferred for reuse. After _WARM_BATCHES
     batches, or when the worker is idle, its pages are released and it becomes "cold".
+
+A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from .tensor_pickling import dumps
 LARGE = 1 << 14  # arrays of at least this many bytes are shared instead of copied
 _WARM_BATCHES = 8  # the number of batches for which a free segment keeps its pages
 
-Segment = tuple[int, int, int]  # file, offset, size
+Segment = tuple[int, int, int]  # index of the file, offset in bytes, size in bytes
 Loan = tuple[int, Segment, int]  # loan number, segment, bytes used
 
 
@@ -59,7 +61,7 @@ class _Files:
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        self._leases = Leases()
+        self._leases = Leases()  # tracks which buffers have been garbage collected
 
     def _buffer(self, segment: Segment, label: object) -> Any:
         """Return a buffer for a segment. Once it is garbage collected, self._leases.ended() returns the label."""
@@ -78,7 +80,8 @@ class Outbox(_Files):
         self._descriptors: list[int] = []  # the descriptor of each file
         self._is_cold = True  # whether the most recently allocated segment had no pages
         self._end = 0  # the offset of the unallocated space in the last file
-        self._batches = self._loans = 0
+        self._batches = 0  # the number of finished batches
+        self._loans = 0  # the number of the most recent loan
         # Free segments by size. Each warm segment is paired with the number of the batch during which it was freed.
         self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)
         self._cold: dict[int, list[Segment]] = defaultdict(list)
@@ -100,21 +103,24 @@ class Outbox(_Files):
             segment = cold.pop()
         else:
             segment = self._grow(rounded)
-        buffer = self._buffer(segment, segment)
-        if self._reserved is not None and size > (done := self._reserved.get(segment, 0)):
-            file, offset, _ = segment
-            reserve(self._descriptors[file], offset + done, offset + size)
-            self._reserved[segment] = size
+        buffer = self._buffer(segment, label=segment)
+        if self._reserved is not None:  # the file is on disk, so reserve space for the bytes that have none yet
+            reserved_bytes = self._reserved.get(segment, 0)
+            if size > reserved_bytes:
+                file, offset, _ = segment
+                reserve(self._descriptors[file], offset + reserved_bytes, offset + size)
+                self._reserved[segment] = size
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
     def locate(self, array: Array) -> Location:
-        """Return the location of an array, which must be the most recently allocated one."""
-        file, offset, _ = self._fresh[array.ctypes.data][1]
+        """Return where a Go process can write into an array, which must be the most recently allocated one."""
+        _, segment = self._fresh[array.ctypes.data]
+        file, offset, _ = segment
         return Location(file, self._descriptors[file], offset, self._is_cold)
 
     def end_batch(self) -> None:
-        """Do nothing: a worker's batch ends in pack."""
+        """Do nothing, because pack ends a worker's batch. The subclass OwnMemory overrides this."""
 
     def trim(self) -> None:
         """Release the pages of all free segments."""
@@ -126,6 +132,7 @@ class Outbox(_Files):
         large: list[memoryview] = []
 
         def in_band(buffer: pickle.PickleBuffer) -> bool:
+            """Tell pickle to include a small buffer, and set a large one aside to be lent."""
             if buffer.raw().nbytes < LARGE:
                 return True
             large.append(buffer.raw())
@@ -176,13 +183,13 @@ class Outbox(_Files):
 
     def _grow(self, size: int) -> Segment:
         """Create a segment at the end of the last file, or in a new file if it doesn't fit."""
-        last = len(self._maps[-1]) if self._maps else 0
-        if self._end + size > last:  # file sizes double, which keeps the number of descriptors low
-            file = memory_file("shardfeed-worker")
-            os.ftruncate(file, max(size, 2 * last, 1 << 26))
-            self._maps.append(mmap.mmap(file, 0))
-            self.new_files.append(file)
-            self._descriptors.append(file)
+        last_file_size = len(self._maps[-1]) if self._maps else 0
+        if self._end + size > last_file_size:  # file sizes double, which keeps the number of descriptors low
+            descriptor = memory_file("shardfeed-worker")
+            os.ftruncate(descriptor, max(size, 2 * last_file_size, 1 << 26))
+            self._maps.append(mmap.mmap(descriptor, 0))
+            self.new_files.append(descriptor)
+            self._descriptors.append(descriptor)
             self._end = 0
         self._end += size
         return len(self._maps) - 1, self._end - size, size
@@ -201,6 +208,7 @@ class OwnMemory(Outbox):
 
 
 def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
+    """Close the files of an OwnMemory. Only the process that created it (owner) frees pages, since forks share them."""
     for descriptor in descriptors:
         os.close(descriptor)
     if owner == os.getpid():
@@ -209,6 +217,7 @@ def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: 
 
 
 def _free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
+    """Release all pages of the files, except those of the segments in `used`."""
     for number, memory in enumerate(maps):
         free_pages(memory, [(offset, size) for file, offset, size in used if file == number])
 
@@ -256,5 +265,5 @@ class Inbox(_Files):
     def close(self) -> None:
         """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
         self._closed = True
-        self._leases.ended()
+        self._leases.ended()  # forgets the collected buffers, so that labels() lists only those in use
         _free_unused(self._maps, [segment for _, segment in self._leases.labels()])

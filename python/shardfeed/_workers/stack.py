@@ -60,6 +60,7 @@ class Stacker:
             return {key: self.stack_early(item, row, rows, (*path, key)) for key, item in value.items()}
         if kind in (tuple, list) and len(value) <= 32:
             return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
+        # The first sample decides which of its arrays get a stack. Later samples only fill their rows.
         if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
             with suppress(TypeError):  # numpy has no bfloat16
                 self.partial_stacks[path] = _PartialStack(self.empty(rows, value))
@@ -68,6 +69,7 @@ class Stacker:
 
     def stack(self, values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
         """Stack tensors, or arrays. It has the signature of the functions in torch's collate_fn_map."""
+        # If the values are the views that stack_early returned, their batch is already complete.
         for partial in self.partial_stacks.values():
             if partial.rows[0] is values[0] and partial.filled == len(values):
                 return partial.whole
@@ -76,7 +78,7 @@ class Stacker:
         is_large = _is_plain(first) and first.nbytes >= LARGE
         if is_large and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
             return library.stack(values, out=self.empty(len(values), first))
-        return library.stack(values)  # for small rows, another copy costs less than these checks
+        return library.stack(values)  # small rows are cheap to copy into shared memory later
 
     def empty(self, rows: int, like: Sample) -> Collated:
         """Return an uninitialized batch whose rows have the type, dtype and shape of `like`."""

@@ -36,17 +36,23 @@ def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) 
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
+        """Replace a dense tensor with a NumPy array, plus what is needed to restore the tensor."""
         if not is_dense(value):
-            # Images that shardfeed created have cheaper representations. Anything else is pickled as usual.
-            original = originals.untouched(value) if type(value).__module__.startswith("PIL.") else None
-            return lazy_images.reduced(value) if original is None else (type(original).image, (original,))
+            # Images that shardfeed created have cheaper representations.
+            is_from_pillow = type(value).__module__.startswith("PIL.")
+            original = originals.untouched(value) if is_from_pillow else None
+            if original is not None:  # send the encoded file; unpickling calls original.image()
+                return type(original).image, (original,)
+            # This handles lazily decoded images. For other values, it tells pickle to proceed as usual.
+            return lazy_images.reduced(value)
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes
         tensor = value if subclass is None else value.as_subclass(torch.Tensor)
         order = None  # the permutation that was applied to the dimensions, if any
         dtype = None  # the original dtype, if NumPy doesn't support it
-        if not tensor.is_contiguous():  # keep layouts such as channels_last
+        if not tensor.is_contiguous():
+            # Sort the dimensions into their order in memory, so that layouts such as channels_last survive.
             order = sorted(range(tensor.ndim), key=tensor.stride, reverse=True)
             tensor = tensor.permute(order).contiguous()
         try:
@@ -72,7 +78,8 @@ def _tensor(
     if dtype is not None:
         tensor = tensor.view(dtype)
     if order is not None:
-        tensor = tensor.permute([order.index(i) for i in range(len(order))])
+        inverse_order = [order.index(i) for i in range(len(order))]
+        tensor = tensor.permute(inverse_order)
     if subclass is not None:
         tensor = tensor.as_subclass(subclass)
     vars(tensor).update(attributes)

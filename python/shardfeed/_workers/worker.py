@@ -39,7 +39,9 @@ class Worker:
         self.number = number
         self.channel = Channel(end, blocks=False)
         self.lifeline = lifeline
-        self.inbox = Inbox()
+        self.inbox = Inbox()  # maps the shared memory in which the worker's batches arrive
+        # A multiprocessing.Process, or a TemplateChild if a helper process started the worker. It is None before the
+        # start, after the stop, and in a fork of the training process, which must leave the worker alone.
         self.process: Any = None
         # The worker's end of the lifeline. Keeping it open lets the lifeline kill the children of a dead worker.
         self.watched: Connection | None = None
@@ -56,7 +58,7 @@ class Worker:
             return "during startup"
         if self.status[CURRENT_ROW] != NO_ROW:
             return f"while loading row {self.status[CURRENT_ROW]}"
-        if self.status[CURRENT_TICKET] < 0:
+        if self.status[CURRENT_TICKET] < 0:  # no task has begun yet
             return "during startup"
         task = self._tasks.get(self.status[CURRENT_TICKET])
         return "between rows" if task is None else f"while processing {task.describe()}"
@@ -104,6 +106,8 @@ def stop(workers: list[Worker], timeout: float) -> None:
         worker.channel.socket.close()
         if worker.process is not None and worker.status is not None:
             worker.status[MUST_EXIT] = 1
+
+    # Wait until the deadline, and then kill the remaining workers and their children.
     deadline = time.monotonic() + timeout
     for worker in workers:
         if worker.process is not None:
@@ -113,12 +117,15 @@ def stop(workers: list[Worker], timeout: float) -> None:
             worker.watched.close()
         if worker.process is not None:
             worker.process.kill()
+
+    # Reap the processes, and free their memory.
     while workers:
         worker = workers.pop()
         # Detach the shared memory, because a traceback may keep the Worker object alive.
         inbox, worker.inbox = worker.inbox, Inbox()
         worker.status = None
         if worker.process is not None:
+            # A TemplateChild's exit is reported by the helper process, so don't wait for it indefinitely.
             worker.process.join(_EXIT_SECONDS if isinstance(worker.process, TemplateChild) else None)
             worker.process = None  # dropping the Process closes its pipes
             inbox.close()

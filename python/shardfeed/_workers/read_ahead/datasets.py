@@ -26,18 +26,22 @@ class MarkedDatasets:
         return mark in self._marks.get(id(dataset), ())
 
     def calls_for(self, row: Index) -> Iterator[tuple[UserDataset, Mark, Index]]:
-        """Yield the Dataset, method and index of each call that reading a row is expected to make."""
+        """Yield the Dataset, method and index of each call that reading a row is expected to make.
+
+        The row is followed inward through the wrappers. For example, row 1 of Subset(images, [5, 8]) is images[8].
+        """
         location: tuple[UserDataset, Index] | None = self._outermost, row
         while location is not None:
             dataset, index = location
             for mark in self._marks.get(id(dataset), ()):
                 yield dataset, mark, index
             try:
-                location = inner_row(dataset, index)
+                location = inner_row(dataset, index)  # None if the Dataset is not a wrapper
             except Exception:  # the row is invalid, and __getitem__ will raise the program's own error
                 return
 
     def _search(self, dataset: UserDataset, marks_by_class: dict[type, list[Mark]]) -> None:
+        """Record the marked methods of a Dataset and of all that it wraps. marks_by_class is a cache."""
         kind = type(dataset)
         if kind not in marks_by_class:
             marks_by_class[kind] = marks_of(kind)

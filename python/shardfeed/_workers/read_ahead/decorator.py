@@ -75,7 +75,8 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
         return functools.partial(read_ahead, threads=threads)
     mark = _new_mark(method, threads)
 
-    # cloudpickle copies this function with the globals that it names, so it names only an importable function.
+    # cloudpickle copies this function along with every global that it uses. this_thread cannot be pickled, so
+    # the work is done in _call, which is pickled by name.
     @functools.wraps(method)
     def marked(*args: object, **kwargs: object) -> object:
         return _call(method, mark, args, kwargs)
@@ -113,7 +114,8 @@ def _new_mark(method: object, threads: int) -> Mark:
             f"read_ahead requires a method that can be called with only an index, such as read(self, index), but "
             f"{name} has the signature {signature}. Compute the other arguments from the index inside the method."
         ) from None
-    index_name = "".join(list(signature.parameters)[1:2])  # "" for a function that takes only *args
+    parameters = list(signature.parameters)
+    index_name = parameters[1] if len(parameters) > 1 else ""  # a function with only *args has no such name
     return Mark(method, name, index_name, threads)
 
 
@@ -121,9 +123,9 @@ def _call(method: Callable[..., Any], mark: Mark, args: tuple[object, ...], kwar
     """Pass a call to this thread's Scheduler if its only argument is an index. Otherwise, run it directly."""
     scheduler = this_thread.scheduler
     if scheduler is not None:
-        if len(args) == 2 and not kwargs:
+        if len(args) == 2 and not kwargs:  # dataset.read(7)
             return scheduler.call(mark, args[0], args[1])
-        if len(args) == 1 and list(kwargs) == [mark.index_name]:
+        if len(args) == 1 and list(kwargs) == [mark.index_name]:  # dataset.read(index=7)
             return scheduler.call(mark, args[0], kwargs[mark.index_name])
     return method(*args, **kwargs)
 

@@ -71,7 +71,7 @@ class ReadAheadTotals:
 
     @property
     def is_ineffective(self) -> bool:
-        """Whether most calls aren't read ahead, for a reason that a warning has given."""
+        """Whether a warning was issued, and at most half of the predicted calls were served by background threads."""
         planned = sum(self._used.values()) + sum(self._unused.values())
         return bool(self._warned) and self._in_threads <= planned / 2
 

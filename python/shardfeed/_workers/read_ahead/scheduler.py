@@ -1,8 +1,17 @@
 """Predict the calls of methods marked with @read_ahead, run them in threads, and hand their results to __getitem__.
 
-A reader is the object that builds batches in a worker, and a task is the request for one batch. For each task that has
-arrived, the Scheduler makes a plan, which lists the expected calls. A method's first call runs in the reader's own
-thread. If it succeeds without using random numbers, the other planned calls are started in the background.
+A reader is the object that builds batches in a worker, and a task is the request for one batch. A Mark describes one
+decorated method. For each task that has arrived, the Scheduler makes a plan, which lists the expected calls as Reads.
+
+A method's first call runs in the reader's own thread. If it succeeds without using random numbers, the method is
+"approved": its other Reads are started in background threads, and so are all that are planned later.
+
+A Read serves a call only if their indices are equal and have the same type, because the type may affect the result.
+There is one exception, for a __getitem__ that calls self.read(int(index)). Suppose the sampler yields numpy.int64:
+
+ 1. The plan expects read(numpy.int64(7)), but the first call is read(7).
+ 2. That Read has not started, so it accepts the plain int.
+ 3. The Scheduler remembers this, and converts the method's other indices to int before it starts their Reads.
 """
 
 from __future__ import annotations
@@ -39,17 +48,18 @@ class _Read:
     mark: Mark
     index: Index  # the method's argument
     row: Index  # the sampler's index, for error messages
-    call: Call | None = None  # None until it is given to the threads
+    call: Call | None = None  # the background call, or None if the Read has not started
 
     @property
     def method(self) -> _Method:
         return id(self.dataset), self.mark
 
     def matches(self, index: Index) -> bool:
-        """Report whether this read can serve a call with an equal index, whose type may affect the result."""
-        # __getitem__ may pass int(index). That is fine as long as the read hasn't started with the original type.
-        is_converted = self.call is None and type(index) is int
-        return is_converted or type(index) is type(self.index)
+        """Report whether this Read accepts the type of index. The caller has already compared the values."""
+        if type(index) is type(self.index):
+            return True
+        has_started = self.call is not None
+        return type(index) is int and not has_started  # the exception for int(index)
 
 
 class _Plan:
@@ -57,8 +67,9 @@ class _Plan:
 
     def __init__(self, task: object) -> None:
         self.task = task  # held, so that its id stays unique
-        self.rows = 0
-        self.reads: defaultdict[tuple[_Method, Hashable], deque[_Read]] = defaultdict(deque)  # a row may be repeated
+        self.rows = 0  # the number of rows in the batch
+        # The Reads by method and index. A key has several Reads if the batch repeats a row.
+        self.reads: defaultdict[tuple[_Method, Hashable], deque[_Read]] = defaultdict(deque)
 
     def take(self, method: _Method, index: Index) -> _Read | None:
         """Remove and return the Read for a call, or return None if the call wasn't planned."""
@@ -81,8 +92,12 @@ class _Plan:
 class Scheduler:
     """Reads ahead for one reader. Only the reader's thread uses it.
 
-    rows_of returns the sampler's indices in one of the reader's tasks, and holdout is the context in which the reader
-    reads them. With a dataset of None, the Scheduler only warns if a marked method is called.
+    Args:
+        dataset: The loader's Dataset. If it is None, the Scheduler only warns when a marked method is called.
+        context: Provides the worker's upcoming tasks, and the status array that it shares with the training process.
+        rows_of: Returns the sampler's indices in a task.
+        holdout: Keeps a wrapped shardfeed.Dataset from replacing a bad row with one outside the user's split.
+            Background calls run under it, as the reader's own calls do.
     """
 
     def __init__(
@@ -97,14 +112,15 @@ class Scheduler:
         self._report: ReadAheadReport | None = None  # the current batch's report, created on first use
         self._outer_scheduler: CallHandler | None = None  # restored after the batch, in case loaders are nested
         self._pools: dict[Mark, ThreadPool] = {}
-        self._started: set[_Method] = set()  # the methods whose first call has succeeded
+        self._approved: set[_Method] = set()  # the methods that may run in background threads
         self._called_with_int: set[_Method] = set()  # the methods that __getitem__ calls with int(index)
 
     def begin_batch(self, task: object) -> None:
         """Take over this thread's calls of marked methods until end_batch."""
-        self._outer_scheduler, this_thread.scheduler = this_thread.scheduler, self
+        self._outer_scheduler = this_thread.scheduler
+        this_thread.scheduler = self  # the decorator now forwards calls to self.call
         self._task = task
-        if self._datasets:
+        if self._datasets:  # true if any Dataset has a marked method
             self._update_plans()
 
     def end_batch(self) -> ReadAheadReport | None:
@@ -114,9 +130,12 @@ class Scheduler:
         if plan is not None:
             report = self._current_report()
             report.rows = plan.rows
-            report.unused.update(read.mark.name for read in plan.drop())
-        finished, self._report, self._task = self._report, None, None
-        return finished
+            unused_reads = plan.drop()
+            report.unused.update(read.mark.name for read in unused_reads)
+        finished_report = self._report
+        self._report = None
+        self._task = None
+        return finished_report
 
     def close(self) -> None:
         """Let the threads end, without waiting for them."""
@@ -125,20 +144,27 @@ class Scheduler:
 
     def call(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
         """Return the result of a marked method for the current batch."""
-        report, method = self._current_report(), (id(dataset), mark)
+        report = self._current_report()
         if not self._datasets.has(dataset, mark):
+            # The method's calls cannot be predicted, for example because a custom class wraps its Dataset.
             report.warnings.add(HIDDEN.format(name=mark.name))
             return self._call_directly(mark, dataset, index)
+
         self._update_plans()
-        read = self._plans[id(self._task)].take(method, index)
-        if read is None:
+        current_plan = self._plans[id(self._task)]
+        method = id(dataset), mark
+        read = current_plan.take(method, index)
+        if read is None:  # the call was not predicted
             return self._call_directly(mark, dataset, index)
+
         report.used[mark.name] += 1
         report.threads = max(report.threads, mark.threads)
-        if read.call is None:
+        if read.call is None:  # the Read has not started, normally because the method is not approved yet
             return self._call_first(read, index)
+
         report.in_threads += 1
-        if read.call.wait(0):
+        has_finished = read.call.wait(0)
+        if has_finished:
             report.ready += 1
         else:
             self._wait(read.call, read.row)
@@ -152,14 +178,17 @@ class Scheduler:
     def _update_plans(self) -> None:
         """Plan the batches that the worker has received, and drop those that the loop has cancelled."""
         tasks = {id(task): task for task in (self._task, *self._context.next_tasks())}
-        for key in self._plans.keys() - tasks.keys():
-            self._plans.pop(key).drop()
-        for key, task in tasks.items():
-            if key not in self._plans:
-                self._plans[key] = self._plan(task)
+        cancelled_ids = self._plans.keys() - tasks.keys()
+        for task_id in cancelled_ids:
+            self._plans.pop(task_id).drop()
+        for task_id, task in tasks.items():
+            if task_id not in self._plans:
+                self._plans[task_id] = self._plan(task)
 
     def _plan(self, task: object) -> _Plan:
-        plan, rows = _Plan(task), self._rows_of(task)
+        """List the Reads of a task, and start those whose method is approved."""
+        plan = _Plan(task)
+        rows = self._rows_of(task)
         if not _is_collection(rows):
             return plan
         for row in rows:
@@ -167,11 +196,12 @@ class Scheduler:
             for dataset, mark, index in self._datasets.calls_for(row):
                 read = _Read(dataset, mark, index, row)
                 plan.reads[read.method, _key_of(index)].append(read)
-                if read.method in self._started:
+                if read.method in self._approved:
                     self._start(read)
         return plan
 
     def _start(self, read: _Read) -> None:
+        """Submit a Read to the threads of its method."""
         mark = read.mark
         if read.method in self._called_with_int and _is_integer(read.index):
             read.index = operator.index(read.index)
@@ -181,17 +211,19 @@ class Scheduler:
         read.call = self._pools[mark].submit(function)
 
     def _call_first(self, read: _Read, index: Index) -> object:
-        """Run a method's first call in this thread, and then start its other Reads.
+        """Run a method's first call in this thread. Then approve the method, and start its other Reads.
 
         If the call raises an exception or uses random numbers, the next call counts as the first.
         """
-        states, uses = get_states(), seed_uses()
+        generator_states = get_states()
+        sample_seed_calls = seed_uses()
         value = self._call_directly(read.mark, read.dataset, index)
-        if source := _random_source_used_since(states, uses):
+        source = _random_source_used_since(generator_states, sample_seed_calls)
+        if source:
             self._current_report().warnings.add(USES_RANDOM.format(name=read.mark.name, source=source))
             return value
-        self._started.add(read.method)
-        if type(index) is not type(read.index):
+        self._approved.add(read.method)
+        if type(index) is not type(read.index):  # _Read.matches allows this only for int(index)
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
             for other in plan.reads_of(read.method):
@@ -210,24 +242,27 @@ class Scheduler:
     def _wait(self, call: Call, row: Index) -> None:
         """Wait for a call. Publish its row in the worker's status meanwhile, so that a timeout error can name it."""
         status = self._context.status
-        before = status[CURRENT_ROW]
-        if before == NO_ROW:
+        previous_row = status[CURRENT_ROW]
+        if previous_row == NO_ROW:
             status[CURRENT_ROW] = row_in_status(row)
         while not call.wait(_POLL_SECONDS):
             if status[MUST_EXIT]:
                 raise SystemExit
             self._update_plans()
-        status[CURRENT_ROW] = before
+        status[CURRENT_ROW] = previous_row
 
 
-def _random_source_used_since(states: States, uses: int) -> str:
-    """Name a source of random numbers that has been used since get_states and seed_uses were called, or return ""."""
-    if not owns_generators():  # the training loop runs in another thread, and may have drawn
+def _random_source_used_since(generator_states: States, sample_seed_calls: int) -> str:
+    """Name a source of random numbers that has been used since an earlier moment, or return "" if there is none.
+
+    The arguments are the states of the global generators and the count of sample_seed() calls at that moment.
+    """
+    if not owns_generators():  # the training loop runs in another thread, and may have used the generators itself
         return ""
-    for name, before, after in zip(States._fields, states, get_states()):
+    for library, before, after in zip(States._fields, generator_states, get_states()):
         if before is not None and before != after:  # torch's state is None until it is imported
-            return f"{name}'s global random number generator" if name != "random" else "Python's random module"
-    return "shardfeed.sample_seed()" if seed_uses() != uses else ""
+            return "Python's random module" if library == "random" else f"{library}'s global random number generator"
+    return "shardfeed.sample_seed()" if seed_uses() != sample_seed_calls else ""
 
 
 def _is_collection(rows: object) -> bool:
