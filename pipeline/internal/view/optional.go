@@ -79,8 +79,8 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 			}
 		}
 		if !isStored && !r.packs(name) {
-			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns in the "+
-				"first documents of %s; correct or remove the name", name, t.name)
+			return fault.Optionf("pipeline: column %q in Options.Fill was not found among the per-token columns of %s "+
+				"(in a stream, only the first documents are searched); correct the name, or remove its fill value", name, t.name)
 		}
 	}
 	return nil
