@@ -36,7 +36,7 @@ func commonSchemes() []string {
 // CheckOutput returns an error if the name of a file or directory to write is a URL. The system
 // would take s3://bucket for a local directory called "s3:".
 func CheckOutput(name string) error {
-	return checkLocal(name, "specify a path on a local or mounted file system, and upload the result afterwards")
+	return checkLocal(name, "specify a local path or a path on a mounted file system, and upload the result afterwards")
 }
 
 // CheckTarget is CheckOutput for tables and indexes, which can also be written to an object store.
