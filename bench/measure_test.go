@@ -297,7 +297,7 @@ func TestMeasureEndsInTime(t *testing.T) {
 		want string // in the error
 	}{
 		"endless open":  {opening(time.Hour), "after 50s while opening the dataset; increase Options.Time"},
-		"endless batch": {costly(100, always(time.Hour)), "mostly for user code"},
+		"endless batch": {costly(100, always(time.Hour)), "The slowest loading stage is user code"},
 		"deaf batch":    {costly(100, deaf), "after 50s while waiting for the first batch"},
 		"no samples":    {costly(0, always(0)), "no batches"},
 		"slow open":     {opening(20 * time.Second), ""},

@@ -379,7 +379,7 @@ func TestAFileThatChangesDuringARemountIsAnError(t *testing.T) {
 			must(t, os.Chtimes(filepath.Join(folder, d.late), time.Time{}, time.Unix(1e9, 0)))
 			v.send(t, failure{Remount: true})
 		}
-		if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), d.late) || strings.Contains(err.Error(), "rename") {
+		if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), d.late) || strings.Contains(err.Error(), "renam") {
 			t.Errorf("got %v, want an error that names %s, and advises no renaming", err, d.late)
 		}
 	})
@@ -451,7 +451,7 @@ func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
 	sameAsLocal(t, job.table, j, v, folder)
 	write("/a.arrow", 128, 64)
 	v.send(t, failure{Remount: true})
-	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "touch it") {
+	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "run touch on it") {
 		t.Errorf("a file that was replaced with its old time gives %v", err)
 	}
 }

@@ -47,13 +47,13 @@ func TestBenchDataNamesDownload(t *testing.T) {
 		if err != nil || status != 0 {
 			t.Fatalf("status %d: %v: %s", status, err, stderr)
 		}
-		if r.Bottleneck != "download" || r.FirstPass.Samples != 100 || !strings.Contains(r.Best.Advice, `--order is "streaming:auto"`) || !strings.Contains(r.Note, "raise --time") {
+		if r.Bottleneck != "download" || r.FirstPass.Samples != 100 || !strings.Contains(r.Best.Advice, `--order is "streaming:auto"`) || !strings.Contains(r.Note, "increase --time") {
 			t.Error(stdout)
 		}
 	})
 	t.Run("no batch", func(t *testing.T) {
 		stdout, stderr, status := measure(t, "shuffled")
-		if status != 1 || stdout != "" || !strings.Contains(stderr, "no batch came within 5s") || !strings.Contains(stderr, "mostly for download") {
+		if status != 1 || stdout != "" || !strings.Contains(stderr, "timed out after 5s while waiting for the first batch") || !strings.Contains(stderr, "The slowest loading stage is download") {
 			t.Errorf("status %d: %s%s", status, stdout, stderr)
 		}
 	})

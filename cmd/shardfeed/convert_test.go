@@ -87,7 +87,7 @@ func TestFillFlag(t *testing.T) {
 	if got, _, _ := shardfeed(t, env, "inspect", out); !strings.Contains(strings.Join(strings.Fields(got), " "), "age int64 1 7 city string none Rome") {
 		t.Error(got)
 	}
-	if _, stderr, status := shardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "rounded") {
+	if _, stderr, status := shardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "cannot be represented exactly") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }
@@ -99,7 +99,7 @@ func TestIndexCommand(t *testing.T) {
 	if err := os.WriteFile(data, []byte("zip\n1\n2\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range [][2]string{{"2/2", "from 0/8 to 7/8"}, {"1/2", `"complete":false`}, {"0/2", `"complete":true`}} {
+	for _, c := range [][2]string{{"2/2", "0 <= INDEX < COUNT"}, {"1/2", `"complete":false`}, {"0/2", `"complete":true`}} {
 		if out, stderr, _ := shardfeed(t, env, "index", data, "--out", file, "--types", "zip=string", "--json", "--part", c[0]); !strings.Contains(out+stderr, c[1]) {
 			t.Fatalf("--part %s: %s%s", c[0], out, stderr)
 		}

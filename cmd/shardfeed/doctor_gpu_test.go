@@ -124,7 +124,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 		cmd := exec.Command("../../internal/cudasim/run", "shardfeed", "doctor", "--gpus")
 		cmd.Env = append(os.Environ(), "SIM_DEVICES=1", "SIM_PTX="+editedCopy(t, t.TempDir(), kernelsPTX, before+"add.f32", before+"sub.f32"))
 		out, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "kernels: gemm: value 0") {
+		if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "kernels: gemm: mismatch at index 0") {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
@@ -142,7 +142,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 		{"a wrong sum on one rank", 2, with("BAD_SUM=1"), "doctor --gpus", 1, "on rank 1: all-reduce returned an incorrect sum: mismatch at index 5000: got 1834 on the GPU, but 1833"},
 		{"a rank dies", 2, []string{"SIM_NCCL_FAIL=ncclAllReduce@1=-9"}, "doctor --gpus", 1, "killed"},
 		{"no GPU", 0, nil, "doctor --gpus", 1, "no GPU is visible"},
-		{"no NCCL", 2, []string{"SHARDFEED_NCCL=/nowhere"}, "doctor --gpus", 1, "can't load the library"},
+		{"no NCCL", 2, []string{"SHARDFEED_NCCL=/nowhere"}, "doctor --gpus", 1, "cannot load the NCCL library"},
 		{"MIG instances of one GPU make one rank, which needs no library", 2, []string{"SIM_MIG=1", "SHARDFEED_NCCL=/nowhere", "SHARDFEED_CUBLAS=none"}, "doctor --gpus", 0, "ok training"},
 		{"under a launcher", 2, nil, "launch --nproc 2 -- shardfeed doctor --gpus", 0, "2 GPUs sum"},
 		{"no kernel loads", 2, noPTX, "doctor --gpus", 1, "PTX"},
@@ -152,7 +152,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			out, stderr, status := shardfeed(t, append(c.env, fmt.Sprint("SIM_DEVICES=", c.gpus)), strings.Fields(c.args)...)
-			if strings.Contains(out, "have not joined") {
+			if strings.Contains(out, "not all ranks joined") {
 				t.Errorf("a rank has waited for one that had ended:\n%s", out)
 			}
 			if status != c.status || !strings.Contains(strings.Join(strings.Fields(out+stderr), " "), c.want) {

@@ -137,7 +137,7 @@ func TestNodesKilled(t *testing.T) {
 			})
 			nodes[victim].command.Process.Kill()
 		}, nodes...)
-		nodes[1-victim].says(t, 1, fmt.Sprintf("the launcher of node %d (", victim), "has died")
+		nodes[1-victim].says(t, 1, fmt.Sprintf("lost the connection to node %d (", victim), "has died")
 	}
 }
 
@@ -148,7 +148,7 @@ func TestNodesDoNotMeet(t *testing.T) {
 	at := freeport.Addr(t)
 	alone := launchNode(0, 2, at, soon, "true")
 	runNodes(t, alone)
-	alone.says(t, 1, "could not connect at "+at, "rank 1")
+	alone.says(t, 1, "failed to connect the 2 nodes at "+at, "rank 1")
 
 	at = freeport.Addr(t)
 	first, second := launchNode(1, 3, at, soon, "true"), launchNode(1, 3, at, soon, "true")
@@ -163,8 +163,8 @@ func TestNodesDoNotMeet(t *testing.T) {
 	one.env = []string{"SHARDFEED_RDZV_SECRET=guessed"}
 	zero.env = []string{"SHARDFEED_RDZV_SECRET=known"}
 	runNodes(t, zero, one)
-	zero.says(t, 1, "could not connect")
-	one.says(t, 1, "could not connect", "SHARDFEED_RDZV_SECRET")
+	zero.says(t, 1, "failed to connect")
+	one.says(t, 1, "failed to connect", "SHARDFEED_RDZV_SECRET")
 
 	for _, c := range []struct {
 		args []string
@@ -181,5 +181,5 @@ func TestNodesDoNotMeet(t *testing.T) {
 	}
 	n := launchNode(0, 2, "nowhere", nil, "true")
 	runNodes(t, n)
-	n.says(t, 1, `it is "nowhere": give host:port of node 0`)
+	n.says(t, 1, `got "nowhere"; specify the host:port of node 0`)
 }

@@ -35,7 +35,7 @@ func TestStatic(t *testing.T) {
 		t.Errorf("the program is not static: it needs %v, %v", libraries, err)
 	}
 	out, err := exec.Command(program, "doctor").CombinedOutput()
-	if err != nil || !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "without the tag static or noopenblas") {
+	if err != nil || !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "without the static and noopenblas tags") {
 		t.Errorf("doctor: %v\n%s", err, out)
 	}
 }

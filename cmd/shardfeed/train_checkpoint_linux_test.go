@@ -123,7 +123,7 @@ func TestTrainReadOnly(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
-	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 || !strings.Contains(stderr.String(), dir+" cannot be written") {
+	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 || !strings.Contains(stderr.String(), "cannot write to directory "+dir) {
 		t.Errorf("%v: %s%s", err, stdout.String(), stderr.String())
 	}
 }
@@ -146,7 +146,7 @@ func TestTrainWithoutLocks(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Skip("system calls can't be filtered here:", err)
 	}
-	if status != 0 || strings.Count(stderr, "level=WARN") != 1 || !strings.Contains(stderr, dir+" is on a file system without locks") {
+	if status != 0 || strings.Count(stderr, "level=WARN") != 1 || !strings.Contains(stderr, dir+" is on a file system that does not support locking") {
 		t.Fatalf("exit status %d: %s", status, stderr)
 	}
 	if got := parse(t, stdout); len(got.losses) != epochs*perEpoch {

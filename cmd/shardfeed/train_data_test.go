@@ -43,7 +43,7 @@ func TestTrainDamaged(t *testing.T) {
 		}
 		for _, ranks := range []string{"1", "2"} {
 			_, stderr, status := shardfeed(t, nil, small(data, "--epochs", "1", "--nproc", ranks)...)
-			if status != 1 || !strings.Contains(stderr, name+": it is damaged") || !strings.Contains(stderr, "shardfeed verify") {
+			if status != 1 || !strings.Contains(stderr, name+": file is corrupt") || !strings.Contains(stderr, "shardfeed verify") {
 				t.Errorf("%s on %s ranks: status %d: %s", damaged, ranks, status, stderr)
 			}
 		}

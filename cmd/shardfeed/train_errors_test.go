@@ -67,13 +67,13 @@ func TestTrainRefuses(t *testing.T) {
 		{nil, small(empty), 1, []string{empty, "has no rows"}},
 		{nil, small(floats), 1, []string{"image float32", "uint8"}},
 		{nil, []string{"train", "--cache", filepath.Join(file, "below")}, 1, []string{file, "--cache"}},
-		{nil, small(data, "--classes", "5"), 1, []string{"label", "outside 0 … 4", "--classes", filepath.Join(data, "train")}},
+		{nil, small(data, "--classes", "5"), 1, []string{"label", "out of range [0, 4]", "--classes", filepath.Join(data, "train")}},
 		{nil, small(data, "--checkpoint", used), 1, []string{used, "step 3", "--resume"}},
 		{nil, small(data, "--checkpoint", used, "--resume", "--seed", "12"), 1, []string{used, "seed", "12", "11"}},
 		{nil, small(data, "--checkpoint", used, "--resume", "--order", "torch"), 1, []string{used, "order", "torch", "keyed"}},
 		{nil, small(data, "--checkpoint", used, "--resume", "--global-batch", "64"), 1, []string{used, "global batch", "64", "32"}},
 		{nil, small(data, "--checkpoint", used, "--resume", "--classes", "11"), 1, []string{used, "fc2", "[10 512]", "[11 512]"}},
-		{nil, small(other, "--checkpoint", used, "--resume"), 1, []string{used, "had 509 rows, and has 40 now"}},
+		{nil, small(other, "--checkpoint", used, "--resume"), 1, []string{used, "changed from 509 to 40 rows"}},
 		{nil, small(data, "--checkpoint", filepath.Join(file, "below")), 1, []string{file}},
 		{nil, small(data, "--samples-log", filepath.Join(file, "below")), 1, []string{file, "--samples-log"}},
 		{nil, small(data, "--lr", "1e30"), 1, []string{"is not finite at step", "--lr", "--clip-norm"}},
@@ -118,8 +118,8 @@ func TestTrainRefusesMore(t *testing.T) {
 		{small(data, "--nesterov", "--momentum", "0"), 2, []string{"--nesterov", "--momentum"}},
 		{small(data, "--nesterov", "--optimizer", "adamw"), 2, []string{"--nesterov", "sgd"}},
 		{small(data, "--syncbn"), 2, []string{"--syncbn", "--model cnn"}},
-		{small(data, "--freeze", "fc9"), 2, []string{"--freeze fc9", "fc1.weight"}},
-		{small(data, "--freeze", "fc"), 1, []string{"no parameter of the model is trained"}},
+		{small(data, "--freeze", "fc9"), 2, []string{"--freeze prefix fc9", "fc1.weight"}},
+		{small(data, "--freeze", "fc"), 1, []string{"the model has no trainable parameters"}},
 		{small(data, "--out", temp), 2, []string{"--out", "--compare"}},
 		{small(data, "--compare", "1,2"), 2, []string{"--out DIR"}},
 		{small(data, "--compare", "1,x", "--out", temp), 2, []string{`"x"`, "4+syncbn"}},
@@ -180,9 +180,9 @@ func TestTrainRanksByHand(t *testing.T) {
 		says   string   // "" means no error
 	}{
 		{nil, ""},
-		{[]string{"--steps", "4"}, "rank 1 has --steps 4, rank 0 has --steps 5"},
-		{[]string{"--samples-log", logs}, "rank 1 has --samples-log: true, rank 0 has --samples-log: false"},
-		{[]string{"--checkpoint", used, "--resume"}, "rank 1 has a checkpoint after update 3 (evaluated: true), rank 0 has no checkpoint"},
+		{[]string{"--steps", "4"}, "rank 1 has --steps 4, but rank 0 has --steps 5"},
+		{[]string{"--samples-log", logs}, "rank 1 has --samples-log: true, but rank 0 has --samples-log: false"},
+		{[]string{"--checkpoint", used, "--resume"}, "rank 1 has a checkpoint after update 3 (evaluated: true), but rank 0 has no checkpoint"},
 	} {
 		method := "file://" + filepath.ToSlash(filepath.Join(t.TempDir(), "meet")) + "?world_size=2&rank="
 		first := small(data, "--steps", "5", "--init-method", method+"0")

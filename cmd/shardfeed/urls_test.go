@@ -21,7 +21,7 @@ func TestURLsAreNoOutputs(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	const url, want = "hdfs://me:secret@host/x", "can't write to the URL hdfs://host/x: name a local path"
+	const url, want = "hdfs://me:secret@host/x", "cannot write to URL hdfs://host/x; specify a local path"
 
 	for _, line := range []string{
 		"convert DATA --out", "index DATA --out", "inspect DATA --png", "launch --log-dir", "write",

@@ -288,11 +288,11 @@ func TestServeBadImages(t *testing.T) {
 		if len(c.skipped) != 3 || !strings.HasPrefix(c.skipped[0], "sample 11: "+data+`/part-00000.arrow: column "image": images: the file is empty`) {
 			t.Errorf("skipped %q", c.skipped)
 		}
-		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "more than 1 samples can't be read: sample "} {
+		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "too many bad samples (the limit is 1): sample "} {
 			o["SkipBad"], o["Workers"] = limit, 1 // so that the first bad ones are found first
 			c := connect(t, o)
 			c.send(0, 1, 0, 0, 1)
-			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "(skip_bad allows") {
+			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "skip_bad to skip bad rows)") {
 				t.Errorf("%d bad images allowed: %q, want %q", limit, m, text)
 			}
 			c.hangUp()
@@ -310,8 +310,8 @@ func TestServeFailures(t *testing.T) {
 		{fields{"Path": data + "x"}, "missing", "datax"},
 		{fields{"Columns": []string{"word"}}, "value", `no column "word"`},
 		{fields{"BatchSize": math.MaxInt}, "value", "batch_size"},
-		{fields{"Workers": 1 << 20}, "value", "num_workers is 1048576"},
-		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "at most 4096 batches ahead"},
+		{fields{"Workers": 1 << 20}, "value", "invalid num_workers 1048576"},
+		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "must be between 1 and 4096"},
 		{fields{"Order": "any"}, "value", `order "any"`},
 		{fields{"Tail": "any"}, "value", "any"},
 		{fields{"Rank": 3}, "value", "invalid Rank 3"},

@@ -112,10 +112,10 @@ func TestOptionsWithoutEffect(t *testing.T) {
 	path, _ := chats(t)
 	id := []string{"id"}
 	for want, cfg := range map[string]pipeline.Config{
-		"no column has images": {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
-		"no column has lists":  {Options: shards.Options{Columns: id, MaxLength: 1}},
-		"aren't text":          {Options: shards.Options{FillText: map[string]string{"id": "?"}}},
-		"are not read":         {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
+		"no column contains images":                  {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
+		"requires a column of variable-length lists": {Options: shards.Options{Columns: id, MaxLength: 1}},
+		"a string for non-text column":               {Options: shards.Options{FillText: map[string]string{"id": "?"}}},
+		"are not read":                               {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
 	} {
 		if _, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
