@@ -245,10 +245,10 @@ func TestShardsDiffer(t *testing.T) {
 		second []batch.Field
 		want   string
 	}{
-		{[]batch.Field{a, {Name: "b", Type: batch.Uint8, Shape: []int{3}}}, "column 1 is b uint8[2] in %s, and b uint8[3] in %s"},
-		{[]batch.Field{b, a}, "column 0 is a int32 in %s, and b uint8[2] in %s"},
-		{[]batch.Field{a}, "column 1 is b uint8[2] in %s, and missing in %s"},
-		{[]batch.Field{a, b, {Name: "c", Type: batch.Int8}}, "column 2 is missing in %s, and c int8 in %s"},
+		{[]batch.Field{a, {Name: "b", Type: batch.Uint8, Shape: []int{3}}}, "column 1 is b uint8[2] in file %s, but b uint8[3] in file %s"},
+		{[]batch.Field{b, a}, "column 0 is a int32 in file %s, but b uint8[2] in file %s"},
+		{[]batch.Field{a}, "column 1 is b uint8[2] in file %s, but missing in file %s"},
+		{[]batch.Field{a, b, {Name: "c", Type: batch.Int8}}, "column 2 is missing in file %s, but c int8 in file %s"},
 	} {
 		dir := t.TempDir()
 		for i, fields := range [][]batch.Field{{a, b}, tt.second} {

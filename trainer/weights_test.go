@@ -132,8 +132,8 @@ func TestLoadRefuses(t *testing.T) {
 	}{
 		"unexpected tensors: third.weight":                                  {append(pretrained(), trainer.Tensor{Name: "third.weight"}), nil},
 		"duplicate tensors: bias":                                           {append(pretrained(), all[0]), nil},
-		"missing tensors: bias.":                                            {all[1:], nil},
-		"missing tensors: first.weight, second.weight, bias.":               {nil, nil},
+		"missing tensors: bias;":                                            {all[1:], nil},
+		"missing tensors: first.weight, second.weight, bias;":               {nil, nil},
 		"second.weight (got 1 values with shape [1 1], expected shape [1])": {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1, 1}, Data: []float32{3}}), nil},
 		"second.weight (got 2 values with shape [1], expected shape [1])":   {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1}, Data: []float32{3, 3}}), nil},
 		"not found in the model or the tensors: secon;":                     {all, []string{"secon"}},

@@ -150,7 +150,7 @@ func TestRecipeOnlyJPEG(t *testing.T) {
 	}
 	for _, name := range strings.Fields("cmyk.jpeg gray8.png rgb8.png lossy.webp palette.gif rgb.bmp rgb.ppm rgb.tiff") {
 		pix, _, err := runRecipe(Recipe{OnlyJPEG: true}, read(t, "good/"+name), 0)
-		if pix != nil || err == nil || !strings.Contains(err.Error(), "not a grayscale or RGB JPEG file") {
+		if pix != nil || err == nil || !strings.Contains(err.Error(), "not a grayscale or RGB JPEG image") {
 			t.Errorf("%s: %d bytes, and the error %v", name, len(pix), err)
 		}
 	}

@@ -712,8 +712,8 @@ func TestSaveErrors(t *testing.T) {
 		tensors    []trainer.Tensor
 		state      any
 	}{
-		{"negative step", "step -1", dir, -1, 0, one, nil},
-		{"negative keep", "keep -1", dir, 0, -1, one, nil},
+		{"negative step", "step (-1)", dir, -1, 0, one, nil},
+		{"negative keep", "keep (-1)", dir, 0, -1, one, nil},
 		{"a state that is no JSON", "the state for step 4", dir, 4, 0, one, math.NaN()},
 		{"another number of values", `tensor "a" has shape [2], which requires 2 values, but its data has 1 values`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{2}, Data: []float32{1}}}, nil},
 		{"impossible shape", `invalid shape [-1]`, dir, 4, 0, []trainer.Tensor{{Name: "a", Shape: []int{-1}}}, nil},

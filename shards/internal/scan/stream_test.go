@@ -215,7 +215,7 @@ func TestRefusals(t *testing.T) {
 	}
 	s, _ := open(t, write(t, words...), shards.Options{SkipBad: 9})
 	_, err := streamtest.Scan(t.Context(), s, []string{"a.csv"}, shards.Span{Row: 3}, shards.WindowLimit{})
-	checkError(t, err, "a.csv has 2 rows")
+	checkError(t, err, "a.csv has only 2 rows")
 }
 
 func TestCategories(t *testing.T) {
