@@ -185,7 +185,7 @@ def test_state_of_another_run(table):
         (make(table(100), 4), "batch_size"),
         (make(table(100), 10, seed=1), "seed"),
         (make(table(100), 10, order="torch"), "order"),
-        (make(table(10), 10), "had 100 rows, and has 10 now"),
+        (make(table(10), 10), "changed from 100 to 10 rows"),
         (make(table(100), 10, tail="drop"), "tail"),
     ]:
         with pytest.raises(ValueError, match=what):

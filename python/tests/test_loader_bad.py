@@ -30,38 +30,38 @@ def left():
 @pytest.mark.parametrize(
     "options, error, message",
     [
-        (dict(batch_size=0), ValueError, "batch_size is 0"),
-        (dict(batch_size=2.5), TypeError, "batch_size is 2.5"),
+        (dict(batch_size=0), ValueError, "batch_size must be .*, but got 0"),
+        (dict(batch_size=2.5), TypeError, "batch_size must be .*, but got 2.5"),
         (dict(batch_size=2**40), ValueError, "batch_size"),
         (dict(columns=["imag"]), ValueError, "imag.*image"),
         (dict(columns="image"), TypeError, "columns=.'image'."),
         (dict(columns=[]), ValueError, "columns"),
-        (dict(columns=[0]), TypeError, "names of columns"),
+        (dict(columns=[0]), TypeError, "list of column names"),
         (dict(rank=2, world_size=2), ValueError, "from 0 to 1"),
-        (dict(rank=-1, world_size=2), ValueError, "rank is -1"),
-        (dict(rank=1), ValueError, "rank is 1"),
-        (dict(world_size=2), ValueError, "which rank"),
+        (dict(rank=-1, world_size=2), ValueError, "rank must be .*, but got -1"),
+        (dict(rank=1), ValueError, "Invalid rank 1"),
+        (dict(world_size=2), ValueError, "rank is required"),
         (dict(order="random"), ValueError, "order.*shuffled"),
         (dict(tail="cut"), ValueError, "tail.*uneven"),
-        (dict(seed=-1), ValueError, "seed is -1"),
-        (dict(num_workers=-1), ValueError, "num_workers is -1"),
-        (dict(num_workers=10**6), ValueError, "num_workers is 1000000"),
-        (dict(prefetch_factor=0), ValueError, "prefetch_factor is 0"),
-        (dict(prefetch_factor=10**9), ValueError, "batches ahead"),
+        (dict(seed=-1), ValueError, "seed must be .*, but got -1"),
+        (dict(num_workers=-1), ValueError, "num_workers must be .*, but got -1"),
+        (dict(num_workers=10**6), ValueError, "invalid num_workers 1000000"),
+        (dict(prefetch_factor=0), ValueError, "prefetch_factor must be .*, but got 0"),
+        (dict(prefetch_factor=10**9), ValueError, "cannot prefetch .* batches"),
         (dict(as_="tensorflow"), ValueError, "as_"),
-        (dict(image_size=8), ValueError, "no column has images"),
-        (dict(image_flip=True), ValueError, "no column has images"),
+        (dict(image_size=8), ValueError, "no column contains images"),
+        (dict(image_flip=True), ValueError, "no column contains images"),
         (dict(max_length=8), ValueError, "max_length"),
-        (dict(fill=[0]), TypeError, "name the columns"),
+        (dict(fill=[0]), TypeError, "keyed by column name"),
         (dict(fill={"other": 0}), ValueError, "fill has values"),
-        (dict(fill={"label": "a"}), ValueError, "fill has text for column .label"),
-        (dict(fill={"label": None}), TypeError, "fill has None for column 'label'"),
-        (dict(fill={"label": 2**60 + 1}), ValueError, "1152921504606846977 for column 'label'.*rounded"),
-        (dict(fill={"label": numpy.int64(2**60 + 1)}), ValueError, "1152921504606846977 for column 'label'.*rounded"),
-        (dict(pad={"label": 2**60 + 1}), ValueError, "1152921504606846977 for column 'label'.*rounded"),
-        (dict(pad={"label": "a"}), TypeError, "pad has 'a' for column 'label'"),
-        (dict(skip_bad=-1), ValueError, "skip_bad is -1"),
-        (dict(tokens=0), ValueError, "tokens is 0"),
+        (dict(fill={"label": "a"}), ValueError, "fill specifies a string for non-text column .label"),
+        (dict(fill={"label": None}), TypeError, "fill value for column 'label'.*but got None"),
+        (dict(fill={"label": 2**60 + 1}), ValueError, "1152921504606846977 for column 'label' cannot be represented exactly"),
+        (dict(fill={"label": numpy.int64(2**60 + 1)}), ValueError, "1152921504606846977 for column 'label' cannot be represented exactly"),
+        (dict(pad={"label": 2**60 + 1}), ValueError, "1152921504606846977 for column 'label' cannot be represented exactly"),
+        (dict(pad={"label": "a"}), TypeError, "pad value for column 'label'.*but got 'a'"),
+        (dict(skip_bad=-1), ValueError, "skip_bad must be .*, but got -1"),
+        (dict(tokens=0), ValueError, "tokens must be .*, but got 0"),
         (dict(token_type="word"), TypeError, "word"),
     ],
 )
@@ -89,7 +89,7 @@ def test_truncated_file(table, tmp_path):
         (tmp_path / file.name).write_bytes(file.read_bytes())
     loader = make(tmp_path, 100, shuffle=False)
     os.truncate(tmp_path / "part-00001.arrow", 4096)
-    with pytest.raises(OSError, match="part-00001.arrow.*cut short"):
+    with pytest.raises(OSError, match="part-00001.arrow.*truncated"):
         for _ in loader:
             pass
 
@@ -103,9 +103,9 @@ def test_failure_of_another_loop(table, tmp_path):
     next(bad)
     for _ in range(20):
         next(good)  # this receives the failure
-    with pytest.raises(OSError, match="cut short"):
+    with pytest.raises(OSError, match="truncated"):
         next(bad)
-    with pytest.raises(RuntimeError, match="another loop"):
+    with pytest.raises(RuntimeError, match="another iteration"):
         next(good)
 
 
@@ -269,7 +269,7 @@ def test_fork(table):
     batches = iter(loader)
     next(batches)
     for function in [lambda: list(loader), lambda: next(batches), lambda: list(loader.epoch(0))]:
-        assert "create the Loader in the process that reads it" in in_child(function)
+        assert "Create the Loader in the process that iterates over it" in in_child(function)
     assert len(list(batches)) == 9  # the child has changed nothing
 
 

@@ -91,13 +91,13 @@ def test_text():
 @pytest.mark.parametrize(
     "pad, error, message",
     [
-        (None, ValueError, "flags.*differ in length.*pad="),
-        ({"flags": 0, "tags": 0}, ValueError, '"big".*differ in length'),
+        (None, ValueError, "flags.*variable-length.*pad="),
+        ({"flags": 0, "tags": 0}, ValueError, '"big".*variable-length'),
         ({"flags": 0, "tags": 0, "big": 1 << 15}, ValueError, "32768.*int16"),
         ({"flags": 0, "tags": 0, "big": 0.5}, ValueError, "0.5.*int16"),
         ({"flags": 0, "tags": 0, "big": 0, "text": 0}, ValueError, "text"),
         ({"flags": 0, "tags": 0, "big": 0, "word": 0}, ValueError, "word"),
-        (0, TypeError, "pad is 0"),
+        (0, TypeError, "pad must be a dict.*but got 0"),
     ],
 )
 def test_wrong_padding(pad, error, message):
@@ -195,7 +195,7 @@ def test_image_flip(crop):
 
 
 @pytest.mark.parametrize(
-    "options, message", [(dict(image_crop="random"), "image_size"), (dict(image_crop="middle"), "use center or random")]
+    "options, message", [(dict(image_crop="random"), "image_size"), (dict(image_crop="middle"), "must be center, random")]
 )
 def test_wrong_image_crop(options, message):
     with pytest.raises(ValueError, match=message):

@@ -147,7 +147,7 @@ def test_copy_in_use_stays(saved, copies, monkeypatch):
     loader = make(renamed(saved, [4]))
     (used,) = copies()
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", "1B")
-    with pytest.warns(UserWarning, match="has room for 1 B"):
+    with pytest.warns(UserWarning, match="space available in cache .* is 1 B"):
         assert rows(renamed(saved, [2])) == [2]
     assert used in copies()
     assert next(iter(loader))["x"].tolist() == [4]
@@ -214,6 +214,6 @@ def test_collate_rows_warns_of_audio(in_list):
 def test_warning_of_a_copy_points_at_the_caller(saved, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", "1B")
     for i, opened in enumerate([Loader, shardfeed.Dataset, lambda data: shardfeed.concat([data])]):
-        with pytest.warns(UserWarning, match="has room for 1 B") as caught:
+        with pytest.warns(UserWarning, match="space available in cache .* is 1 B") as caught:
             opened(renamed(saved, [i]))
         assert {each.filename for each in caught if each.category is UserWarning} == {__file__}

@@ -43,7 +43,7 @@ def test_csv(tmp_path):
     assert batch["features"].tolist() == [[1, 0.5], [2, 1.5], [3, 2.5]]
     assert batch["name"] == ["a", "b", "c"]
     assert rows(path, types={"x": "string"})["x"] == ["1", "2", "3"]
-    with pytest.raises(ValueError, match=r"bool, int64, float64, string \(types\)"):
+    with pytest.raises(ValueError, match="types accepts bool, int64, float64, string"):
         rows(path, types={"x": int})
 
 
@@ -72,7 +72,7 @@ def test_nulls_and_bad_rows(tmp_path):
     path.write_text('{"x": 1}\n{"x": null}\n{"x": 2, oops\n{"x": 3}\n')
     with pytest.raises(ValueError, match="line 3"):
         rows(path)
-    with pytest.raises(ValueError, match=r"1 null, the first in row 1.*\(fill\)"):
+    with pytest.raises(ValueError, match=r"1 null, the first in row 1.*set fill"):
         rows(path, skip_bad=1)
     assert rows(path, skip_bad=1, fill={"x": -1})["x"].tolist() == [1, -1, 3]
 
@@ -99,7 +99,7 @@ def test_null_text(tmp_path):
 def test_lists_of_one_length(tmp_path):
     """The type of the column doesn't say that they have one length."""
     (tmp_path / "a.jsonl").write_text('{"x": [1, 2]}\n' * 3)
-    with pytest.raises(ValueError, match='"x" may differ in length.*pad='):
+    with pytest.raises(ValueError, match='"x" has a variable-length list type.*pad='):
         rows(tmp_path / "a.jsonl")
     assert rows(tmp_path / "a.jsonl", pad={"x": 0})["x"].tolist() == [[1, 2]] * 3
 
@@ -107,7 +107,7 @@ def test_lists_of_one_length(tmp_path):
 def test_tokens(tmp_path):
     text = np.arange(100, 115, dtype=np.uint32)
     text.tofile(tmp_path / "text.bin")
-    with pytest.raises(ValueError, match=r"\(token_type\)"):
+    with pytest.raises(ValueError, match="set token_type"):
         rows(tmp_path / "text.bin")
     assert rows(tmp_path / "text.bin", tokens=5, token_type=np.uint32)["tokens"].tolist() == text.reshape(3, 5).tolist()
     of_documents = rows(

@@ -99,7 +99,7 @@ def test_rank_of_torch_distributed(table, tmp_path, monkeypatch):
 
 
 def test_data_loader(table):
-    with pytest.raises(TypeError, match="without a DataLoader"):
+    with pytest.raises(TypeError, match="instead of wrapping it in a DataLoader"):
         next(iter(torch.utils.data.DataLoader(Loader(table(100), 10))))
 
 

@@ -45,7 +45,7 @@ def count_as_user():
 @pytest.mark.parametrize("resume", [False, True])
 def test_swapped_arguments_of_write(data, resume):
     text = message(FileExistsError, write, data, "tokens", resume=resume)
-    assert "tokens" in text and "write(output, source)" in text and "remove" not in text
+    assert "tokens" in text and "write(output, source)" in text and "remove" not in text.lower()
     assert write("tokens", data) == 20
 
 
@@ -53,7 +53,7 @@ def test_swapped_arguments_of_write(data, resume):
 def test_a_write_onto_its_source(data, resume):
     write("first", data, resume=resume)
     text = message((FileExistsError, ValueError), write, "first", "first", resume=resume)
-    assert "name another" in text and "remove" not in text
+    assert "choose a different" in text and "remove" not in text.lower()
     assert write("second", "first", resume=resume) == 20
 
 
@@ -71,23 +71,23 @@ def test_a_write_onto_its_source(data, resume):
 )
 def test_a_misspelled_argument(data, kind, wrong, right, value):
     others = {"as_": "numpy"} if kind is Loader else {}
-    assert message(TypeError, kind, data, **{wrong: value}, **others).endswith(f"{wrong!r}: did you mean {right!r}?")
+    assert message(TypeError, kind, data, **{wrong: value}, **others).endswith(f"{wrong!r}. Did you mean {right!r}?")
     kind(data, **{right: value}, **others)
 
 
 def test_an_argument_like_no_other(data):
-    assert re.search("the arguments are accumulation, .*batch_size, .*split", message(TypeError, load, data, xyz=1))
+    assert re.search("Valid arguments are: accumulation, .*batch_size, .*split", message(TypeError, load, data, xyz=1))
 
 
 def test_a_list_of_files(data):
     paths = sorted(data.iterdir())
-    assert re.search(r"a pattern .* shardfeed.concat\(paths\)", message(TypeError, Dataset, paths))
+    assert re.search(r"a glob pattern .* shardfeed.concat\(paths\)", message(TypeError, Dataset, paths))
     assert list(Dataset("data/*.jsonl")) == list(concat(paths)) == [{"text": str(i)} for i in range(20)]
 
 
 def test_a_split_in_three(data):
     names = {"dataset": Dataset(data)}
-    exec(message(TypeError, names["dataset"].split, [0.8, 0.1, 0.1]).partition("split twice: ")[2], names)
+    exec(message(TypeError, names["dataset"].split, [0.8, 0.1, 0.1]).partition("split() twice: ")[2], names)
     assert [len(names[part]) for part in ("train", "val", "test")] == [16, 2, 2]
 
 
@@ -99,7 +99,7 @@ def test_a_resume_with_a_missing_file(data, order):
     state = loader.state_dict()
     rest = [batch["text"] for batch in batches]
     os.rename(data / "10.jsonl", "moved")
-    assert "had 20 rows, and has 10 now: use the same files" in message(
+    assert "changed from 20 to 10 rows; use the same files" in message(
         ValueError, load(data, order=order).load_state_dict, state
     )
     os.rename("moved", data / "10.jsonl")
@@ -111,8 +111,8 @@ def test_a_resume_with_a_missing_file(data, order):
 def test_a_checkpoint_as_the_state(data):
     loader = load(data)
     checkpoint = {"model": {}, "epoch": 3, "rows": {**loader.state_dict(), "batch": 4}}
-    assert "pass checkpoint['rows']" in message(ValueError, loader.load_state_dict, checkpoint)
-    assert "has the keys ['model']" in message(ValueError, loader.load_state_dict, {"model": {}})
+    assert "Pass checkpoint['rows']" in message(ValueError, loader.load_state_dict, checkpoint)
+    assert "with the keys ['model']" in message(ValueError, loader.load_state_dict, {"model": {}})
     loader.load_state_dict(checkpoint["rows"])
     assert len(list(loader)) == 6
 
@@ -122,7 +122,7 @@ def test_the_state_of_a_dataloader(data):
     from shardfeed import DataLoader
 
     state = DataLoader(range(4)).state_dict()
-    assert "load it into a shardfeed.DataLoader" in message(ValueError, load(data).load_state_dict, state)
+    assert "Load it into a shardfeed.DataLoader" in message(ValueError, load(data).load_state_dict, state)
     DataLoader(range(4)).load_state_dict(state)
 
 
@@ -154,7 +154,7 @@ def test_a_compose_for_the_whole_row(data, run):
     write("photos", [{"photo": pytest.importorskip("PIL.Image").new("RGB", (8, 8))}] * 4)
     function = transforms.Compose([transforms.Resize(4), transforms.ToTensor()])
     advice = re.search(
-        "write transform=(.*), or in a Stream, transform=(.*)", message(TypeError, run, "photos", function)
+        r"pass transform=(.*)\. For a Stream, pass transform=(.*\})\.", message(TypeError, run, "photos", function)
     )
     transform = eval(advice[2 if run is in_stream else 1], {"function": function})
     assert run("photos", transform)["photo"].shape == (2, 3, 4, 4)

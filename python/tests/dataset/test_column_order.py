@@ -34,7 +34,7 @@ def read(make, size=2, **options):
 
 
 def old_order(warning):
-    return json.loads(re.search(r"give it the columns (\[.*?\])", warning)[1])
+    return json.loads(re.search(r"trained with the order (\[.*?\])", warning)[1])
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
@@ -148,7 +148,9 @@ def test_a_split_with_other_columns_warns(tmp_path, kind):
     for make in [lambda: kind(tmp_path / "test.csv", **MATRIX), lambda: kind(tmp_path, split="test", **MATRIX)] * 2:
         batch, (warning,) = read(make)
         assert batch["x"][0] == [1, 0, 0]
-        assert 'has the columns ["city_wien"]' in warning and 'lacks that split\'s columns ["city_bern"],' in warning
+        assert (
+            'has the columns ["city_wien"]' in warning and 'is missing the training columns ["city_bern"],' in warning
+        )
     assert not read(lambda: kind(tmp_path / "train.csv", **MATRIX))[1]
     assert not read(lambda: kind(tmp_path / "test.csv", matrices={"x": ["city_oslo", "city_wien"]}))[1]
 
@@ -156,7 +158,7 @@ def test_a_split_with_other_columns_warns(tmp_path, kind):
 def test_a_key_that_comes_late_in_the_training_split_warns(tmp_path):
     lines(tmp_path / "train.jsonl", [{"rooms": 3, "area": 70, "y": 0}] * 60_000 + [ROW])
     _, (warning,) = read(lambda: lines(tmp_path / "test.jsonl", [ROW]), **MATRIX)
-    assert '["age"], which the first rows of the training split lack, so' in warning
+    assert '["age"], which are not in the first rows of the training split, so' in warning
 
 
 def test_a_label_that_only_the_training_split_has_gets_no_warning(tmp_path):

@@ -75,9 +75,9 @@ def test_nulls():
     assert read(fill=-1) == {"a": [1, -1, 2], "b": [-1, 0.5, 0.5], "t": ["x", "", ""], "y": [0, 1, 1]}
     assert Dataset(".", fill={"*": 0, "t": "?"}).column("t") == ["x", "", "?"]
     medians = table.to_pandas().median(numeric_only=True)
-    with pytest.warns(UserWarning, match="become float64"):
+    with pytest.warns(UserWarning, match="converted to float64"):
         assert read(columns=["a"], fill=medians) == {"a": [1, 1.5, 2]}
-    with pytest.warns(UserWarning, match="become float64"):
+    with pytest.warns(UserWarning, match="converted to float64"):
         assert Dataset(".", fill=medians).column("a").tolist() == [1, 1.5, 2]
 
 
@@ -123,7 +123,7 @@ def test_far_times_of_spark():
 
 def test_rows_warn_of_nanoseconds():
     files(pa.array([1001], pa.duration("ns")))
-    with pytest.warns(UserWarning, match="nanoseconds"):
+    with pytest.warns(UserWarning, match="Nanoseconds"):
         assert Dataset(".")[0]["v"] == datetime.timedelta(microseconds=1)
 
 

@@ -100,10 +100,10 @@ def test_a_changed_or_removed_file_is_an_error(tmp_path):
     file = put(tmp_path / "b.csv", 50, 70)
     _, test = Dataset(tmp_path).split(0.5)
     os.utime(put(file, 70, 90), (1, 1))  # of the same size
-    with pytest.raises(OSError, match="b.csv has changed.*make the Dataset again"):
+    with pytest.raises(OSError, match="b.csv has changed.*recreate the Dataset"):
         Loader(test)
     file.unlink()
-    with pytest.raises(OSError, match="lacks files"):
+    with pytest.raises(OSError, match="is missing files"):
         test[0]
 
 

@@ -134,11 +134,11 @@ def test_short_files_are_left_out(tmp_path, command, sizes, ending):
         [command, "index", folder, "--tokens=16", "--token-type=uint16", "--out", tmp_path / "all.index"], check=True
     )
     for path, copies in (folder, False), (folder, True), (tmp_path / "all.index", False):
-        with pytest.warns(UserWarning, match="left out, with fewer tokens than a row"):
+        with pytest.warns(UserWarning, match="skipping files that have too few tokens to fill one row"):
             assert tokens_of(path, copy_files=copies, **options) == right
     with Loader(Stream(folder, **options), 64, as_="numpy") as loader:
         assert sorted(set(next(iter(loader))["tokens"].ravel().tolist())) == right
-    with pytest.raises(ValueError, match="choose shorter rows"):
+    with pytest.raises(ValueError, match="reduce tokens"):
         tokens_of(folder, tokens=128, token_type="uint16")
 
 
@@ -146,5 +146,5 @@ def test_the_header_of_litgpt(tmp_path):
     (tmp_path / "web.bin").write_bytes(
         b"LITPKDS" + struct.pack("<QBQ", 1, 8, 20) + np.arange(20, dtype="uint16").tobytes()
     )
-    with pytest.warns(UserWarning, match="LitGPT's header of 24 bytes"):
+    with pytest.warns(UserWarning, match="24-byte LitGPT header"):
         assert tokens_of(tmp_path, tokens=16, token_type="uint16")[12:] == list(range(20))

@@ -95,7 +95,7 @@ def test_tensors_of_ray(tmp_path, name, extension, lists):
     schema = pa.schema([pa.field("x", lists(pa.uint8()), metadata=metadata)])
     path = save(tmp_path, pa.table({"x": FLAT.astype(int).tolist()}, schema), name)
     batch, (warning,) = listen(lambda: first_batch(path, pad={"x": 0}))
-    assert "name the column in pad" in warning
+    assert "add the column to pad" in warning
     assert follow(warning, batch["x"]).tolist() == FLAT.reshape(4, 6, 4).tolist()
 
 

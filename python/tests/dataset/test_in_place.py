@@ -55,5 +55,5 @@ def test_a_worker_reports_a_wrong_bound(photos, monkeypatch):
 
     monkeypatch.setenv("SHARDFEED_MAX_REQUESTS", "many")
     transform = torchvision.transforms.Compose([torchvision.transforms.Resize(2), torchvision.transforms.ToTensor()])
-    with pytest.raises(ValueError, match='SHARDFEED_MAX_REQUESTS is "many"'):
+    with pytest.raises(ValueError, match='invalid SHARDFEED_MAX_REQUESTS value "many"'):
         list(DataLoader(torchvision.datasets.ImageFolder(photos, transform), num_workers=1))

@@ -108,7 +108,7 @@ def ours(path, **options):
     return numbers(data[i] for i in range(len(data)))
 
 
-@pytest.mark.filterwarnings("ignore:.*(not read|order of their names)")
+@pytest.mark.filterwarnings("ignore:.*(not read|alphabetical order)")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_LAYOUTS", "8"))))
 def test_layout(seed, tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
@@ -119,7 +119,7 @@ def test_layout(seed, tmp_path, monkeypatch):
             theirs = datasets.load_dataset(str(root), config, streaming=True, cache_dir=str(tmp_path / "theirs"))
         except ValueError as error:
             assert "Config name is missing" in str(error)
-            with pytest.raises(ValueError, match="has the configs"):
+            with pytest.raises(ValueError, match="has multiple configs"):
                 ours(root)
             continue
         want = {split: sorted(set(numbers(rows))) for split, rows in theirs.items()}  # we read a file once

@@ -93,7 +93,7 @@ def test_dtypes_of_numpy(tmp_path):
     want.update({"r.n": [1, 2], "r.at.x": [[0.5, 2], [3, 4]], "r.café": ["ab", "c"]})
     arrays["complex"], want["complex"] = numpy.array([1 + 2j, 3j]), [[1, 2], [0, 3]]
     numpy.savez_compressed(tmp_path / "a.npz", version=3, **arrays)
-    with pytest.warns(UserWarning, match="version.npy is not read"):
+    with pytest.warns(UserWarning, match="skipping .*version.npy"):
         assert plain(dict(batch_of(tmp_path))) == want
 
 
@@ -128,10 +128,10 @@ def test_file_names_on_request(tmp_path):
         list(next(iter(Loader(tmp_path / "clips", 2, shuffle=False, columns=["file_name", "label"])))["file_name"])
         == names
     )
-    with pytest.raises(KeyError, match="'file_name' in a media folder"):
+    with pytest.raises(KeyError, match="media files also has the column 'file_name'"):
         clips.column("name")
-    with pytest.raises(ValueError, match='"file_name" if columns names it'):
+    with pytest.raises(ValueError, match='"file_name" is also available if it is listed in columns'):
         Dataset(tmp_path / "clips", columns=["name"])
     (tmp_path / "table.csv").write_text("x\n1\n")
-    with pytest.raises(KeyError, match="no column 'file_name'"):
+    with pytest.raises(KeyError, match="Column 'file_name' was not found"):
         Dataset(tmp_path / "table.csv").column("file_name")

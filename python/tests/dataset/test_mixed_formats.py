@@ -173,12 +173,12 @@ def test_times_that_cant_be_converted(tmp_path):
     fine = store(tmp_path / "ns.parquet", at=pa.array([NOON], pa.timestamp("ns")))
     late = store(tmp_path / "late.parquet", at=pa.array([datetime.datetime(9999, 1, 1)], pa.timestamp("ms")))
     null = store(tmp_path / "null.parquet", at=pa.array([None, NOON], pa.timestamp("ms")))
-    with pytest.raises(OSError, match='late.parquet.*"at" has a time that is out of range'):
+    with pytest.raises(OSError, match='late.parquet.*a time in column "at" is out of range'):
         first(concat([fine, late]), 2)
-    with pytest.raises(OSError, match="fill it with 0"):
+    with pytest.raises(OSError, match="use 0 as the fill value"):
         first(concat([fine, null]), 3, fill=-1)
     assert first(concat([fine, null]), 3, fill=0)["at"].tolist() == [MICROSECONDS * 1000, 0, MICROSECONDS * 1000]
-    with pytest.raises(ValueError, match="in a matrix"):
+    with pytest.raises(ValueError, match="matrix or float columns cannot be rescaled"):
         first(concat([fine, late]), 2, matrices={"x": ["at"]})
 
 

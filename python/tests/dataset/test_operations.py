@@ -137,9 +137,9 @@ def test_flatten_with_other_columns(tmp_path):
         [batch] = Loader(data.pack(4, flatten=True), 2, as_="numpy", shuffle=False, **options)
         assert batch["xy"].shape == (1, 8, 2)
         assert batch["seq_idx"].tolist() == [[0, 0, 0, 0, 1, 1, 1, 2]]
-    with pytest.raises(ValueError, match="flatten finds the documents by position_ids"):
+    with pytest.raises(ValueError, match="flatten=True requires position_ids"):
         list(Loader(data.pack(4, flatten=True), transform=lambda row: {"input_ids": row["input_ids"]}, num_workers=0))
-    with pytest.raises(ValueError, match="flattened packed rows.*alike"):
+    with pytest.raises(ValueError, match="flattened packed rows.*use the same packing"):
         concat([data.pack(4), data.pack(4, flatten=True)])
 
 
@@ -263,7 +263,7 @@ def test_pack_loses_no_mask_silently(tmp_path):
         )
     (tmp_path / "rows.jsonl").write_text("\n".join(json.dumps({**row, "labels": [1, 2, 3]}) for row in rows))
     for lost in "completion_mask", "labels":
-        with pytest.warns(UserWarning, match=f'leaves out column "{lost}"'):
+        with pytest.warns(UserWarning, match=f'column "{lost}" is omitted'):
             Dataset(tmp_path / "rows.jsonl", columns=["input_ids", lost]).pack(4)
 
 
@@ -298,7 +298,7 @@ def test_repeated_rows_get_other_crops(tmp_path):
         assert all((batch["image"][:, 0] == batch["mask"]).all() and batch.epoch == 0 for batch in batches)
         crops.append([batch["mask"][-1].tolist() for batch in batches])
     assert crops[0][0] != crops[0][1] and crops[0] == crops[1] == crops[2]
-    with pytest.raises(ValueError, match="flat.*lists of lists"):
+    with pytest.raises(ValueError, match="flat.*nested lists"):
         Loader(repeated, images={"flat": images["mask"]}, as_="numpy")
 
 
@@ -307,19 +307,19 @@ def test_bad_input(data):
     for make, words in [
         (lambda: web.select([]), "web.parquet.*empty"),
         (lambda: web.select([3, 100]), "web.parquet.*index 100"),
-        (lambda: web.select([True]), "web.parquet.*1 values.*100 rows"),
+        (lambda: web.select([True]), "1 values.*web.parquet.*100 rows"),
         (lambda: web.split(1.5), "web.parquet.*1.5"),
         (lambda: web.weighted([1] * 99 + [np.nan]), "web.parquet.*99.*NaN"),
         (lambda: mix([web, code], [1, -2]), "source 1.*code.jsonl.*-2"),
         (lambda: mix([web, code], [1]), "2 sources and 1 weights"),
         (lambda: mix([web.pack(8), code], [1, 1]), "code.jsonl.*rows.*packed rows of 8"),
         (lambda: concat([web, Dataset(code, columns=["id"])]), 'source 1.*code.jsonl.*no column "kind"'),
-        (lambda: web.pack(8, "kind"), 'web.parquet has no column "kind" with lists'),
+        (lambda: web.pack(8, "kind"), 'web.parquet has no token list column named "kind"'),
         (lambda: web.bucket(8), r"web.parquet: row 0 has \d+ tokens.*max_length"),
     ]:
         with pytest.raises(ValueError, match=words):
             make()
-    with pytest.warns(UserWarning, match="weighted ignores the shards"):
+    with pytest.warns(UserWarning, match="weighted does not preserve shard locality"):
         ids(web.weighted([1] * 100), order="streaming")
 
 
@@ -333,7 +333,7 @@ def test_state_of_other_data(data):
         (web.pack(32), web.pack(64), "length 32.*length 64"),
     ]:
         then, now = (Loader(d, columns=["input_ids"], pad={"input_ids": 0}, as_="numpy") for d in (then, now))
-        with pytest.raises(ValueError, match="the state is from another data set.*" + words):
+        with pytest.raises(ValueError, match="the saved state is from a different dataset.*" + words):
             now.load_state_dict(then.state_dict())
 
 
@@ -380,7 +380,7 @@ def test_lists_that_are_always_empty_in_one_source(tmp_path, value, pad):
 def test_a_list_that_is_only_empty_at_first(tmp_path):
     (tmp_path / "late.jsonl").write_text('{"history": []}\n' * 2000 + '{"history": [7]}\n')
     (tmp_path / "text.jsonl").write_text('{"history": ["a"]}\n')
-    with pytest.raises(OSError, match='row 2000.*"history" has a list of another type'):
+    with pytest.raises(OSError, match='row 2000.*list type of column "history" differs'):
         list(Loader(concat([tmp_path / "late.jsonl", tmp_path / "text.jsonl"]), 500, as_="numpy"))
     (tmp_path / "early.jsonl").write_text('{"history": []}\n{"history": [7]}\n')
     with pytest.raises(ValueError, match="columns of the sources differ"):

@@ -51,9 +51,12 @@ def test_split_by_shards_fetches_only_its_files(tmp_path, command, monkeypatch):
             server.shutdown()
     local = Dataset(tmp_path / "*.parquet")
     assert local.split(0.8, seed=3, by="shard")[1].column("id").tolist() == sorted(tested)
-    with pytest.warns(UserWarning, match="10 % of the rows instead of 1 %"):
+    with pytest.warns(UserWarning, match="10% of the rows instead of 1%"):
         local.split(0.99, by="shard")
-    for options, words in ({"by": "file"}, '"row" or "shard"'), ({"by": "shard", "stratify": "id"}, "leave out one"):
+    for options, words in (
+        ({"by": "file"}, '"row" or "shard"'),
+        ({"by": "shard", "stratify": "id"}, "cannot be combined"),
+    ):
         with pytest.raises(ValueError, match=words):
             local.split(0.5, **options)
 
@@ -114,7 +117,7 @@ def fail_for_each_tenth(row):
     return row
 
 
-@pytest.mark.filterwarnings("ignore:.*damaged")
+@pytest.mark.filterwarnings("ignore:.*corrupt")
 def test_a_replacement_fits_its_bucket(tmp_path):
     pq.write_table(
         pa.table({"id": range(203), "input_ids": [[1] * (1 + i * 37 % 50) for i in range(203)]}),
@@ -158,13 +161,13 @@ def test_bad_lengths(clips):
         (4, [1, None], "row 1 is null"),
         (4, [1], "1 lengths for 2 rows"),
         (4, [], "0 lengths for 2 rows"),
-        (4.0, [1, 5], "row 1 has the length 5.*room for 4"),
-        (4, "text", "column or an array with the length"),
+        (4.0, [1, 5], "row 1 has length 5.*bucket size 4"),
+        (4, "text", "column or an array that contains the length"),
         (np.inf, [1, 1], "finite"),
     ]:
         with pytest.raises(ValueError, match=words):
             data.bucket(size, lengths)
-    with pytest.raises(TypeError, match="use numbers"):
+    with pytest.raises(TypeError, match="to contain numbers"):
         data.bucket(4, ["1", "2"])
 
 

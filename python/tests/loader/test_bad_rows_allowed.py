@@ -129,7 +129,7 @@ def test_an_endless_sampler_runs_ahead_only_after_a_bad_row(read):
 def test_no_other_row_is_allowed(read):
     with (
         read(batch_size=1, sampler=[BAD]) as loader,
-        pytest.raises((OSError, ValueError), match="no (other row|sample) can be read"),
+        pytest.raises((OSError, ValueError), match="no readable row was found|no readable samples remain"),
     ):
         list(loader)
 

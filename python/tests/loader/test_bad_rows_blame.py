@@ -166,7 +166,7 @@ def test_a_lack_of_memory_is_raised(read, workers):
 def test_a_panic_is_a_bad_row(read, workers):
     with pytest.raises(RuntimeError, match=r"(?s)Panic: no such token.*row 5"):
         read(Panic("no such token"), 0, workers)
-    with pytest.warns(UserWarning, match="skipping.*row 5.*Panic"):
+    with pytest.warns(UserWarning, match="[Ss]kipping.*row 5.*Panic"):
         assert read(Panic("no such token"), 10, workers) == {0, 1, 2, 3, 4, 6, 7}
 
 
@@ -243,7 +243,7 @@ def test_a_worker_that_is_slow_to_exit_has_no_status():
     finally:
         os.kill(process.pid, signal.SIGKILL)
         process.join()
-    assert "status" not in message and "imports the program again" in message
+    assert "exit code" not in message and "re-imports the main module" in message
 
 
 def test_cuda_in_a_forked_worker(read):
@@ -258,4 +258,4 @@ def test_a_torch_that_lacks_numpy(kind):
 
     with pytest.raises(RuntimeError, match="numpy<2") as caught:
         list(kind(Samples(4, lambda i: torch.ones(2)), 2, num_workers=1, worker_init_fn=break_numpy))
-    assert "can be pickled" not in str(caught.value)
+    assert "picklable" not in str(caught.value)

@@ -16,7 +16,7 @@ import pytest
 from shardfeed import Dataset, Loader, Stream, mix, write
 
 pa = pytest.importorskip("pyarrow")
-pytestmark = pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+pytestmark = pytest.mark.filterwarnings("ignore:.*is stateful")
 
 ROWS = 200
 ONCE = dict.fromkeys(range(ROWS), 1)
@@ -76,7 +76,7 @@ def test_a_write_of_a_stream(tmp_path, raw, transform, calls):
     assert calls() == ONCE
 
 
-@pytest.mark.filterwarnings("error:the workers differ")
+@pytest.mark.filterwarnings("error:The executor's workers do not all have the same")
 def test_a_write_with_an_executor(tmp_path, transform, calls):
     with ProcessPoolExecutor(2, multiprocessing.get_context("fork")) as executor:
         write(tmp_path / "out", [{"id": n} for n in range(ROWS)], transform=transform, executor=executor, tasks=4)
@@ -183,7 +183,8 @@ def noise(row):
     print(row["id"], file=sys.stderr)
     return {"x": torch.rand(1).item()}
 for _ in range(2):  # only the first imports torch
-    with shardfeed.Loader(shardfeed.Stream(sys.argv[1], noise, window=50), 10, shuffle=False, num_workers=0, as_="numpy") as loader:
+    stream = shardfeed.Stream(sys.argv[1], noise, window=50)
+    with shardfeed.Loader(stream, 10, shuffle=False, num_workers=0, as_="numpy") as loader:
         print(next(iter(loader))["x"].tolist())
 """
 

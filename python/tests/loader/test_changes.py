@@ -107,7 +107,7 @@ def test_a_refusal_names_the_change_and_keeps_the_position(sources):
     second = load(mix({"web": sources["web"], "code": sources["code"]}, [1, 1]))
     steps(second, 2)
     before = second.state_dict()
-    with pytest.raises(ValueError, match=r'the state is from .* source "math" is removed.* allow_changes'):
+    with pytest.raises(ValueError, match=r'the saved state is from .* source "math" was removed.* allow_changes'):
         second.load_state_dict(state)
     assert (state, second.state_dict()) == (saved, before)
 
@@ -118,12 +118,12 @@ def test_files_are_appended_between_epochs(tmp_path, inside_loop):
     steps(first, 5 if inside_loop else None)
     steps(part)
     put(tmp_path / "d", 60, 1)
-    with pytest.raises(ValueError, match="20 more rows.* allow_changes"):
+    with pytest.raises(ValueError, match="has grown by 20 rows.* allow_changes"):
         load(tmp_path / "d", state=first.state_dict())
     second = load(tmp_path / "d", state=first.state_dict(), allow_changes=True)
     assert not inside_loop or steps(second) == []  # the loop ends the old epoch
     assert steps(second) == steps(load(tmp_path / "d").epoch(1))
-    with pytest.raises(ValueError, match="as a new source"):
+    with pytest.raises(ValueError, match="as a separate source"):
         load(Dataset(tmp_path / "d").split(0.5)[0], state=part.state_dict(), allow_changes=True)
 
 
@@ -148,14 +148,14 @@ def test_names_stay_text(sources):
     first = load(mix(data, [1, 1]))
     steps(first, 1)
     assert steps(load(mix(data, [1, 1]), state=first.state_dict()), 1) == steps(first.epoch(0, 1), 1)
-    with pytest.raises(ValueError, match=r"Config\.Seed.* is removed"):
+    with pytest.raises(ValueError, match=r"Config\.Seed.* was removed"):
         load(mix({"é": sources["code"]}, [1]), state=first.state_dict())
 
 
 def test_wrong_names_and_weights(sources):
-    with pytest.raises(TypeError, match="the name 0"):
+    with pytest.raises(TypeError, match="Source names .* but got 0"):
         mix({0: sources["web"]}, [1])
-    with pytest.raises(ValueError, match="the weights are for"):
+    with pytest.raises(ValueError, match="keys of weights.*do not match the source names"):
         mix(sources, {"web": 1})
     with pytest.raises(ValueError, match="3 sources and 2 weights"):
         mix(sources, [1, 1])

@@ -134,7 +134,7 @@ def test_resumes_a_state_of_a_loader_that_replaces(folder: str) -> None:
 
 def test_limit(folder: str) -> None:
     for data in folder, Numbers():
-        with pytest.raises((OSError, ValueError), match="more than 4"):
+        with pytest.raises((OSError, ValueError), match="exceeds skip_bad=4|the limit is 4"):
             list(Loader(data, 4, skip_bad=4, drop_bad=True))
 
 
@@ -142,7 +142,7 @@ def test_unsupported(folder: str, tmp_path_factory: pytest.TempPathFactory) -> N
     text = tmp_path_factory.mktemp("text") / "rows.jsonl"
     text.write_text('{"input_ids": [1, 2]}\n{"input_ids": [3]}\n')
     cases: list[tuple[Any, dict[str, Any], str]] = [
-        (folder, {"skip_bad": 0}, "skip_bad is 0"),
+        (folder, {"skip_bad": 0}, "requires skip_bad > 0"),
         (folder, {"native": True, "transform": {"image": numpy.array}}, "native=True"),
         (shardfeed.Stream(text), {}, "a Stream"),
         (shardfeed.Dataset(text).pack(2), {}, "pack"),

@@ -138,7 +138,7 @@ def test_saving_in_a_loop_over_a_named_epoch_warns(kind, path):
     with KINDS[kind](path) as loader:
         batches = loader.epoch(0, skip=5)
         want = take(batches, 2)
-        with pytest.warns(UserWarning, match=r"doesn't count the batches of loader.epoch"):
+        with pytest.warns(UserWarning, match=r"does not track batches from loader.epoch"):
             state = loader.state_dict()
         assert after({**state, "epoch": 0, "batch": 5}, kind, path) == want
 

@@ -74,10 +74,10 @@ def ids(loader):
 def test_a_run_goes_on_past_a_lost_shard(indexed):
     options = {"batch_size": 4, "order": "streaming:2", "as_": "numpy"}
     strict, before = Loader(indexed, **options), []
-    with pytest.raises(FileNotFoundError, match=rf"{LOST}\.parquet.*skip_bad to {ROWS} or more"):
+    with pytest.raises(FileNotFoundError, match=rf"{LOST}\.parquet.*skip_bad to at least {ROWS}"):
         for batch in strict:
             before.append(batch["id"].tolist())
-    with pytest.warns(UserWarning, match=rf"lost shard.*{LOST}\.parquet"):
+    with pytest.warns(UserWarning, match=rf"missing or corrupt shard.*{LOST}\.parquet"):
         whole = ids(Loader(indexed, skip_bad=ROWS, **options))
     counts = numpy.bincount(numpy.concatenate(whole), minlength=FILES * ROWS)
     assert set(numpy.flatnonzero(counts == 0)) == LOST_ROWS
@@ -91,14 +91,14 @@ def test_a_run_goes_on_past_a_lost_shard(indexed):
             assert before + ids(resumed) == whole
         assert sum(f"{LOST}.parquet" in str(warning.message) for warning in said) == 1
 
-    with pytest.raises(FileNotFoundError, match=f"skip_bad to {ROWS} or more"):
+    with pytest.raises(FileNotFoundError, match=f"skip_bad to at least {ROWS}"):
         ids(Loader(indexed, skip_bad=ROWS - 1, transform=unchanged, num_workers=0, **options))
 
 
 @pytest.mark.filterwarnings("ignore:skipping")
 def test_lost_rows_of_a_dataset(indexed, tmp_path):
     data = Dataset(indexed, skip_bad=ROWS)
-    with pytest.raises(FileNotFoundError, match=f"lacks the {ROWS} rows"):
+    with pytest.raises(FileNotFoundError, match=f"{ROWS} rows are in missing shards"):
         data.split(0.5, stratify="id")
     column = [row["id"] for row in data.__getitems__(range(len(data)))]
     assert LOST_ROWS.isdisjoint(column)

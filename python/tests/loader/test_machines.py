@@ -95,7 +95,10 @@ import os, signal, sys, time, shardfeed
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: None)
-    loaders = [shardfeed.Loader(range(40), as_="numpy", num_workers=1, multiprocessing_context=method) for method in ("spawn", "forkserver")]
+    loaders = [
+        shardfeed.Loader(range(40), as_="numpy", num_workers=1, multiprocessing_context=method)
+        for method in ("spawn", "forkserver")
+    ]
     passes = [iter(loader) for loader in loaders]
     for batches in passes:
         next(batches)
@@ -145,7 +148,7 @@ def starter(collate=parent, **options):
     with warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always", UserWarning)
         [pid] = shardfeed.Loader([0], collate_fn=collate, as_="numpy", **{"num_workers": 1, **options})
-    if any("without workers" in str(warning.message) for warning in warned):
+    if any("could not start workers" in str(warning.message) for warning in warned):
         return "none"
     return "fork" if pid == os.getpid() else "server"
 """
@@ -164,7 +167,7 @@ print(starter(operator.itemgetter(0)))
 try:
     starter(multiprocessing_context="forkserver")
 except TypeError as error:
-    print("parent is defined in __main__" in str(error))
+    print("parent is defined in a __main__ module" in str(error))
 """
 
 
@@ -193,7 +196,7 @@ def test_forkserver_as_the_default(tmp_path, how, code, want):
 def test_the_error_of_an_unguarded_script_names_the_guard(tmp_path):
     (tmp_path / "main.py").write_text(PYTHON_3_14 + 'starter(multiprocessing_context="forkserver")')
     errors = subprocess.run([sys.executable, tmp_path / "main.py"], capture_output=True, text=True).stderr
-    assert 'start the loop under if __name__ == "__main__"' in errors.splitlines()[-1]
+    assert 'guard the training loop with `if __name__ == "__main__":`' in errors.splitlines()[-1]
 
 
 SLURM = {"SLURM_STEP_NUM_TASKS": 8, "SLURM_STEP_TASKS_PER_NODE": 8}

@@ -322,7 +322,7 @@ class Run:
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
             self.within_budget(self.read, path, options)
-        if any("has damaged files" in str(warning.message) for warning in warned):
+        if any("contains corrupt files" in str(warning.message) for warning in warned):
             assert case.cache == "damaged"
             self.seen["events"].add("a repair")
         assert (self.server.gets > gets) == (case.place != "local")

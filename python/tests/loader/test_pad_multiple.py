@@ -69,11 +69,13 @@ def test_the_state_stays(path):
 
 def test_errors(path):
     for data, options in itertools.product([path, ROWS], [{}, {"pad": {"input_ids": None}}, {"collate_rows": list}]):
-        with pytest.raises(ValueError, match="pad_multiple has no effect"):
+        with pytest.raises(
+            ValueError, match="pad_multiple (requires .* padded column|cannot be combined)"
+        ):
             Loader(data, 2, pad_multiple=8, as_="numpy", **options)
-    with pytest.raises(ValueError, match="pad_multiple is 0"):
+    with pytest.raises(ValueError, match="pad_multiple must be .*, but got 0"):
         Loader(path, 2, pad=PAD, pad_multiple=0, as_="numpy")
-    with pytest.raises(ValueError, match="or 32 with pad_multiple"):
+    with pytest.raises(ValueError, match="32 after padding to pad_multiple"):
         Loader(Dataset(path).bucket(30), 1, pad_multiple=8, as_="numpy")
-    with pytest.raises(ValueError, match="give that option to the Loader"):
+    with pytest.raises(ValueError, match="Set this option on the Loader"):
         shardfeed.concat([Dataset(path, pad_multiple=8), Dataset(path)])

@@ -42,7 +42,7 @@ def test_changed_length_warns_once(table, setenv):
     loader = make(table(100), 5)
     assert len(loader) == 20
     setenv(RANK=1, WORLD_SIZE=2)
-    with pytest.warns(UserWarning, match="was 20, and has changed to 10"):
+    with pytest.warns(UserWarning, match="changed from 20 to 10"):
         assert len(rows(loader)) == 10
     assert len(loader) == 10
 
@@ -71,7 +71,7 @@ def test_state_is_checked_when_the_pass_starts(table, setenv):
     loader.load_state_dict(state)
     loader = pickle.loads(pickle.dumps(loader))
     setenv(RANK=1, WORLD_SIZE=3)
-    with pytest.raises(ValueError, match="position 40 .* new global batch of 15"):
+    with pytest.raises(ValueError, match="position 40 .* new global batch size 15"):
         rows(loader)
     assert loader.state_dict() == state
     setenv(WORLD_SIZE=2)
@@ -95,7 +95,7 @@ def test_look_at_a_batch_before_spawning(table, setenv):
     next(iter(loader))
     loader = pickle.loads(pickle.dumps(loader))
     setenv(RANK=1, WORLD_SIZE=2)
-    with pytest.warns(UserWarning, match="epoch 0 starts again"):
+    with pytest.warns(UserWarning, match="epoch 0 will restart"):
         assert rows(loader) == share(table(100))
 
 
@@ -104,7 +104,7 @@ def test_copy_refuses_other_data(table, tmp_path):
     saved = pickle.dumps(make(tmp_path / "data"))
     (tmp_path / "data").unlink()
     (tmp_path / "data").symlink_to(table(10))
-    with pytest.raises(ValueError, match="another run"):
+    with pytest.raises(ValueError, match="does not match the current run"):
         rows(pickle.loads(saved))
 
 
@@ -135,7 +135,7 @@ def test_launcher_without_a_group(table, setenv, variables, warns):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
         assert len(rows(loader)) == 20
-    assert sum("each reads all rows" in str(warning.message) for warning in caught) == warns
+    assert sum("each process will read the whole dataset" in str(warning.message) for warning in caught) == warns
 
 
 @pytest.mark.parametrize(

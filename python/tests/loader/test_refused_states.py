@@ -11,7 +11,7 @@ def test_another_global_batch_is_explained(accumulation, product):
         next(iter(first))
         with pytest.raises(
             ValueError,
-            match=rf"^the state is at position 4 .*\(the global batch is batch_size \* world_size{product}\)$",
+            match=rf"^the saved state is at position 4 .*\(the global batch is batch_size \* world_size{product}\)$",
         ):
             second.load_state_dict(first.state_dict())
 
@@ -19,6 +19,6 @@ def test_another_global_batch_is_explained(accumulation, product):
 def test_the_words_of_an_order_get_no_explanation():
     with (
         load(range(100), 4) as loader,
-        pytest.raises(ValueError, match=r"^the state is from another run: .*now keyed/1\(100\)$"),
+        pytest.raises(ValueError, match=r"^the saved state does not match the current run: .* to keyed/1\(100\)$"),
     ):
         loader.load_state_dict({**loader.state_dict(), "order": "neighbours/1(100, global batch 4)"})

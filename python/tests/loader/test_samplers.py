@@ -49,11 +49,11 @@ def test_resume(make):
     for done, state in enumerate(states, 1):
         assert rows(start(5, state)) == rows(batches[done:])
     assert rows(start(6, states[-1])) == rows(start(6))
-    with pytest.raises(ValueError, match="first 2 batches differ.*set_epoch"):
+    with pytest.raises(ValueError, match="first 2 batches of epoch .* differ.*set_epoch"):
         rows(start(6, states[1]))
-    with pytest.raises(ValueError, match="same ranks"):
+    with pytest.raises(ValueError, match="same world size"):
         start(5, states[1], world_size=2)
-    with pytest.raises(ValueError, match="another run"):
+    with pytest.raises(ValueError, match="does not match the current run"):
         make(30).load_state_dict(states[1])
 
 

@@ -135,7 +135,10 @@ def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
 
 
 def test_it_ends_with_python_though_a_fork_lives(table):
-    program = "import os, sys, shardfeed\ndata = shardfeed.Dataset(sys.argv[1])\nif os.fork(): print(data._feed.process.pid, flush=True)\nsys.stdin.read()"
+    program = (
+        "import os, sys, shardfeed\ndata = shardfeed.Dataset(sys.argv[1])\n"
+        "if os.fork(): print(data._feed.process.pid, flush=True)\nsys.stdin.read()"
+    )
     with subprocess.Popen(
         [sys.executable, "-c", program, table(10)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as python:

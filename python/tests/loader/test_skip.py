@@ -67,19 +67,19 @@ def test_set_epoch_behind_a_skip_warns():
     loader = load(range(8), 2)
     loader.skip(5)
     loader.set_epoch(0)
-    with pytest.warns(UserWarning, match="state is in epoch 1"):
+    with pytest.warns(UserWarning, match="state was saved in epoch 1"):
         next(iter(loader))
 
 
 def test_own_sampler():
     loader = load(range(8), 2, sampler=range(8))
-    with pytest.raises(ValueError, match="has 4 left in epoch 0"):
+    with pytest.raises(ValueError, match="has only 4 batches left in epoch 0"):
         loader.skip(5)
-    with pytest.raises(ValueError, match="batches is -1"):
+    with pytest.raises(ValueError, match="batches must be .*, but got -1"):
         loader.skip(-1)
     loader.skip(1)
     batches = iter(loader)
     assert next(batches).tolist() == [2, 3]
-    with pytest.raises(RuntimeError, match="own sampler"):
+    with pytest.raises(RuntimeError, match="custom sampler"):
         loader.skip(1)
     assert next(batches).tolist() == [4, 5]

@@ -68,7 +68,7 @@ def times_out(load, *texts):
 def test_opening(store):
     before = left()[0]
     store.fault = outage
-    times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet", "503")
+    times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet", "503")
     assert left()[0] == before
 
 
@@ -80,14 +80,15 @@ def test_reading(store, index, options):
         store.fault = outage
         return loader
 
-    times_out(load, "read files", ".parquet", "503")
+    times_out(load, "reading files", ".parquet", "503")
 
 
 @pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])
 def test_opening_a_dataset(store, make):
     store.fault = outage
     with pytest.raises(
-        RuntimeError, match="the Dataset timed out after 0.2 s while it opened the data, waiting for .*0.parquet"
+        RuntimeError,
+        match="The Dataset timed out after 0.2 seconds while opening the dataset. It was waiting for .*0.parquet",
     ):
         make(store.url + "/0.parquet", timeout=0.2)
     store.fault = lambda request: False
@@ -101,7 +102,7 @@ def test_reading_a_dataset(store, index):
         store.fault = outage
         return data[0]
 
-    times_out(load, "the Dataset", "read files", ".parquet", "503")
+    times_out(load, "The Dataset", "reading files", ".parquet", "503")
 
 
 def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
@@ -124,7 +125,7 @@ def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
         assert {(request["OpenTimeout"], request["Timeout"]) for request in requests if "Lost" not in request} == {
             (seconds * 10**9,) * 2
         }
-    with pytest.raises(ValueError, match="timeout is -1"):
+    with pytest.raises(ValueError, match="timeout must be .*, but got -1"):
         Dataset(path, timeout=-1)
 
 
@@ -157,7 +158,7 @@ def test_opening_names_a_store_that_never_answers(store):
     over = threading.Event()
     store.fault = lambda request: over.wait(60)
     try:
-        times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet")
+        times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet")
     finally:
         over.set()
 
@@ -178,7 +179,7 @@ def test_work_is_no_wait(store, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "status, text", [(403, "the store refuses the files"), (404, "no other file of the data was found either")]
+    "status, text", [(403, "cannot access the files"), (404, "no other file of the dataset was found either")]
 )
 def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp_path, status, text):
     (tmp_path / "data").mkdir()
@@ -191,7 +192,7 @@ def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp
     with pytest.raises(OSError, match=text) as caught:
         Dataset(store.url + "/data.index")[0]
     assert f"{store.url}/data/0.parquet" in str(caught.value)
-    assert ("beside its files" in str(caught.value)) == (status == 404)
+    assert ("next to its data files" in str(caught.value)) == (status == 404)
 
 
 def test_close_returns_if_the_process_outlives_its_kill(tmp_path, monkeypatch):

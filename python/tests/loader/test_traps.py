@@ -44,7 +44,7 @@ def test_a_mask_that_the_labels_lack(tmp_path, name):
 @pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
 def test_loss_mask(tmp_path, kind, length, strategy):
     data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind)))
-    with warns_once(*["splits a document"] * (length == 7)):
+    with warns_once(*["split a document"] * (length == 7)):
         plain = epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
         for options in {}, {"transform": dict, "num_workers": 0}:
@@ -68,7 +68,7 @@ def test_loss_mask_of_one_source(tmp_path):
 def test_wrong_loss_mask(tmp_path):
     data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, n=range(40), short=PROMPT[:39] + [[1]])
     for name in "nope", "n", "input_ids":
-        with pytest.raises(ValueError, match=f"loss_mask names.*{name}"):
+        with pytest.raises(ValueError, match=f"loss_mask column.*{name}"):
             data.pack(32, loss_mask=name)
     with pytest.raises(OSError, match='row 39.*"short" has 1 values'):
         epochs(data.pack(32, loss_mask="short"))
@@ -174,7 +174,7 @@ class Noise:
 @pytest.mark.parametrize("make", GENERATORS)
 @pytest.mark.parametrize("workers", [0, 2])
 def test_a_generator_of_the_dataset(make, workers):
-    with warns_once("generator of its own", "sample_seed"):
+    with warns_once("its own random number generator", "sample_seed"):
         epochs(Noise(make()), collate_fn=list, num_workers=workers)
     with warns_once():
         epochs(Noise(make(), seeded=True), collate_fn=list, num_workers=workers)
@@ -187,7 +187,7 @@ def test_a_generator_of_a_function():
         lambda _: own.normal(size=200_000)[0],
         functools.partial(lambda generator, i: generator.random() if i % 2 else 0, random.Random()),
     ):
-        with warns_once("generator of its own"):
+        with warns_once("its own random number generator"):
             list(Loader(range(16), 8, transform=transform, collate_rows=list, num_workers=0, as_="numpy"))
 
 
@@ -205,7 +205,7 @@ class Lazy:
 
 def test_a_generator_that_is_made_or_used_late():
     for transform in Lazy(), lambda i: i == 9 and SHARED.random():
-        with warns_once("generator of its own"):
+        with warns_once("its own random number generator"):
             list(
                 Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy")
             )
@@ -289,7 +289,7 @@ def test_set_epoch_that_changes_a_transform_or_the_class():
 def test_names_of_files_as_rows(tmp_path, collect):
     (tmp_path / "a.txt").write_text("one\ntwo\n")
     paths = [str(tmp_path / "a.txt")]
-    with warns_once("write stores names", "shardfeed.concat"):
+    with warns_once("write() is storing file paths", "shardfeed.concat"):
         assert write(tmp_path / "names", collect(paths)) == 1
     with warns_once():
         assert write(tmp_path / "rows", concat(list(collect(paths)))) == 2
@@ -298,7 +298,7 @@ def test_names_of_files_as_rows(tmp_path, collect):
 
 def test_tables_and_masked_arrays_as_rows(tmp_path):
     frame = pytest.importorskip("pandas").DataFrame({"a": range(10)})
-    with pytest.raises(ValueError, match="row 0.*DataFrame, which has many rows"):
+    with pytest.raises(ValueError, match="row 0.*Expected a single row, but got a DataFrame"):
         write(tmp_path / "out", iter([frame, frame]))
     masked = np.ma.array([[1.0, 2], [-9999, 3]], mask=[[0, 0], [1, 0]])
     for data in {"a": masked}, {"a": masked[:, 0]}, [{"a": row} for row in masked]:
@@ -314,7 +314,7 @@ def test_the_home_directory(tmp_path, monkeypatch):
     assert len(Dataset(tmp_path / "out")) == len(Dataset("~/out")) == 3 and not list((tmp_path / "work").iterdir())
 
 
-@pytest.mark.filterwarnings("ignore:the transform remembers")
+@pytest.mark.filterwarnings("ignore:The transform is stateful")
 @pytest.mark.parametrize("workers", [0, 2])
 def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
     def run():
@@ -336,7 +336,7 @@ def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
     with pytest.raises(OSError, match="went away"):
         run()
     (tmp_path / "mended").touch()
-    with warns_once("remembers earlier rows", "start again"):
+    with warns_once("is stateful", "start over"):
         run()
 
 
@@ -354,7 +354,7 @@ def test_two_writes_of_a_random_dataset(tmp_path, workers):
         write(tmp_path / name, Synthetic(), num_workers=workers, **options)
         return set(Dataset(tmp_path / name).column("x"))
 
-    with warns_once("its own seed"):
+    with warns_once("pass a different seed"):
         default = values("a")
     with warns_once():
         assert values("b", seed=0) == default

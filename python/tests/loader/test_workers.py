@@ -248,7 +248,9 @@ def noisy(row):
 if __name__ == "__main__":
     for data in sys.argv[1], [{"label": i} for i in range(10)]:
         for method in "fork", "spawn", "forkserver":
-            loader = shardfeed.Loader(data, 4, as_="numpy", transform=noisy, multiprocessing_context=method, num_workers=1)
+            loader = shardfeed.Loader(
+                data, 4, as_="numpy", transform=noisy, multiprocessing_context=method, num_workers=1
+            )
             print([(batch["x"].sum(), batch["label"].tolist()) for batch in loader])
 """
 
@@ -317,9 +319,9 @@ def test_attributes_of_dataloader():
 def test_default_workers_need_no_pickling(monkeypatch):
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
     loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
-    with pytest.warns(UserWarning, match="without workers.*pickled"):
+    with pytest.warns(UserWarning, match="could not start workers.*picklable"):
         assert [*loader, *loader] == [1, 3, 1, 3]
-    with pytest.raises(TypeError, match="pickled"):
+    with pytest.raises(TypeError, match="picklable"):
         list(Loader(range(4), collate_fn=loader.collate_fn, num_workers=1))
 
 

@@ -57,12 +57,15 @@ def test_exception_has_type_traceback_and_row(workers):
 def test_skip_bad(workers):
     data = failing(lambda: 1 / 0, (2, 3, 19))
     loader = Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=3)
-    with pytest.warns(UserWarning, match="skipping row .*ZeroDivisionError") as warned:
+    with pytest.warns(UserWarning, match="Skipping row .*ZeroDivisionError") as warned:
         for _ in range(2):
             rows = [(batch[0].tolist(), loader.samples) for batch in loader]
-    assert sum("skipping" in str(w.message) for w in warned) == 3
+    assert sum("Skipping" in str(w.message) for w in warned) == 3
     assert rows[0] == ([0, 1, 4, 4],) * 2 and rows[-1] == ([16, 17, 18, 0],) * 2
-    with pytest.warns(UserWarning), pytest.raises(ZeroDivisionError, match="row 19: more than 2"):
+    with (
+        pytest.warns(UserWarning),
+        pytest.raises(ZeroDivisionError, match=r"row 19 \(the number of bad rows exceeds skip_bad=2"),
+    ):
         list(Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=2))
 
 
@@ -90,9 +93,9 @@ def crash():
 @pytest.mark.parametrize(
     "fail, message",
     [
-        (crash, "SIGSEGV. in row 13"),
-        (lambda: signal.raise_signal(9), "SIGKILL. in row 13"),
-        (lambda: os._exit(3), "status 3 in row 13"),
+        (crash, "SIGSEGV. while loading row 13"),
+        (lambda: signal.raise_signal(9), "SIGKILL. while loading row 13"),
+        (lambda: os._exit(3), "exit code 3 while loading row 13"),
     ],
 )
 def test_dead_worker(fail, message):
@@ -106,9 +109,9 @@ def test_hang():
     for timeout in 0.5, 4, 24:  # on a busy machine, the worker takes longer to reach the row
         with pytest.raises(RuntimeError, match=f"after {timeout} s") as caught:
             list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=timeout, num_workers=1))
-        if "in row 0" in str(caught.value):
+        if "while loading row 0" in str(caught.value):
             break
-    caught.match(f"after {timeout} s: worker 0 .* hangs in row 0")
+    caught.match(f"after {timeout} s: Worker 0 .* stuck while loading row 0")
 
 
 def test_killed_worker_is_noticed_though_batches_are_ready():
@@ -208,27 +211,27 @@ class Stream(data_utils.IterableDataset):
     "data, options, error, message",
     [
         (Stream(), {}, TypeError, "IterableDataset.*shardfeed.write"),
-        ({"x": [1]}, {}, TypeError, "select columns"),
-        ([1], dict(generator=torch.Generator()), TypeError, "write seed="),
+        ({"x": [1]}, {}, TypeError, "indexed by column"),
+        ([1], dict(generator=torch.Generator()), TypeError, "Pass seed="),
         ([1], dict(colour=1), TypeError, "unexpected keyword argument 'colour'"),
-        ([1], dict(image_size=8), ValueError, "image_size is for files"),
-        ([1], dict(collate_fn=list, collate_rows=list), ValueError, "leave out one"),
+        ([1], dict(image_size=8), ValueError, "image_size option only applies to files"),
+        ([1], dict(collate_fn=list, collate_rows=list), ValueError, "Pass only one"),
         ([1], dict(batch_sampler=[[0]], batch_size=2), ValueError, "batch_sampler"),
         ([1], dict(timeout=-1), ValueError, "timeout"),
         ([1], dict(multiprocessing_context="thread"), ValueError, "forkserver"),
-        ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling batch 0"),
+        ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling of batch 0"),
         ([1], dict(worker_init_fn=lambda number: 1 / 0), ZeroDivisionError, "worker_init_fn"),
         ([1], dict(collate_fn=lambda rows: 1 / 0), ZeroDivisionError, "with the rows 0"),
-        ([1], dict(batch_sampler=[0]), TypeError, "pass it as sampler"),
+        ([1], dict(batch_sampler=[0]), TypeError, "use the sampler argument"),
         (None, dict(collate_fn=data_utils.default_collate), KeyError, "pass it as collate_rows"),
         (None, dict(collate_fn=lambda rows: [row["label"] for row in rows]), TypeError, "pass it as collate_rows"),
-        (None, dict(transform=[len]), TypeError, "isn't a function"),
+        (None, dict(transform=[len]), TypeError, "is not callable"),
         (None, dict(transform={"imag": len}), ValueError, "'imag'.*'image'"),
-        (None, dict(transform=lambda row: None), TypeError, "return the row"),
+        (None, dict(transform=lambda row: None), TypeError, "return the transformed row"),
         (None, dict(transform=dict, pad={"label": 0}), TypeError, "not lists"),
-        (None, dict(collate_rows=list, pad={"image": 0}), ValueError, "pad has no effect"),
+        (None, dict(collate_rows=list, pad={"image": 0}), ValueError, "pad option cannot be combined"),
         (None, dict(batch_size=None), ValueError, "shardfeed.Dataset"),
-        (None, dict(sampler=[10]), IndexError, "index 10"),
+        (None, dict(sampler=[10]), IndexError, "Index 10"),
     ],
 )
 def test_mistakes(table, data, options, error, message):

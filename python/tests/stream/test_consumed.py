@@ -11,7 +11,7 @@ import pytest
 from shardfeed import Dataset, Loader, Stream, consumed, mix
 
 pytestmark = pytest.mark.filterwarnings(
-    "ignore:.*(has to replay|ranks share|too few or too uneven|repeat|shards of the data)"
+    "ignore:.*(has to replay|ranks share|cannot be divided evenly|repeat|shards of the data)"
 )
 
 ROWS = 60  # in each folder
@@ -155,11 +155,11 @@ def test_lost_counts_give_none(folders):
         return states
 
     states = run(None)
-    with pytest.raises(ValueError, match="has 2 ranks.*lack 1 of them, first rank 1"):
+    with pytest.raises(ValueError, match="has 2 ranks.*missing for 1 of them .starting with rank 1"):
         consumed(states[0])
     later = run(states)
     assert consumed(later)["a"]["tokens"] > consumed(states)["a"]["tokens"] > 0
-    with pytest.raises(ValueError, match="batch=6.*give consumed the states"):
+    with pytest.raises(ValueError, match="batch=6.*All states passed to consumed"):
         consumed([states[0], later[1]])
     released = [
         {**state, "bookmarks": " ".join(word for word in state["bookmarks"].split() if word[0] != "#")}
@@ -202,11 +202,11 @@ def test_states_that_cannot_tell(folders):
     own = load(folders["a"], sampler=range(8)).state_dict()
     for bad, message in (
         ([], "empty"),
-        (own, "sampler of your own"),
+        (own, "custom sampler"),
         ({"version": 1, "position": ""}, "DataLoader"),
-        ({"epoch": 0}, "has no"),
+        ({"epoch": 0}, "is missing the key"),
     ):
         with pytest.raises(ValueError, match=message):
             consumed(bad)
-    with pytest.raises(ValueError, match="damaged"):
+    with pytest.raises(ValueError, match="corrupt"):
         consumed({**state, "global_batch": 0})

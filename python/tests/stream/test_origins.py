@@ -286,7 +286,10 @@ def test_the_key_of_a_batched_transform_is_no_column(tmp_path):
 @pytest.mark.parametrize("index", [-1, 1000, "0", 0.0])
 def test_a_wrong_index_is_an_error(tmp_path, index):
     stream = Stream(write(tmp_path, "jsonl"), lambda rows: [{"id": 1, "__input__": index}], batched=True)
-    with load(stream) as loader, pytest.raises((TypeError, ValueError), match="'__input__': give the index of the row"):
+    with (
+        load(stream) as loader,
+        pytest.raises((TypeError, ValueError), match="'__input__'.* must be the index of the source row"),
+    ):
         next(iter(loader))
 
 

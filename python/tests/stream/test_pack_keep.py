@@ -17,7 +17,9 @@ IMAGE = 10**6  # the token for a part of an image
 KEEP = ["pixel_values", "image_grid_thw"]
 LENGTH = 32
 
-pytestmark = pytest.mark.filterwarnings("error:.*pack (leaves out|replaces|splits)")
+pytestmark = pytest.mark.filterwarnings(
+    "error:.*(omitted from packed batches|dropping .*documents|packing (replaces|split))"
+)
 
 
 def text(number):
@@ -167,7 +169,7 @@ def test_nulls_and_nested_lists_of_parquet(tmp_path):
 def test_a_null_among_kept_values_is_refused(tmp_path, kind):
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
     pq.write_table(pa.table({"input_ids": [[1, 2, 3]], "size": [[7, None]]}), tmp_path / "a.parquet")
-    with pytest.raises((ValueError, OSError), match='row 0 of .*column "size" has a null'):
+    with pytest.raises((ValueError, OSError), match='row 0 of .*column "size" contains a null'):
         batches(kind(tmp_path / "a.parquet").pack(LENGTH, keep=["size"]), 1, 1)
 
 
@@ -175,8 +177,8 @@ def test_a_null_among_kept_values_is_refused(tmp_path, kind):
 def test_image_files_are_neither_kept_nor_left_out_unannounced(tmp_path, kind):
     image = pytest.importorskip("PIL.Image").new("RGB", (2, 2))
     data = stored(tmp_path, lambda number: {**text(number), "image": image}, range(1, 9), kind)
-    assert len(said(lambda: data.pack(LENGTH), 'images of column "image"', steps=1)) == 1
-    with pytest.raises(ValueError, match="keep takes only numbers and arrays"):
+    assert len(said(lambda: data.pack(LENGTH), 'image column "image"', steps=1)) == 1
+    with pytest.raises(ValueError, match="keep supports only numbers and arrays"):
         batches(data.pack(LENGTH, keep=["image"]))
 
 
@@ -254,7 +256,9 @@ def with_long_documents(number):
 
 @each_source
 def test_a_document_with_images_is_never_split(tmp_path, source):
-    with pytest.raises(ValueError, match=r'row (9|19|39|49) of .* longer than a row of 32.*too_long to "drop"'):
+    with pytest.raises(
+        ValueError, match=r'row (9|19|39|49) of .* exceeds the packed length (of )?32.*too_long to "drop"'
+    ):
         batches(source(tmp_path, with_long_documents).pack(LENGTH, keep=KEEP))
     read = batches(source(tmp_path, with_long_documents, range(21, 40)).pack(LENGTH, keep=KEEP), 1, 6)
     assert (read[0]["input_ids"] == 30).all(1).any()
@@ -263,11 +267,11 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
 @each_source
 @pytest.mark.parametrize("keep", [KEEP, []])
 def test_long_documents_are_dropped(tmp_path, source, keep):
-    with pytest.warns(UserWarning, match="pack leaves out") as caught:
+    with pytest.warns(UserWarning, match="dropping .*documents") as caught:
         read = batches(
             source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8
         )
-    [dropped] = [str(each.message) for each in caught if "longer than a row" in str(each.message)]
+    [dropped] = [str(each.message) for each in caught if "exceed the packed length" in str(each.message)]
     assert source is not stored or "6 of 60 documents" in dropped
     assert {number for batch in read for number in numbers_in(batch)} == {
         number for number in range(1, 61) if number % 10
@@ -282,13 +286,13 @@ def test_pack_warns_once_of_what_it_changes(tmp_path, source):
         row = with_long_documents(number)
         return {**row, "position_ids": np.ones(len(row["input_ids"]), "int64"), "name": "text", "score": 0.5}
 
-    messages = said(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), "pack ", steps=20)
+    messages = said(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), " pack", steps=20)
     assert len(messages) == 4
     for part in (
-        'out column "pixel_values"',
-        'out column "image_grid_thw"',
+        'column "pixel_values" is omitted',
+        'column "image_grid_thw" is omitted',
         'replaces column "position_ids"',
-        "splits a document",
+        "split a document",
     ):
         assert sum(part in message for message in messages) == 1
 
@@ -307,7 +311,7 @@ def test_a_resume_notices_dropping(tmp_path, source):
         state = first.state_dict()
     with (
         load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second,
-        pytest.raises(ValueError, match="longer than a row"),
+        pytest.raises(ValueError, match="exceeds the packed length"),
     ):
         second.load_state_dict(state)
 
@@ -328,20 +332,20 @@ def test_other_pixels_are_no_change_for_a_resume(tmp_path):
 
 @each_source
 def test_a_name_that_no_document_has_is_refused(tmp_path, source):
-    with pytest.raises(ValueError, match='keep names column "pixels", which no document has.*"pixel_values"'):
+    with pytest.raises(ValueError, match='column "pixels" in keep was not found in any document.*"pixel_values"'):
         batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
 
 
 @pytest.mark.parametrize(
     ("odd", "why", "window"),  # with a window of 1, each document has a call of its own, and Go compares them
     [
-        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[5\] after its first axis", None),
-        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[5\] after its first axis", 1),
-        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float16", None),
-        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float16", 1),
-        ({"pixel_values": [np.ones((2, 6)), np.ones((3, 6))]}, "pixel_values. has parts that differ in shape", None),
-        ({"pixel_values": "cat.jpg"}, "pixel_values. is 'cat.jpg', and keep takes only numbers", None),
-        ({"position_ids": [0, 1]}, "2 positions for 9 tokens", None),
+        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has trailing dimensions \[5\]", None),
+        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has trailing dimensions \[5\]", 1),
+        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has d?type float16", None),
+        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has d?type float16", 1),
+        ({"pixel_values": [np.ones((2, 6)), np.ones((3, 6))]}, "pixel_values.*elements have different shapes", None),
+        ({"pixel_values": "cat.jpg"}, "must contain numbers.*pixel_values. contains 'cat.jpg'", None),
+        ({"position_ids": [0, 1]}, "2 positions, but the document has 9 tokens", None),
         ({"position_ids": np.zeros((3, 9), "int64")}, "position_ids. has .* in other documents", 1),
     ],
 )
@@ -362,7 +366,7 @@ def test_sources_with_other_axes_are_refused(tmp_path):
         tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 5), "float32")}, range(101, 110)
     )
     with pytest.raises(
-        ValueError, match=r"source 1 .*pixel_values.* has the shape \[5\] after its first axis, and \[6\]"
+        ValueError, match=r"source 1 .*pixel_values.* has trailing dimensions \[5\] in this document, but \[6\]"
     ):
         mix([source.pack(LENGTH, keep=["pixel_values"]) for source in (first, other)], [1, 1])
 
@@ -370,15 +374,15 @@ def test_sources_with_other_axes_are_refused(tmp_path):
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"keep": "pixel_values"}, "use a list"),
-        ({"keep": ["labels"]}, 'keep names "labels"'),
-        ({"keep": KEEP, "strategy": "concat"}, 'keep needs whole documents.*use "best_fit"'),
-        ({"too_long": "cut"}, 'use "drop"'),
-        ({"too_long": "drop", "keep": KEEP}, "pack longer rows"),
+        ({"keep": "pixel_values"}, "must be a list"),
+        ({"keep": ["labels"]}, 'invalid column "labels" in keep'),
+        ({"keep": KEEP, "strategy": "concat"}, 'keep cannot be combined.*splits documents.*use strategy "best_fit"'),
+        ({"too_long": "cut"}, 'must be "drop"'),
+        ({"too_long": "drop", "keep": KEEP}, "increase the packed length"),
     ],
 )
 @pytest.mark.parametrize("source", [stream, stored])
 def test_wrong_options_are_refused(tmp_path, source, options, why):
-    warnings.filterwarnings("ignore", ".*pack leaves out")
+    warnings.filterwarnings("ignore", ".*(omitted from packed batches|dropping .*documents)")
     with pytest.raises((ValueError, TypeError), match=why):
         batches(source(tmp_path).pack(2, **options))

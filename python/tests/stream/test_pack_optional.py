@@ -14,7 +14,7 @@ from shardfeed import Dataset, Loader, Stream, concat, mix, write
 pa = pytest.importorskip("pyarrow")
 pq = pytest.importorskip("pyarrow.parquet")
 
-pytestmark = pytest.mark.filterwarnings("error:.*(pack leaves out|flattens)")
+pytestmark = pytest.mark.filterwarnings("error:.*(omitted from packed batches|dropping .*documents|is flattened)")
 
 TYPES = "token_type_ids"
 KINDS = ["transform", "written", "written stream", "json", "json stream", "parquet", "parquet stream"]
@@ -108,7 +108,7 @@ def test_late_images_bring_their_token_types(source, kind):
 
 def test_late_token_types_need_fill(source):
     rows = documents(has=lambda n: n > 60)
-    with pytest.warns(UserWarning, match=f"pack leaves out column .{TYPES}.*name it in fill"):
+    with pytest.warns(UserWarning, match=f"column .{TYPES}. is omitted.*set a fill value for it in fill"):
         batches(source("transform", rows).pack(32))
     check(source("transform", rows, fill={TYPES: 0}).pack(32), rows)
 
@@ -117,7 +117,7 @@ def test_late_token_types_need_fill(source):
 @pytest.mark.parametrize("options", [{}, {"fill": 1}])
 def test_other_columns_need_a_fill_that_names_them(source, kind, options):
     rows = documents("weights", has=lambda n: n % 4, step=0.5)
-    with pytest.raises(Exception, match=r"(in|Stream's) fill |\(fill\)"):
+    with pytest.raises(Exception, match=r"(in|set) fill |Stream's `fill`"):
         batches(source(kind, rows, **options).pack(32))
     check(source(kind, rows, fill={"weights": 2.5}).pack(32), rows, "weights", 2.5)
 
@@ -126,17 +126,17 @@ def test_other_columns_need_a_fill_that_names_them(source, kind, options):
 def test_fill_finds_a_late_column(source, kind):
     rows = documents("weights", has=lambda n: n > 1100, count=1400, step=0.5)
     if kind == "written":
-        with pytest.warns(UserWarning, match="pack leaves out column .weights.*name it in fill"):
+        with pytest.warns(UserWarning, match="column .weights. is omitted.*set a fill value for it in fill"):
             batches(source(kind, rows).pack(32))
     check(source(kind, rows, fill={"weights": 2}).pack(32), rows, "weights", 2, size=64)
 
 
 @pytest.mark.parametrize("kind", ["transform", "json", "json stream"])
 def test_fill_with_a_wrong_name_or_value(source, kind):
-    with pytest.raises(ValueError, match="fill.*wieghts"):
+    with pytest.raises(ValueError, match="fill.*wieghts|wieghts. in fill"):
         batches(source(kind, documents(), fill={"wieghts": 1}).pack(32))
     if kind != "json stream":
-        with pytest.raises(ValueError, match=r"can't have the value 0\.5"):
+        with pytest.raises(ValueError, match=r"value 0\.5 cannot be represented"):
             batches(source(kind, documents(), fill={TYPES: 0.5}).pack(32))
 
 
@@ -144,7 +144,7 @@ def test_fill_with_a_wrong_name_or_value(source, kind):
 def test_fill_of_another_list_packs_nothing(source, kind):
     rows = documents(has=lambda n: False)
     rows[50]["tags"], rows[70]["tags"] = [1], [1, 2]
-    with pytest.warns(UserWarning, match="pack leaves out column .tags"):
+    with pytest.warns(UserWarning, match="column .tags. is omitted"):
         assert "tags" not in batches(source(kind, rows, fill={"tags": 0}).pack(32))[0]
 
 
@@ -152,7 +152,7 @@ def test_fill_of_another_list_packs_nothing(source, kind):
 def test_token_types_of_a_wrong_length(source, kind):
     rows = documents()
     rows[60][TYPES] = [1]
-    with pytest.raises(Exception, match="has 1 values for 8 tokens"):
+    with pytest.raises(Exception, match="has 1 values( for|, but the document has) 8 tokens"):
         batches(source(kind, rows).pack(32))
 
 
@@ -166,7 +166,7 @@ def test_a_file_with_another_type_is_not_filled(tmp_path):
 @pytest.mark.parametrize("kind", ["transform", "written"])
 def test_keep_warns_if_it_flattens(source, kind):
     rows = documents(images=True)
-    with pytest.warns(UserWarning, match=f"keep flattens column .{TYPES}.*take it out of keep"):
+    with pytest.warns(UserWarning, match=f"column .{TYPES}. is flattened by keep.*remove it from keep"):
         batches(source(kind, rows).pack(32, keep=["pixel_values", TYPES]))
     check(source(kind, rows).pack(32, keep=["pixel_values"]), rows)
 
@@ -182,7 +182,7 @@ def test_mixture_with_plain_text(source, kinds):
 def test_sources_that_are_joined_before_packing(source):
     chats, text = documents(), documents(has=lambda n: False, first=1000)
     sources = [source("json", text), source("written", chats)]
-    with pytest.raises(ValueError, match="pack each source first"):
+    with pytest.raises(ValueError, match="pack each one before combining"):
         concat(sources)
     data = concat([one.pack(32) for one in sources])
     check(data, {**chats, **text})
@@ -197,7 +197,7 @@ def test_a_mixed_stream_keeps_its_late_values(source):
 @pytest.mark.parametrize("kind, filled", [("transform", 0), ("transform", 1), ("written", 0)])
 def test_mixture_needs_fill_for_other_columns(source, kind, filled):
     both = documents("weights", has=lambda n: True, step=0.5), documents(has=lambda n: False, first=1000)
-    with pytest.raises(ValueError, match="sources differ.*name it in fill"):
+    with pytest.raises(ValueError, match="sources differ.*set a fill value for it in fill"):
         batches(mix([source(kind, rows).pack(32) for rows in both], [1, 1]))
     sources = [source(kind, rows, fill={"weights": 3} if i == filled else None).pack(32) for i, rows in enumerate(both)]
     check(mix(sources, [1, 1]), {**both[0], **both[1]}, "weights", 3)
@@ -239,7 +239,7 @@ def test_a_position_from_before_the_column_was_packed(source):
 def test_arrays_with_an_axis_for_the_batch_are_not_dropped_in_silence(column, tmp_path):
     rows = [{"input_ids": numpy.full(n, n), column: numpy.full((1, n), 7)} for n in (3, 4)]
     write(tmp_path / "wrong", rows)
-    with pytest.raises((UserWarning, ValueError), match=rf'column "{column}".* take \[0\]'):
+    with pytest.raises((UserWarning, ValueError), match=rf'column "{column}".* with \[0\]'):
         next(iter(Loader(Dataset(tmp_path / "wrong").pack(7), as_="numpy")))
     write(tmp_path / "right", [{**row, column: row[column][0]} for row in rows])
     assert next(iter(Loader(Dataset(tmp_path / "right").pack(7), as_="numpy")))[column][0, -1] == 7
@@ -253,7 +253,7 @@ def test_arrays_with_an_axis_for_the_batch_are_not_dropped_in_silence(column, tm
     ],
 )
 def test_a_mixture_does_not_fill_over_stored_values(source, kind, form):
-    warnings.filterwarnings("ignore", ".*pack leaves out")
+    warnings.filterwarnings("ignore", ".*omitted from packed batches")
     good, odd = documents(), documents(has=lambda n: False, first=1000)
     stored = {}
     for n, row in odd.items():
@@ -267,7 +267,7 @@ def test_a_mixture_does_not_fill_over_stored_values(source, kind, form):
         }
         stored[n] = {**row, TYPES: forms[form]}
     other = source(kind, good).pack(32)
-    with pytest.raises(Exception, match=f"{TYPES}.*(a number for each token|values for .* tokens)"):
+    with pytest.raises(Exception, match=f"{TYPES}.*(one number per token|values( for|, but) .* tokens)"):
         batches(mix([source(kind, stored).pack(32), other], [1, 1]))
     check(mix([source(kind, stored, columns=["input_ids"]).pack(32), other], [1, 1]), {**good, **odd})
 
@@ -283,11 +283,11 @@ def test_a_column_that_begins_in_a_later_file(source, tmp_path, suffix, transfor
         else:
             pq.write_table(pa.Table.from_pylist(list(rows.values())), path)
     both = str(tmp_path / f"*.{suffix}")
-    with pytest.raises(Exception, match=f"{TYPES}.*one of the rest, and mix them"):
+    with pytest.raises(Exception, match=f"{TYPES}.*separate streams, and mix the streams"):
         batches(mix([Stream(both, transform, lanes=1).pack(32), source("json stream", chats).pack(32)], [1, 1]))
     check(mix([Stream(str(path), transform, lanes=1).pack(32) for path in paths], [1, 1]), {**text, **chats})
     if transform is None:
-        with pytest.warns(UserWarning, match="is left out.*one of the rest, and mix them"):
+        with pytest.warns(UserWarning, match="is ignored.*separate streams, and mix the streams"):
             assert TYPES not in batches(Stream(both, lanes=1).pack(32))[0]
         # A later file may lack the column.
         paths[0].rename(tmp_path / f"c.{suffix}")

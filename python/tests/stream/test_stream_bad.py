@@ -26,13 +26,13 @@ def stream(web):
     [
         ({"colums": ["id"]}, TypeError, "colums"),
         ({"columns": ["age"]}, ValueError, "age"),
-        ({"transform": {"id": int}}, TypeError, "use a function"),
-        ({"batched": True}, ValueError, "there is no transform"),
+        ({"transform": {"id": int}}, TypeError, "must be a function"),
+        ({"batched": True}, ValueError, "requires a transform"),
         ({"batched": 1000, "transform": list}, TypeError, "True or False"),
-        ({"length": 0}, ValueError, "length is 0"),
-        ({"length": 1e6}, TypeError, "use an integer"),
-        ({"lanes": 0}, ValueError, "lanes is 0"),
-        ({"window": -1}, ValueError, "window is -1"),
+        ({"length": 0}, ValueError, "length must be .*, but got 0"),
+        ({"length": 1e6}, TypeError, "must be an integer"),
+        ({"lanes": 0}, ValueError, "lanes must be .*, but got 0"),
+        ({"window": -1}, ValueError, "window must be .*, but got -1"),
     ],
 )
 def test_wrong_arguments_fail_at_once(web, arguments, error, text):
@@ -44,7 +44,7 @@ def test_wrong_data_fails_at_once(web, stream):
     for missing in web / "missing", web / "*.csv":
         with pytest.raises(FileNotFoundError):
             Stream(missing, tokenize)
-    with pytest.raises(TypeError, match="Stream got a list"):
+    with pytest.raises(TypeError, match="Stream expects .*, but got list"):
         Stream([web, web])
     with pytest.raises(ValueError, match="worst_fit"):
         Stream(web, tokenize).pack(16, strategy="worst_fit")
@@ -60,17 +60,17 @@ def test_wrong_data_fails_at_once(web, stream):
         (len, "length=n"),
         (list, "shardfeed.Loader"),
         (lambda stream: stream[0], "shardfeed.Loader"),
-        (lambda stream: stream.select([0]), "return None"),
+        (lambda stream: stream.select([0]), "Return None"),
         (lambda stream: stream.split(0.1), "shardfeed.Dataset"),
         (lambda stream: stream.weighted([1], length=2), "shardfeed.mix"),
-        (lambda stream: stream.bucket(100), "use pack"),
+        (lambda stream: stream.bucket(100), "Use pack"),
         (lambda stream: stream.column("id"), "shardfeed.Dataset"),
         (lambda stream: concat([stream, stream]), "shardfeed.mix"),
         (lambda stream: mix(stream, [1]), "a list"),
         (Dataset, "shardfeed.Loader"),
-        (lambda stream: shardfeed.write("nowhere", mix([stream, stream], [1, 1])), "give write one Stream"),
-        (lambda stream: load(stream, sampler=[0]), "shards by itself"),
-        (lambda stream: load(stream, 1, batch_sampler=[[0]]), "shards by itself"),
+        (lambda stream: shardfeed.write("nowhere", mix([stream, stream], [1, 1])), "Write a plain Stream"),
+        (lambda stream: load(stream, sampler=[0]), "shards the data itself"),
+        (lambda stream: load(stream, 1, batch_sampler=[[0]]), "shards the data itself"),
         (lambda stream: load(stream, None), "batch_size=1"),
         (lambda stream: load(stream, native=True, transform={"id": int}), "shardfeed.Dataset"),
     ],
@@ -84,7 +84,7 @@ def test_what_needs_counted_rows_names_the_alternative(stream, use, text, tmp_pa
 def test_max_length_is_never_ignored(web):
     with pytest.raises(ValueError, match="truncate in the transform"):
         load(Stream(web, tokenize).pack(16), max_length=4)
-    with pytest.raises(ValueError, match="differ in max_length"):
+    with pytest.raises(ValueError, match="must use the same max_length"):
         load(mix([Stream(web, tokenize, max_length=4), Stream(web, tokenize)], [1, 1]))
 
 
@@ -92,7 +92,7 @@ def test_dataloaders_and_iterable_datasets(stream):
     data = pytest.importorskip("torch.utils.data")
     for kind in data.DataLoader, shardfeed.DataLoader:
         for shuffle in False, True:
-            with pytest.raises(TypeError, match="shardfeed.Loader, not with a DataLoader"):
+            with pytest.raises(TypeError, match="shardfeed.Loader instead of a DataLoader"):
                 next(iter(kind(stream, shuffle=shuffle)))
     with pytest.raises(TypeError, match="shardfeed.Stream"):
         Loader(data.ChainDataset([]))

@@ -85,13 +85,13 @@ def test_missing_states_are_no_dead_end(web):
     longer = stream(web, length=4096)
     with pytest.raises(ValueError, match="all ranks.*allow_changes"):
         run(longer, 2, 1, run(longer, 2, 1, states, allow_changes=True)[1][0])
-    assert "may repeat or be missed" in warnings_of(longer, 2, 1, states[0], allow_changes=True)
-    assert "may repeat" not in warnings_of(longer, 2, 1, states, allow_changes=True)
+    assert "may be repeated or skipped" in warnings_of(longer, 2, 1, states[0], allow_changes=True)
+    assert "may be repeated" not in warnings_of(longer, 2, 1, states, allow_changes=True)
 
 
 def test_a_replay_that_may_hide_a_change_warns(web):
     _, states = run(stream(web, window=20), 2, 10)
-    assert "may repeat or be missed" in warnings_of(stream(web, window=20), 2, 1, states[0])
+    assert "may be repeated or skipped" in warnings_of(stream(web, window=20), 2, 1, states[0])
 
 
 @pytest.mark.parametrize("batched", [False, True])

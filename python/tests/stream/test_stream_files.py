@@ -52,7 +52,7 @@ def test_a_file_that_is_lost_before_the_loader(tmp_path, heard, capfd):
     assert seen == together(early, 30)
     assert set(flat(seen)) == set(range(80)) - set(range(50, 60))
     assert ["part-5.jsonl.gz" in message for message in heard()] == [True]
-    assert "skipping" not in capfd.readouterr().err
+    assert "skipping" not in capfd.readouterr().err.lower()
 
 
 def test_a_url_that_is_lost(tmp_path, url, heard, capfd):
@@ -70,7 +70,7 @@ def test_a_url_that_is_lost(tmp_path, url, heard, capfd):
     resumed = load(Stream(path, lanes=1, skip_bad=1))
     resumed.load_state_dict(state)
     assert set(flat(take(resumed, 20))) >= left
-    assert "skipping" not in capfd.readouterr().err
+    assert "skipping" not in capfd.readouterr().err.lower()
 
 
 def test_a_bad_first_row_is_reported_once(tmp_path, heard, capfd):
@@ -97,7 +97,7 @@ def test_a_late_object_in_batches(tmp_path):
     write(tmp_path, [{"id": 0}], [{"id": 1}, {"id": 2, "rare": {"x": 1}}])
     with pytest.warns(UserWarning, match="json for objects and lists"):
         assert take(load(Stream(tmp_path), 3, shuffle=False), 1) == [[0, 1, 2]]
-    with pytest.raises(ValueError, match="one value for all nulls"):
+    with pytest.raises(ValueError, match="a single fill value"):
         take(load(Stream(tmp_path, types={"rare": "json"})), 1)
     batch = next(iter(load(Stream(tmp_path, types={"rare": "json"}, fill=0), 3, shuffle=False)))
     assert list(batch["rare"]) == [None, None, {"x": 1}]
@@ -108,7 +108,7 @@ def test_a_late_object_in_batches(tmp_path):
 @pytest.mark.filterwarnings("ignore:.*different tables")
 def test_another_table_or_a_lacking_named_column_is_an_error(tmp_path, transform, collate, later, columns):
     write(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
-    with pytest.raises(ValueError, match="1.jsonl (has|lacks) the column"):
+    with pytest.raises(ValueError, match="1.jsonl (has|is missing) column"):
         take(load(Stream(tmp_path, transform, columns=columns), collate_rows=collate), 3)
 
 
@@ -139,8 +139,8 @@ def test_a_folder_of_classes(tmp_path, heard):
 
 def test_errors_about_categories_name_the_option_that_python_has(tmp_path):
     write(tmp_path, [{"city": "Oslo"}, {"city": "Bern"}])
-    with pytest.raises(ValueError, match="list their names in types"):
+    with pytest.raises(ValueError, match="list them in types"):
         first_rows(Stream(tmp_path, types={"city": "category"}), 2)
-    with pytest.raises(ValueError, match="add it to types"):
+    with pytest.raises(ValueError, match="add the category to types"):
         first_rows(Stream(tmp_path, types={"city": ["Oslo"]}), 2)
     assert first_rows(Stream(tmp_path, types={"city": ["Bern", "Oslo"]}), 2) == [{"city": 1}, {"city": 0}]

@@ -1,4 +1,4 @@
-"""A Stream goes on with another transform, another packed length or a repaired file, and its rows are full under any filter."""
+"""A Stream resumes with a new transform, packed length or repaired file, and its rows are full under any filter."""
 
 import json
 import pickle
@@ -9,7 +9,7 @@ import pytest
 from shardfeed import Stream, consumed
 from stream_data import flat, load, on_ranks, take, together, tokens_of, write_files
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*gives other rows than before, since")
+pytestmark = pytest.mark.filterwarnings("ignore:.*produces different rows than when the state was saved, because")
 
 
 class Blocking:
@@ -57,7 +57,7 @@ def test_a_change_repeats_no_document(web, length, change):
     with pytest.raises(ValueError, match="allow_changes"):
         together(resumed(changed, 2, states_of(first)), 1, "input_ids")
 
-    with pytest.warns(UserWarning, match="stored rows that haven't come"):
+    with pytest.warns(UserWarning, match="input rows that have not been delivered"):
         want = together(resumed(changed, 1, states_of(first), allow_changes=True), 45, "input_ids")
     second = resumed(changed, 2, states_of(first), allow_changes=True)
     after = together(second, 25, "input_ids")
@@ -110,7 +110,7 @@ def test_a_truncated_file_is_copied_again(tmp_path):
         for batch in loader:
             ids += batch["id"].tolist()
     file.write_bytes(whole)
-    with pytest.raises(ValueError, match="part-1.jsonl.gz had .*allow_changes"):
+    with pytest.raises(ValueError, match="part-1.jsonl.gz changed size .*allow_changes"):
         load(Stream(tmp_path, window=500), 1000).load_state_dict(loader.state_dict())
     repaired = load(Stream(tmp_path, window=500), 1000, allow_changes=True)
     repaired.load_state_dict(loader.state_dict())

@@ -3,7 +3,8 @@
 A history has several periods. Each has a shape, may begin with a change, and may be killed or skip steps.
 A token says which document and position it is, and carries the row's seed, which differs in each pass.
 So a token that comes twice is a repeat within a pass, and counting tells what was lost.
-Most histories also change their lanes, may keep an image with their documents, and are tried with one state in place of all.
+Most histories also change their lanes, may keep an image with their documents, and are resumed from one rank's
+state instead of all states.
 
 SHARDFEED_TEST_STREAMS=100:400 runs these seeds in place of the usual few.
 """
@@ -81,11 +82,12 @@ SCALES = {
     ),
 }
 
-# Small histories with a case that few have, by seed. The checksum of their events shows that a seed still gives that history.
+# Small histories with a case that few have, by seed. The checksum of their events shows that a seed still
+# gives that history.
 RARE = {
     0: 3473403762,  # a stricter filter follows skipped steps, which then pass over more of the files
     6: 3281086923,  # a filter changes while slots are rows ahead of others
-    11: 1533455605,  # after a smaller global batch, some slots are two passes ahead of the slowest, which decides passes
+    11: 1533455605,  # after a smaller global batch, some slots are two passes ahead of the slowest, which sets passes
     18: 2058400907,  # in a mixture with changed weights, slots are ahead by more than a pass of 7 documents
     27: 3774857343,  # other weights and other global batches add up to a lead of more than a pass
     29: 3173072975,  # 18 slots share a source of 6 documents, so one turn has three passes
@@ -189,7 +191,8 @@ class History:
         self.events = [f"length {self.length} {self.strategy}"]
         for name, source in self.sources.items():
             self.events.append(
-                f"{name}: {source.lanes} lanes, window {source.window}, blocked {source.blocked}, weight {source.weight}"
+                f"{name}: {source.lanes} lanes, window {source.window}, "
+                f"blocked {source.blocked}, weight {source.weight}"
             )
             source.always = set(source.documents())
 
@@ -265,7 +268,8 @@ class History:
         if self.more and kind != "nothing" and self.more.random() < 0.5:
             self.change_lanes(source)
         self.events.append(
-            f"change {kind} in {source.folder.name}: length {self.length}, blocked {source.blocked}, weight {source.weight}"
+            f"change {kind} in {source.folder.name}: length {self.length}, "
+            f"blocked {source.blocked}, weight {source.weight}"
         )
         return kind != "nothing"
 
@@ -363,7 +367,8 @@ class History:
         batches = [i for i in range(steps * accumulation) if i // accumulation not in skipped]
         kill = draw.choice((None, draw.choice(batches)))  # after this batch
         self.events.append(
-            f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, allow_changes={allow_changes}"
+            f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, "
+            f"allow_changes={allow_changes}"
         )
 
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
@@ -398,7 +403,7 @@ class History:
             assert sorted(rows, key=str) == sorted(expected[step], key=str), f"step {step} depends on the shape"
 
     def try_one_state(self):
-        """Resume from the state of one rank. Either the rows are those of all states, or the Loader says that they may not be."""
+        """Resume from one rank's state, and expect either the same rows as from all states or a warning."""
         shape = 1, self.global_batch(), 1
         with self.loader(shape, 0, self.states, False) as exact:
             expected = [self.rows(batch) for batch in islice(exact, 3)]
@@ -411,7 +416,7 @@ class History:
                 except ValueError as error:
                     assert not allow_changes and "allow_changes" in str(error)
                     continue
-            has_warned = any("may repeat or be missed" in str(each.message) for each in caught)
+            has_warned = any("may be repeated or skipped" in str(each.message) for each in caught)
             assert got == expected or has_warned
 
     def finish(self):
@@ -438,7 +443,8 @@ class History:
     def passes_of(self, name: str | int) -> dict[int, int]:
         """Return the pass of each document that a source has given, by its first token.
 
-        A run in the stored order gives one pass after another. It has the same seeds if the source has the same place in the mixture.
+        A run in the stored order gives one pass after another. It has the same seeds if the source has the same
+        place in the mixture.
         """
         streams = {
             each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()

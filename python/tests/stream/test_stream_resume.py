@@ -182,11 +182,11 @@ def test_bad_lists_are_refused(folders, stream):
         take(loader, 3)
         state = loader.state_dict()
         for name, value in ("batch", 4), ("epoch", 1), ("seed", 1), ("order", "other"), ("global_batch", 12):
-            with pytest.raises(ValueError, match=f"state 1 of the list has {name}=.*after the same step"):
+            with pytest.raises(ValueError, match=f"State 1 in the list has {name}=.*at the same step"):
                 loader.load_state_dict([state, {**state, name: value}])
         with pytest.raises(ValueError, match="empty list"):
             loader.load_state_dict([])
-        with pytest.raises(TypeError, match="the state is a NoneType"):
+        with pytest.raises(TypeError, match="Expected a state dict.*but got NoneType"):
             loader.load_state_dict([state, None])
         assert loader.state_dict() == state
 

@@ -16,7 +16,7 @@ from stream_data import load
 
 from shardfeed import Stream
 
-REPEATS = "come again long before"
+REPEATS = "repeated long before"
 
 
 @contextmanager
@@ -146,12 +146,12 @@ def rows_of(data):
 class TestOtherColumns:
     def test_one_more_is_left_out(self, tmp_path, ending):
         data = Stream(differing(tmp_path, ending, {}, {"made": 1}), lambda row: row)
-        with pytest.warns(UserWarning, match=rf'1\.{ending}: column "made" is left out'):
+        with pytest.warns(UserWarning, match=rf'1\.{ending}: column "made" is ignored'):
             assert rows_of(data) == [{"text": f"row {i}"} for i in range(8)]
 
     def test_one_less_is_missing(self, tmp_path, ending):
         data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row.get("made", "absent")})
-        with hearing(f'1.{ending} lacks the column "made"') as heard:
+        with hearing(f'1.{ending} is missing column "made"') as heard:
             assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["absent"] * 4
         assert len(heard) == 1
 
@@ -210,7 +210,7 @@ def test_packing_names_a_file_without_tokens(tmp_path):
     write(tmp_path / "0.jsonl", [{"input_ids": [1, 2], "made": 1}])
     write(tmp_path / "1.jsonl", [{"made": 1}])
     with (
-        pytest.raises(ValueError, match=r'1\.jsonl lacks the column "input_ids"'),
+        pytest.raises(ValueError, match=r'1\.jsonl is missing column "input_ids"'),
         load(Stream(str(tmp_path)).pack(2), 2, shuffle=False) as loader,
     ):
         next(iter(loader))

@@ -102,7 +102,7 @@ def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, 
     assert loader.stats()["user_code"] > 0
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
     buffer, reused = numpy.zeros(8, "int16"), {}
 
@@ -231,24 +231,24 @@ def test_columns_that_change_their_form(corpus):
     "transform, batched, kind, message",
     [
         (lambda row: [1, 2], False, TypeError, "list of integers"),
-        (lambda row: ([1, 2], 3), False, TypeError, "returned a tuple"),
+        (lambda row: ([1, 2], 3), False, TypeError, "returned tuple"),
         (lambda row: row, False, TypeError, r"a row with 'id' \(int\), 'text' \(str\)"),
-        (lambda row: {"input_ids": row["text"]}, False, TypeError, "'input_ids' has text"),
-        (lambda row: {"input_ids": list(row["text"])}, False, TypeError, "'input_ids' has text"),
-        (lambda row: {"input_ids": [1, 2.5]}, False, TypeError, "float64, and tokens are integers"),
+        (lambda row: {"input_ids": row["text"]}, False, TypeError, "'input_ids', because it contains strings"),
+        (lambda row: {"input_ids": list(row["text"])}, False, TypeError, "'input_ids', because it contains strings"),
+        (lambda row: {"input_ids": [1, 2.5]}, False, TypeError, "must be integers.*float64"),
         (lambda row: {"input_ids": torch.ones(1, 3, dtype=int)}, False, ValueError, r"shape \[1, 3\].*return_tensors"),
-        (lambda row: {"input_ids": [1, 2**63]}, False, ValueError, "beyond the range of int64"),
-        (lambda row: {"input_ids": [-1, 2**64]}, False, ValueError, "beyond the range of int64"),
-        (lambda row: {"input_ids": None}, False, TypeError, "'input_ids' is None"),
+        (lambda row: {"input_ids": [1, 2**63]}, False, ValueError, "out of range for int64"),
+        (lambda row: {"input_ids": [-1, 2**64]}, False, ValueError, "out of range for int64"),
+        (lambda row: {"input_ids": None}, False, TypeError, "'input_ids'.*but got None"),
         (
             lambda row: {"input_ids": [1], **({"labels": [1]} if row["id"] % 2 else {})},
             False,
             ValueError,
-            "one row has the keys",
+            "rows with different keys",
         ),
-        (lambda rows: {"input_ids": [[1]] * len(rows)}, True, TypeError, "one dict for each row"),
-        (lambda rows: None, True, TypeError, "returned a NoneType"),
-        (lambda rows: [[1]] * len(rows), True, TypeError, "returned a list"),
+        (lambda rows: {"input_ids": [[1]] * len(rows)}, True, TypeError, "one dict per row"),
+        (lambda rows: None, True, TypeError, "but got NoneType"),
+        (lambda rows: [[1]] * len(rows), True, TypeError, "returned list"),
     ],
 )
 def test_unfit_results(corpus, transform, batched, kind, message):
@@ -258,7 +258,7 @@ def test_unfit_results(corpus, transform, batched, kind, message):
 
 
 def test_a_row_that_cannot_be_pickled(corpus):
-    with pytest.raises(TypeError, match="(?s)can't be pickled.*row 0 of"):
+    with pytest.raises(TypeError, match="(?s)cannot be pickled.*row 0 of"):
         rows_of(in_order(corpus, lambda row: threading.Lock()), 1)
 
 
@@ -319,7 +319,7 @@ def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, 
     assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_rows_that_draw_nothing_are_transformed_once(corpus):
     calls = []
     rows_of(in_order(corpus, lambda row: calls.append(row["id"]) or row), 10)
@@ -353,7 +353,7 @@ def test_seeds_of_a_batched_transform_and_of_the_loader(corpus):
 
 def test_an_unseeded_generator(corpus):
     generator = numpy.random.default_rng(0)
-    with pytest.warns(UserWarning, match="generator of its own"):
+    with pytest.warns(UserWarning, match="its own random number generator"):
         take(packed(corpus, lambda row: tokenize(row) if generator.random() < 2 else None, 1), 2)
 
 
@@ -391,7 +391,7 @@ def failing(ids, batched, then=lambda row: row["id"]):
 def test_an_exception_comes_with_the_batch_that_needs_the_row(corpus, workers, batched):
     loader, rows = in_order(corpus, failing({152}, batched), workers, batched), []
     for _ in range(2):
-        with pytest.raises(KeyError, match=r"(?s)odd.*the transform picky\w*, with row 52 of \S*part1.jsonl") as caught:
+        with pytest.raises(KeyError, match=r"(?s)odd.*the transform picky\w* on row 52 of \S*part1.jsonl") as caught:
             for batch in loader:
                 rows += batch
         assert rows == list(range(150))
@@ -417,7 +417,7 @@ def test_skip_bad(corpus, workers, batched):
         rows = rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=3), 50)
     assert rows == [i % 400 for i in range(600) if i % 400 not in bad][:500]
     assert sum("skipping" in str(each.message) and "KeyError" in str(each.message) for each in warned) == 3
-    with warnings.catch_warnings(), pytest.raises(KeyError, match="more bad rows than skip_bad"):
+    with warnings.catch_warnings(), pytest.raises(KeyError, match="number of bad rows exceeds skip_bad"):
         warnings.simplefilter("ignore")
         rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=2), 50)
 
@@ -475,7 +475,7 @@ def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
     collate_rows = (lambda rows: {"input_ids": numpy.array([row["input_ids"] for row in rows])}) if collate else None
     loader, tokens = packed(corpus, transform, 2, collate_rows=collate_rows), []
     with pytest.raises(
-        RuntimeError, match=r"killed by signal 9 .* the transform transform, with row \d+ of \S*part3.jsonl"
+        RuntimeError, match=r"killed by signal 9 .* the transform transform on row \d+ of \S*part3.jsonl"
     ):
         for batch in loader:
             tokens.append(batch["input_ids"].tolist())
@@ -487,7 +487,7 @@ def test_a_worker_that_dies_between_passes(corpus, expected):
     loader = packed(corpus, tokenize, 2)
     batches = take(loader, 5)
     os.kill(transform_pids(loader)[1], signal.SIGKILL)
-    with pytest.raises(RuntimeError, match="worker 1 .* killed by signal 9"):
+    with pytest.raises(RuntimeError, match="Worker 1 .* killed by signal 9"):
         for batch in loader:
             batches += take([batch], 1)
     assert (batches + take(loader, 40))[:40] == expected
@@ -496,7 +496,7 @@ def test_a_worker_that_dies_between_passes(corpus, expected):
 @pytest.mark.parametrize(
     "init, kind, message",
     [
-        (lambda _: os._exit(3), RuntimeError, "ended with status 3"),
+        (lambda _: os._exit(3), RuntimeError, "with exit code 3"),
         (lambda _: 1 / 0, ZeroDivisionError, "worker_init_fn of worker"),
     ],
 )
@@ -546,7 +546,7 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
     assert take(loader, 5) == expected[done : done + 5]
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_a_break_repeats_no_work(corpus):
     calls = []
 
@@ -562,7 +562,7 @@ def test_a_break_repeats_no_work(corpus):
     assert len(calls) > 400 and len(set(calls)) == len(calls)
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_the_bookmarks_outlast_the_process(corpus):
     seeds = []
 
@@ -593,10 +593,10 @@ def test_workers_that_are_not_persistent(corpus, expected):
 
 
 def test_a_transform_that_cannot_reach_workers(corpus, expected, monkeypatch):
-    with pytest.raises(TypeError, match="can be pickled"):
+    with pytest.raises(TypeError, match="requires picklable code"):
         take(packed(corpus, lambda row: tokenize(row), 1, multiprocessing_context="spawn"), 1)
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none: "spawn")
-    with pytest.warns(UserWarning, match="without workers"):
+    with pytest.warns(UserWarning, match="could not start workers"):
         assert take(packed(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
 
 
@@ -620,7 +620,8 @@ def test_nothing_outlives_the_loader(corpus, workers):
 def test_workers_end_with_the_program(corpus, end):
     program = f"""
 import os, shardfeed
-loader = shardfeed.Loader(shardfeed.Stream({corpus!r}, lambda row: {{"input_ids": [1]}}).pack(8), 2, num_workers=2, as_="numpy", multiprocessing_context="fork")
+stream = shardfeed.Stream({corpus!r}, lambda row: {{"input_ids": [1]}}).pack(8)
+loader = shardfeed.Loader(stream, 2, num_workers=2, as_="numpy", multiprocessing_context="fork")
 next(iter(loader))
 print("read", flush=True)
 {end}

@@ -1,4 +1,7 @@
-"""Small Datasets of torchvision, and the comparison of native batches with those of Python. Importing it needs torchvision."""
+"""Small Datasets of torchvision, and the comparison of native batches with those of Python.
+
+Importing this module requires torchvision.
+"""
 
 import os
 import warnings
@@ -88,7 +91,10 @@ def engines(parent=None):
 
 
 def build(name, transform, target_transform=None, members=None):
-    """Return a Dataset whose arrays are laid out as after reading its files. With members, it has a subclass that defines them."""
+    """Return a Dataset whose arrays are laid out as after reading its files.
+
+    If members is set, the Dataset is an instance of a subclass that defines them.
+    """
     cls = getattr(datasets, name) if members is None else type("Own", (getattr(datasets, name),), members)
     data = cls.__new__(cls)
     datasets.VisionDataset.__init__(data, "none", transform=transform, target_transform=target_transform)

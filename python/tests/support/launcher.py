@@ -39,7 +39,7 @@ class Launcher:
         self._server = None
 
     def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=(), ranks=2):
-        """Run a program in a folder, and return what it prints. A fresh one gets a new interpreter with these options."""
+        """Run a program in a directory and return its output. With fresh, use a new interpreter with these options."""
         for name in libraries:
             if importlib.util.find_spec(name) is None:
                 pytest.importorskip(name)

@@ -1,6 +1,6 @@
 """Make Python on Linux lack what it lacks on macOS, and make its sockets as awkward as they are there.
 
-conftest.py imports this file if SHARDFEED_PORTABLE=1, and so do the programs of test_portable.py. The tests themselves may
+conftest.py imports this file if SHARDFEED_PORTABLE=1, and so do the programs of test_portable.py. The tests may
 still use Linux's calls, to look at processes: only the package is refused them.
 """
 

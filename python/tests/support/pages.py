@@ -1,6 +1,6 @@
 """Run the examples of the manual, and compare their output.
 
-A worked example is a block of python or sh that a text block follows at once. The examples of a page run in their order,
+A worked example is a block of python or sh that a text block follows at once. The examples of a page run in order,
 in one empty folder and with the same variables, and must print that text. Two comments may stand above the text block:
 
     <!-- numbers vary -->         numbers aren't compared, as for times
@@ -25,7 +25,8 @@ EXAMPLE = re.compile(
 )
 Example = namedtuple("Example", "language code numbers_vary shown")
 
-# test_docs.py runs all Python blocks of these pages, with the data that they need. manual/test_doc_outputs.py has the other pages.
+# test_docs.py runs all Python blocks of these pages, with the data that they need.
+# manual/test_doc_outputs.py has the other pages.
 OF_TEST_DOCS = [
     "README.md",
     "python/README.md",

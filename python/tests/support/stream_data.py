@@ -9,7 +9,7 @@ import pytest
 from shardfeed import Loader
 
 SIZES = (31, 44, 0, 27, 38, 50, 33, 41, 36)  # rows in each file
-FEW_LANES = pytest.mark.filterwarnings("ignore:.*(3 ranks share|too few or too uneven)")
+FEW_LANES = pytest.mark.filterwarnings("ignore:.*(3 ranks share|cannot be divided evenly)")
 
 
 def text_of(number):
