@@ -234,8 +234,10 @@ class Position:
         """Validate a state dict, and start the next iteration there. has_epoch is true if the sampler has set_epoch."""
         loaded = self._load(state, reader)
         current = _settings(reader, reader.place)
-        differs = any(state.get(name, current[name]) != current[name] for name in ("order", "global_batch"))
-        self.changed = differs and current["order"] != OWN_SAMPLER
+        has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
+        self.changed = not has_custom_sampler and any(
+            state.get(name, current[name]) != current[name] for name in ("order", "global_batch")
+        )
         self._history.clear()
         self._named = False
         self.has_skipped = False
