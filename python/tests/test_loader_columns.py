@@ -145,7 +145,7 @@ def test_unreadable_image(tmp_path, capfd):
         if at > 0 and "00001" in file.name:
             data = data[:at] + b"\x89PNK" + data[at + 4 :]
         (tmp_path / file.name).write_bytes(data)
-    with pytest.raises(OSError, match=f'sample 23: {tmp_path}.*"image".*convert it.*skip_bad'):
+    with pytest.raises(OSError, match=f'sample 23: {tmp_path}.*"image".*convert the file.*skip_bad'):
         list(make(tmp_path, 2))
     loader = make(tmp_path, 2, shuffle=False, skip_bad=1)
     for epoch in range(2):

@@ -53,7 +53,7 @@ def test_swapped_arguments_of_write(data, resume):
 def test_a_write_onto_its_source(data, resume):
     write("first", data, resume=resume)
     text = message((FileExistsError, ValueError), write, "first", "first", resume=resume)
-    assert "choose a different" in text and "remove" not in text.lower()
+    assert re.search("(choose|specify) a different", text) and "remove" not in text.lower()
     assert write("second", "first", resume=resume) == 20
 
 

@@ -130,7 +130,7 @@ def test_file_names_on_request(tmp_path):
     )
     with pytest.raises(KeyError, match="media files also has the column 'file_name'"):
         clips.column("name")
-    with pytest.raises(ValueError, match='"file_name" is also available if it is listed in columns'):
+    with pytest.raises(ValueError, match='"file_name" is also available if you add it to columns'):
         Dataset(tmp_path / "clips", columns=["name"])
     (tmp_path / "table.csv").write_text("x\n1\n")
     with pytest.raises(KeyError, match="Column 'file_name' was not found"):

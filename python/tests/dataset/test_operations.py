@@ -326,7 +326,7 @@ def test_bad_input(data):
 def test_state_of_other_data(data):
     web, code, _ = data
     for then, now, words in [
-        (mix([web, code], [7, 3]), mix([web, code], [1, 1]), r"weights \[0.7 0.3\].*weights \[0.5 0.5\]"),
+        (mix([web, code], [7, 3]), mix([web, code], [1, 1]), r"weights changed from \[0.7 0.3\] to \[0.5 0.5\]"),
         (mix([web, code], [7, 3]), mix([code, web], [7, 3]), "order code.jsonl, web.parquet"),
         (web.select([1, 2]), web.select([1, 3]), "a selection of 2"),
         (web, web.select(range(99, -1, -1)), "all rows.*a selection of 100"),

@@ -74,7 +74,7 @@ def ids(loader):
 def test_a_run_goes_on_past_a_lost_shard(indexed):
     options = {"batch_size": 4, "order": "streaming:2", "as_": "numpy"}
     strict, before = Loader(indexed, **options), []
-    with pytest.raises(FileNotFoundError, match=rf"{LOST}\.parquet.*skip_bad to at least {ROWS}"):
+    with pytest.raises(FileNotFoundError, match=rf"{LOST}\.parquet.*skip_bad to {ROWS} or more"):
         for batch in strict:
             before.append(batch["id"].tolist())
     with pytest.warns(UserWarning, match=rf"missing or corrupt shard.*{LOST}\.parquet"):
@@ -91,7 +91,7 @@ def test_a_run_goes_on_past_a_lost_shard(indexed):
             assert before + ids(resumed) == whole
         assert sum(f"{LOST}.parquet" in str(warning.message) for warning in said) == 1
 
-    with pytest.raises(FileNotFoundError, match=f"skip_bad to at least {ROWS}"):
+    with pytest.raises(FileNotFoundError, match=f"skip_bad to {ROWS} or more"):
         ids(Loader(indexed, skip_bad=ROWS - 1, transform=unchanged, num_workers=0, **options))
 
 

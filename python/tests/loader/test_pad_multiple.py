@@ -69,9 +69,7 @@ def test_the_state_stays(path):
 
 def test_errors(path):
     for data, options in itertools.product([path, ROWS], [{}, {"pad": {"input_ids": None}}, {"collate_rows": list}]):
-        with pytest.raises(
-            ValueError, match="pad_multiple (requires .* padded column|cannot be combined)"
-        ):
+        with pytest.raises(ValueError, match="pad_multiple (requires .* padded column|cannot be combined)"):
             Loader(data, 2, pad_multiple=8, as_="numpy", **options)
     with pytest.raises(ValueError, match="pad_multiple must be .*, but got 0"):
         Loader(path, 2, pad=PAD, pad_multiple=0, as_="numpy")

@@ -267,7 +267,7 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
 @each_source
 @pytest.mark.parametrize("keep", [KEEP, []])
 def test_long_documents_are_dropped(tmp_path, source, keep):
-    with pytest.warns(UserWarning, match="dropping .*documents") as caught:
+    with pytest.warns(UserWarning, match="dropping .*documents|omitted from packed batches") as caught:
         read = batches(
             source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8
         )
@@ -311,7 +311,7 @@ def test_a_resume_notices_dropping(tmp_path, source):
         state = first.state_dict()
     with (
         load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second,
-        pytest.raises(ValueError, match="exceeds the packed length"),
+        pytest.raises(ValueError, match="too_long setting .* has changed|longer than a row"),
     ):
         second.load_state_dict(state)
 

@@ -136,7 +136,7 @@ def test_fill_with_a_wrong_name_or_value(source, kind):
     with pytest.raises(ValueError, match="fill.*wieghts|wieghts. in fill"):
         batches(source(kind, documents(), fill={"wieghts": 1}).pack(32))
     if kind != "json stream":
-        with pytest.raises(ValueError, match=r"value 0\.5 cannot be represented"):
+        with pytest.raises(ValueError, match=r"0\.5( cannot be represented|: the value is not valid)"):
             batches(source(kind, documents(), fill={TYPES: 0.5}).pack(32))
 
 

@@ -432,13 +432,13 @@ def test_skip_bad_covers_the_transform_of_the_loader(corpus, own, passes, where)
         transform=failing({99}, False),
         collate_rows=list,
     )
-    with pytest.warns(UserWarning, match=f"skipping .*{where}"):
+    with pytest.warns(UserWarning, match=f"Skipping .*{where}"):
         assert rows_of(loader, 8 * passes) == [*range(99), 100, *range(100, 400)] * passes
 
 
 @pytest.mark.parametrize("make", [packed, in_order])
 def test_a_filter_that_drops_everything(corpus, make):
-    with pytest.raises(ValueError, match="<lambda>.*check its filter"):
+    with pytest.raises(ValueError, match="<lambda>.*check (its filter|whether the transform filters)"):
         take(make(corpus, lambda row: None), 1)
 
 
