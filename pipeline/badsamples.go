@@ -170,7 +170,7 @@ func unwrapNotBadSample(err error) error {
 }
 
 // errCounted marks a sample of a lost shard, so that addBad does not count it a second time.
-var errCounted = errors.New("the sample belongs to a missing or corrupt file that has already been reported")
+var errCounted = errors.New("cannot read the sample because its file is missing or corrupt")
 
 // readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
 func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
@@ -245,7 +245,7 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	if needed := s.bad + after.Rows; needed > max(s.cfg.SkipBad, after.SkipBad) {
 		// Don't use fault.Optionf here: callers must see a missing file, not a wrong option.
 		const option = "Options.SkipBad"
-		return fmt.Errorf("%d rows cannot be read; restore the file, or set %s to %d or more to %s",
+		return fmt.Errorf("the file's %d rows cannot be read; restore the file, or set %s to %d or more to %s",
 			lost.End-lost.First, option, needed, outcome)
 	}
 	if s.cfg.DropBad {

@@ -191,7 +191,7 @@ func (c Config) checkAccumulation() error {
 	switch {
 	case c.Accumulation < 0 || c.Accumulation > maxAccumulation:
 		return fault.Optionf("pipeline: invalid Config.Accumulation %d: must be at least 1, "+
-			"and the global batch size must not exceed 2 billion", c.Accumulation)
+			"and small enough that the global batch size does not exceed 2 billion", c.Accumulation)
 	case c.Accumulation <= 1:
 		return nil
 	case c.Sampler != nil:

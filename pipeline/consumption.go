@@ -96,8 +96,8 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 	}
 	saved, err := runstate.Parse(c.Order)
 	if errors.Is(err, runstate.ErrUnknown) {
-		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for sampling order %.80q (custom "+
-			"samplers and concatenations of weighted datasets are not supported); count the rows in the training loop instead",
+		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for a custom sampler or a "+
+			"concatenation of weighted datasets (sampling order %.80q); count the rows in the training loop instead",
 			c.Order)
 	}
 	if err != nil {

@@ -34,7 +34,8 @@ func (d *openData) checkDropBad() error {
 	default:
 		return nil
 	}
-	return fault.Optionf("pipeline: Config.DropBad is not supported with %s; remove that option, or read the files as a plain Dataset", kind)
+	return fault.Optionf("pipeline: Config.DropBad is not supported with %s; remove that option, "+
+		"or read the files as a Dataset without packing or bucketing", kind)
 }
 
 // noSample is a placeholder that is passed to batch.ReplaceBadFrom when it asks for a padding row. readDropping

@@ -88,7 +88,7 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	strict.cfg.AllowChanges = false
 	next, at, err := strict.continuation(saved)
 	if err != nil {
-		return nil, c, fault.Optionf("%s, so Config.AllowChanges has no effect, and the run cannot resume: %w; "+
+		return nil, c, fault.Optionf("%s, and Config.AllowChanges applies only between optimizer steps, so the run cannot resume: %w; "+
 			"if the dataset has changed, %s", problem, err, advice)
 	}
 	return next, at, nil

@@ -54,11 +54,11 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	d.warnOfSharedLanes(plan)
 	if mayDiffer || replayed > longReplay*current.batches.Size {
-		d.cfg.Warn(fmt.Sprintf("no read position was saved for step %d of epoch %d, "+
-			"so rank %d has to replay about %d earlier rows (equivalent to %d batches). "+
+		d.cfg.Warn(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
+			"so rank %d has to replay about %d earlier rows. "+
 			"If the transform or a file has changed, documents may be repeated or skipped. "+
-			"To avoid the replay, resume from the saved states of all ranks, and do not skip steps or epochs",
-			skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
+			"To avoid this, resume from the saved states of all ranks without skipping steps or epochs",
+			skip, epoch, d.cfg.Rank, replayed))
 	}
 }
 
@@ -74,7 +74,7 @@ func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Compon
 	files := plural(len(component.Files), "file")
 	requestedLanes := s.Lanes
 	if requestedLanes > lanes && lanes == len(component.Files) {
-		d.cfg.Warn(fmt.Sprintf("%s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
+		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
 			component.Label(), files, plural(lanes, "parallel reader"), s.Lanes))
 	}
 	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
@@ -154,8 +154,8 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	}
 	laneText := plural(plan.Sources[worst.ID].Lanes, "lane")
 	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
-		"so this rank reads and transforms %.3g times its share%s; "+
-		"the batches are not affected, but to avoid the duplicate work, %s",
+		"so this rank reads and transforms %.3g times its share%s. "+
+		"The batches are not affected. To avoid the duplicate work, %s",
 		world, laneText, worst.Label(), plural(len(worst.Files), "file"), worstFactor, overall, advice))
 }
 

@@ -102,7 +102,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	}
 	// Transform has returned a new batch. adoptBatch rejects a nil one.
 	if out != nil && hasAmbiguousPadding(out, step) {
-		c.Warn("Config.Transform returned rows without sample indices, so the last rows are assumed to be padding; " +
+		c.Warn("Config.Transform returned rows without sample indices for a padded batch, so the last rows are assumed to be padding; " +
 			"pass the batch's Step to batch.FromStructs, and reorder Step.Samples together with the rows")
 	}
 	out, err = c.adoptBatch(out, step, "Config.Transform")

@@ -30,16 +30,16 @@ func (d *openData) warnOfUnevenBuckets(p *plan) {
 	bucketsPerBatch := p.batches.Size
 	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {
 		d.cfg.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
-			"set Config.BatchSize to 1 and use gradient accumulation")
+			"set Config.BatchSize to 1 and use gradient accumulation in the training loop")
 	}
 }
 
 // warnOfLostLocality warns that the operation named by cause prevents the order from reading shard by shard.
 func (d *openData) warnOfLostLocality(cause, order string) {
 	d.cfg.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
-		"so each machine reads or downloads most shards even with sampling order %q; "+
-		"if the dataset is too large for one machine, use only split(), concat(), pack() and "+
-		"select() with ascending indices, and call mix() last", cause, order))
+		"so each machine reads or downloads most shards even with sampling order %q. "+
+		"To avoid this, use only split(), concat(), pack() and select() with ascending indices, and call mix() last",
+		cause, order))
 }
 
 // warnOfSharedDownloads warns if several machines download the same remote data. The "streaming" order avoids that,

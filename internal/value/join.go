@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	errLengths = errors.New("cannot assemble a list of structs: the fields have different lengths")
-	errShapes  = errors.New("cannot assemble a struct: a field has both a value and nested fields")
+	errLengths = errors.New("cannot rebuild a list of structs from its flattened columns: the fields have different lengths")
+	errShapes  = errors.New("cannot rebuild a struct from its flattened columns: the same field is both a plain value and a struct")
 )
 
 // Joined is a nested value that is put together from the flat columns of its fields.

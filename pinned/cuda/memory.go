@@ -126,7 +126,7 @@ func (d *Device) Free(m pinned.Mem) error {
 	return d.runFree(func(t *Thread) error {
 		n, ok := d.allocations.memory[m.Addr]
 		if !ok {
-			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or are not a whole allocation on GPU %d",
+			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not returned by Alloc on GPU %d",
 				m.Len, d.info.Ordinal)
 		}
 		if n != m.Len {

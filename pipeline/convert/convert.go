@@ -57,10 +57,13 @@ func (o Options) Validate() error {
 		share := o.Split[name]
 		total += share
 		validShare := share > 0 && total < 1 // false for NaN
-		if !validShare || !isValidSplitName(name) {
+		if !isValidSplitName(name) {
 			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
-				"expected a plain directory name other than \"train\" and a positive fraction, such as test=0.1; "+
-				"the fractions must add up to less than 1", name, share)
+				"the split name must be a plain directory name other than \"train\", without a leading dot", name, share)
+		}
+		if !validShare {
+			return fault.Optionf("convert: invalid Options.Split %s=%v: "+
+				"expected a positive fraction, such as test=0.1; the fractions must add up to less than 1", name, share)
 		}
 	}
 	return nil

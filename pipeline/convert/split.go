@@ -51,7 +51,7 @@ func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]s
 	for _, s := range splits {
 		if s.rows == 0 {
 			return nil, fault.Optionf("convert: invalid Options.Split: "+
-				"split %q would be empty because the dataset has only %d rows; increase its fraction", s.name, n)
+				"split %q would be empty because the dataset has only %d rows; adjust the split fractions", s.name, n)
 		}
 	}
 	return splits, nil

@@ -28,7 +28,7 @@ func shareOrNot(mmap func(sharing int) error) error {
 	}
 	if err == unix.ENODEV {
 		return fmt.Errorf("%w: the file system does not support memory mapping; copy the data to a local disk, "+
-			"or open the bucket by its URL; if the file is in the cache, set SHARDFEED_CACHE to a directory on a local disk", err)
+			"or open the bucket by its URL (for cached files, set SHARDFEED_CACHE to a local directory)", err)
 	}
 	return err
 }

@@ -41,7 +41,7 @@ func Parse(order string) (s Shape, optimizer string, err error) {
 	_, _ = fmt.Sscanf(order, format, &s.Batches, &s.Ranks, &s.Epoch) // the next line checks the result
 	optimizer, ok := strings.CutPrefix(order, s.Order(""))
 	if !ok || s.Batches < 2 || s.Ranks < 1 || s.Epoch < 0 {
-		return Shape{}, "", fmt.Errorf("sampler: the saved state is corrupt: invalid sampling order %.60q", order)
+		return Shape{}, "", fmt.Errorf("sampler: the saved state is corrupt: invalid gradient accumulation settings in %.60q", order)
 	}
 	return s, optimizer, nil
 }

@@ -139,8 +139,7 @@ func Parse(word string, length int) (b Bookmark, err error) {
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
 	isOldFormat := len(parts) == 1 && (len(numbers) == shortFields || len(numbers) == longFields)
 	if !b.IsRecent && !isOldFormat {
-		return b, fmt.Errorf("invalid stream read position %.80q: got %d numbers in %d parts, expected %d numbers in 3 parts",
-			word, len(numbers), len(parts), len(fields))
+		return b, fmt.Errorf("invalid stream read position %.80q: wrong number of fields", word)
 	}
 	for i, text := range numbers {
 		n, numberErr := strconv.ParseUint(text, 36, 48)

@@ -46,7 +46,7 @@ func decode(text string, code func(*coder)) error {
 	c := coder{reading: true, data: data[:end]}
 	code(&c)
 	if c.failed {
-		return errors.New("the encoded data is truncated or contains an out-of-range value")
+		return errors.New("the saved list of rows is truncated or contains an out-of-range value")
 	}
 	return nil
 }

@@ -227,7 +227,7 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	alreadyCounted := p.Groups[i] > 0
 	matchesCounts := len(g.ends) == p.Groups[i] && tokens == p.Tokens[i]
 	if alreadyCounted && !matchesCounts {
-		return g, 0, fmt.Errorf("pipeline: %s: the lengths of rows %d to %d do not match the stored lengths; "+
+		return g, 0, fmt.Errorf("pipeline: %s: the token counts of rows %d to %d do not match the stored lengths in the dataset's metadata; "+
 			"rewrite the dataset or rebuild its index", p.cfg.Name, w.first, w.end-1)
 	}
 	p.store.save(i, g)

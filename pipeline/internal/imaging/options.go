@@ -123,7 +123,7 @@ func (o Options) checkColumns(columns []shards.Column) error {
 		isMask := o.Columns[name].Mode == images.Labels
 		isFlatList := c.Kind == "number" && len(c.Shape) == 1
 		if isMask && isFlatList {
-			return fmt.Errorf("pipeline: the masks in column %v are flat lists with no height or width; "+
+			return fmt.Errorf("pipeline: the segmentation masks in column %v are flat lists with no height or width; "+
 				"store them as nested lists or PNG files instead of as a fixed_shape_tensor", c.Field)
 		}
 		hasFiles := mayHaveImages(c) || c.Kind == "binary"
@@ -131,7 +131,7 @@ func (o Options) checkColumns(columns []shards.Column) error {
 		isArrayMask := isMask && hasArrays
 		if !hasFiles && !isArrayMask {
 			return fault.Optionf("pipeline: Config.Images refers to column %q, which does not contain image files; "+
-				"arrays are supported only in mode \"labels\", and must have a height and a width", name)
+				"to load arrays as segmentation masks, use mode \"labels\" and arrays that have a height and a width", name)
 		}
 	}
 	return nil

@@ -31,7 +31,7 @@ type Next struct {
 
 // ErrOther is wrapped by the errors of Continue that report different data or a different order, and have no
 // more specific advice.
-var ErrOther = errors.New("restore the original dataset and options, or start a new run")
+var ErrOther = errors.New("the saved state cannot be used with this configuration, so restore the original dataset and options, or start a new run")
 
 // Continue returns the state with which a saved run resumes at the given position, with the current data.
 // It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.
@@ -247,7 +247,7 @@ func (c *comparison) checkStreaming() error {
 	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.sources, usesOrder)
 	wasStreaming := c.savedBatch() > 0
 	if len(c.Stages) > 1 && isStreaming != wasStreaming {
-		return fmt.Errorf("cannot switch a mixture to or from a streaming order when resuming; %w", ErrOther)
+		return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrOther)
 	}
 	return nil
 }

@@ -86,18 +86,18 @@ func Parse(cursorOrder string) (s State, err error) {
 // weights and positions.
 func (s State) check() error {
 	if len(s.Stages) == 0 {
-		return errors.New("the list of training stages is empty")
+		return errors.New("the saved history of dataset settings is empty")
 	}
 	for i, stage := range s.Stages {
 		isMalformed := stage.Length < 0 || len(stage.Components) == 0
 		mayBeAlone := i == 0 && len(stage.Components) == 1 // a run can become a mixture, but not the reverse
 		if isMalformed || (stage.Alone && !mayBeAlone) {
-			return fmt.Errorf("invalid training stage %d: epoch length %d, %d sources", i, stage.Length, len(stage.Components))
+			return fmt.Errorf("entry %d in the saved history of dataset settings has an invalid epoch length (%d) or number of sources (%d)", i, stage.Length, len(stage.Components))
 		}
 		seen := map[int]bool{}
 		for _, component := range stage.Components {
 			if component.ID >= len(s.Sources) || seen[component.ID] {
-				return fmt.Errorf("training stage %d refers to unknown or duplicate source %d", i, component.ID)
+				return fmt.Errorf("entry %d in the saved history of dataset settings refers to unknown or duplicate source %d", i, component.ID)
 			}
 			seen[component.ID] = true
 		}
@@ -117,7 +117,7 @@ func (p *Component) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	if len(numbers) < 2 || slices.Min(numbers) < 0 {
-		return fmt.Errorf("invalid mixture component %v: expected at least two integers, all non-negative", numbers)
+		return fmt.Errorf("invalid saved mixture source %v: expected non-negative integers, starting with a source index and a weight", numbers)
 	}
 	*p = Component{ID: numbers[0], Weight: numbers[1], Lanes: numbers[2:]}
 	return nil

@@ -69,8 +69,8 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", old)
 	}
 	if len(alike) > 1 && !hasSamePaths(old) {
-		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset; "+
-			"if this is wrong, list the correct source first, or rows that were already read will be repeated",
+		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset. "+
+			"If this is wrong, list the correct source first to avoid repeating rows",
 			len(alike), c.now.Sources[old].label(old))
 	}
 	// The other sources get the IDs 1, 2 and so on, in order.

@@ -39,8 +39,8 @@ func (c *comparison) continueSource(i, id int) error {
 		}
 		if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
 			return fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
-				"but a mixture source can grow only if it reads files directly, "+
-				"without operations such as packing or concatenation; %s", label, saved.text(), now.text(), newSourceAdvice)
+				"but rows cannot be added to a packed, concatenated or otherwise derived source of a mixture; %s",
+				label, saved.text(), now.text(), newSourceAdvice)
 		}
 		savedRows = saved.Facts[0].count
 		saved.Grown = append(slices.Clip(saved.Grown), Growth{Stage: len(c.Stages), Rows: savedRows})
@@ -93,7 +93,7 @@ func (c *comparison) checkPaths(id int, saved, now Source) error {
 			saved.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
 	}
 	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, saved.Paths) }); i >= 0 {
-		return fmt.Errorf("the mixture's sources were reordered or renamed: saved %s is now %s, and path %s has taken its place; "+
+		return fmt.Errorf("the mixture's sources were reordered or renamed since the state was saved: %s is now %s (replaced by path %s); "+
 			"restore the original order or names of the sources, and add new sources at the end",
 			saved.label(id), c.now.Sources[i].label(i), paths)
 	}
@@ -149,8 +149,8 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 	}
 	growth := fmt.Sprintf("%s has grown by %d rows", label, added)
 	if usesIndices {
-		return fmt.Errorf("%s has grown by %d rows, which would change the rows that its split, selection or weights "+
-			"refer to; %s", label, added, newSourceAdvice)
+		return fmt.Errorf("%s has grown by %d rows since the state was saved, so its split, selection or weights "+
+			"would apply to different rows; %s", label, added, newSourceAdvice)
 	}
 	if hasOtherChanges {
 		return differs

@@ -27,8 +27,9 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
 	switch {
 	case c.isApproximate:
-		s.Options.Warn(fmt.Sprintf("stream %s has changed during this run, and the saved state is missing some read positions, "+
-			"so documents may be repeated or skipped. To resume exactly, load the saved states of all ranks", s.name))
+		s.Options.Warn(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
+			"transform or settings, so documents may be repeated or skipped. "+
+			"To resume exactly, load the saved states of all ranks", s.name))
 	case c.isUnrecorded:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected parallel reader skips the rest of its current shuffle window (in a mixture, "+
@@ -50,16 +51,15 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		}
 	}
 	if omitted.Uncounted > 0 && !c.isApproximate {
-		s.Options.Warn(fmt.Sprintf("%s: some parallel readers skip the rest of their current shuffle window because the "+
-			"saved state does not record which rows were already used. "+
-			"A reader that reaches the end of its files starts its next pass", s.name))
+		s.Options.Warn(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
+			"saved state does not record which rows were already used", s.name))
 	}
 	if omitted.LeftOut > 0 {
 		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	if skipped {
-		s.Options.Warn(fmt.Sprintf("stream %s has changed, so the skipped steps now contain different documents; "+
+		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so skipping steps may not skip the intended documents; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}
 }

@@ -134,7 +134,7 @@ func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 	}
 	s.paddingWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: the transform returned only %d documents for %d input rows, "+
-			"so the packed rows are %.0f%% padding, which also reduces this stream's share of the tokens in a mixture; %s",
+			"so the packed rows are %.0f%% padding and this stream contributes fewer tokens than intended; %s",
 			s.name, stats.documents, stats.inputs, 100*padding, advice))
 	})
 }

@@ -117,8 +117,8 @@ func (l *lane) restart(row int) *readSession {
 	startsMidway := len(l.marks) > 0 && l.marks[0].Before > 0
 	needsReplay := !known && startsMidway
 	if needsReplay && l.order.changed.Load() {
-		session.err = fault.Optionf("pipeline: cannot rewind stream %s to before the saved state because the stream has "+
-			"changed during this run; load an earlier state, and use the transform and files that it was saved with",
+		session.err = fault.Optionf("pipeline: cannot rewind stream %s to a step before the loaded checkpoint because its files, transform or "+
+			"settings have changed; load an earlier state, and use the transform and files that it was saved with",
 			l.stream.name)
 		return session
 	}

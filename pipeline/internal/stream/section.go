@@ -172,7 +172,7 @@ func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	if hasSeveralInputs && lostAllDocuments {
 		s.inputsWarning.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the output of batched transform %s has changed since the state was saved, "+
-				"so some unread documents are skipped to avoid duplicates; to prevent this in the future, %s",
+				"so the rest of a partly read batch of documents is skipped to avoid duplicates; to prevent this in the future, %s",
 				s.name, s.Name, reportInputsAdvice))
 		})
 	}

@@ -68,12 +68,12 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	batchMatchesStage := c.Global == last.Global || fillsSlotsEvenly
 	switch {
 	case !batchMatchesStage && c.Step > 0:
-		return at, fault.OtherBatchf("the global batch size %d in the saved state is not the value that the "+
-			"original run used; do not edit this field, even to resume with a different batch size", c.Global)
+		return at, fault.OtherBatchf("the global batch size %d in the saved state does not match the rest of that state; "+
+			"do not edit this field, even to resume with a different batch size", c.Global)
 	case s.Length == 0 && at[0] > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at[0])
 	case slices.Compare(at[:], last.From[:]) < 0:
-		return at, fmt.Errorf("cannot resume before row %d of epoch %d, where the run's configuration changed; "+
+		return at, fmt.Errorf("cannot resume before row %d of epoch %d because the dataset or batch settings were changed at that point; "+
 			"load a state that was saved before the change", last.From[1], last.From[0])
 	}
 	return at, nil

@@ -209,7 +209,7 @@ func (s Source) isValid() bool {
 func (s *State) validate() error {
 	for id, source := range s.Sources {
 		if !source.isValid() {
-			return fmt.Errorf("source %d has an invalid file list or number of parallel readers", id)
+			return fmt.Errorf("the saved file list or number of parallel readers is invalid for source %d", id)
 		}
 	}
 	for i, id := range s.Mixed {
@@ -218,7 +218,7 @@ func (s *State) validate() error {
 		}
 	}
 	if len(s.Stages) == 0 {
-		return errors.New("the list of training stages is empty")
+		return errors.New("the saved history of dataset settings is empty")
 	}
 	o := sampler.Endless{
 		Slots:   s.Slots,

@@ -122,7 +122,7 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 			return columnMismatch{differenceError(t, fmt.Sprintf("the columns %q", extra), reference, "none of them"), extra[0]}
 		}
 		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), reference.Categories(), slices.Equal) {
-			return fault.Optionf("pipeline: source %d (%s) and source 0 (%s) have different categories; "+
+			return fault.Optionf("pipeline: the categorical columns of source %d (%s) and source 0 (%s) have different categories; "+
 				"pass the same category list for both in Options.Types", t.number, t.name, reference.name)
 		}
 	}

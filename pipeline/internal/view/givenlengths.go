@@ -85,8 +85,8 @@ func (t *table) openNumbers(column string) (Table, error) {
 		err = fmt.Errorf("pipeline: %s: cannot use column %v for row lengths because 16-bit floats are not precise "+
 			"enough; pass the lengths as an array", t.name, numbers.Columns()[0].Field)
 	case numbers.Len() != t.Len():
-		err = fmt.Errorf("pipeline: dataset %s has %d rows, "+
-			"but reading only column %q yields %d rows because different bad rows are skipped; pass the lengths as an array",
+		err = fmt.Errorf("pipeline: cannot bucket dataset %s: after skipping bad rows, it has %d rows, "+
+			"but length column %q has %d values; pass the lengths as an array",
 			t.name, t.Len(), column, numbers.Len())
 	default:
 		return numbers, nil
@@ -99,7 +99,7 @@ func (t *table) openNumbers(column string) (Table, error) {
 func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error) {
 	if slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
 		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; "+
-			"if the file format cannot fetch a single column (such as tar), pass the lengths as an array",
+			"formats such as tar are downloaded in full. To avoid the download, pass the lengths as an array",
 			s.name, column, s.n))
 	}
 	lengthTables := map[*table]Table{}

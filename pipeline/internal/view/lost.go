@@ -138,7 +138,7 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
 		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
 	}
-	return nil, fmt.Errorf("%w: packing requires the row lengths of this file; restore the file. "+
+	return nil, fmt.Errorf("%w: cannot skip this file because packing requires the row lengths; restore the file. "+
 		"To make files skippable, store their lengths with write(), shardfeed convert or shardfeed index --lengths, "+
 		"and call pack() before select() or split()", err)
 }

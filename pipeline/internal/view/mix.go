@@ -94,8 +94,7 @@ func (s *Set) setShares(shares []float64) {
 		drawn := float64(s.weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {
 			s.warn(fmt.Sprintf("the normalized weight of source %d (%s) was rounded from %.3g to %.3g; "+
-				"for better precision, mix this source with another low-weight source first, "+
-				"and then mix the result with the remaining sources", i, s.children[i].name, share, drawn))
+				"for better precision, group the low-weight sources in a nested mixture", i, s.children[i].name, share, drawn))
 			return
 		}
 	}

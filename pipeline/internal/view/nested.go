@@ -182,7 +182,7 @@ func (t *table) nestColumn(top string, flat []batch.Column, nulls map[string][]b
 			joined.Data, err = value.AppendJSON(joined.Data, v)
 		}
 		if err != nil {
-			return joined, k, fmt.Errorf("cannot rebuild nested column %q to match the other sources: %w; "+
+			return joined, k, fmt.Errorf("cannot rebuild nested column %q from its fields while combining datasets: %w; "+
 				"if truncation or fill values are set for its fields, remove those options", top, err)
 		}
 		if len(joined.Data) > math.MaxInt32 {

@@ -55,7 +55,7 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 		isFilled := filled[c.Name] || filled["*"]
 		hasUnfilledNulls := nulls != nil && nulls[i] > 0 && !isFilled
 		if wantsFill && hasUnfilledNulls {
-			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the table is "+
+			return fault.Optionf("pipeline: %s: Config.Fill cannot fill the %d nulls of column %q because the dataset is a shards.Table that is "+
 				"already open; %s", name, nulls[i], c.Name, advice)
 		}
 		actual := c.Kind
@@ -65,7 +65,7 @@ func checkOpenOptions(name string, t *shards.Table, opts shards.Options) error {
 			actual = c.Type.String()
 		}
 		if wanted := opts.Types[c.Name]; wanted != "" && wanted != actual {
-			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the table "+
+			return fault.Optionf("pipeline: %s: Config.Types cannot change column %q from %s to %s because the dataset is a shards.Table that "+
 				"is already open; %s", name, c.Name, actual, wanted, advice)
 		}
 	}

@@ -147,8 +147,8 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 		}
 	}
 	t.opts.Tokens = 0
-	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length before they are packed; "+
-		"to split them at the packed length, set Options.Tokens to %d, and use the same value for shardfeed index",
+	t.opts.Warn(fmt.Sprintf("%s: long documents are split at the default length instead of the packed length, which may add unnecessary splits; "+
+		"set Options.Tokens to %d, and use the same value if you run shardfeed index",
 		t.name, length))
 	return s
 }

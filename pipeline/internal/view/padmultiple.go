@@ -37,7 +37,7 @@ func (r *Reader) checkPadMultiple() error {
 func (r *Reader) checkMasked(tokens string) error {
 	i := columnIndex(r.Columns, tokens)
 	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {
-		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape; "+
+		return fault.Optionf("pipeline: Options.PadMultiple is set, but column %q has a fixed shape and is not padded automatically; "+
 			"add this column and all other per-token columns to Options.Pad", tokens)
 	}
 	return nil

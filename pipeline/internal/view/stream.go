@@ -246,7 +246,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	}
 	const unknownSample = -1 // marks steps from before the run's last change
 	if slices.Contains(samples, unknownSample) {
-		return fault.Optionf("pipeline: cannot read a step this early because the run's data or settings changed after it; " +
+		return fault.Optionf("pipeline: cannot read a step from before the most recent change to the run's dataset or settings; " +
 			"resume from a state saved before that change")
 	}
 	if err := r.set.check(samples); err != nil {

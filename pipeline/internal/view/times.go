@@ -47,7 +47,7 @@ func (r *Reader) matchTimes() error {
 					name, finestUnit, finestTable.number, finestTable.name, t.number, t.name))
 			case !t.canScale(name):
 				return fault.Optionf("pipeline: column %q has time unit %v in source %d (%s), "+
-					"but %v in source %d (%s), and matrix or float columns cannot be rescaled; "+
+					"but %v in source %d (%s), and cannot be converted because it is read as floats or into a matrix; "+
 					"store both in the same unit, or exclude the column with Options.Columns",
 					name, unit, t.number, t.name, finestUnit, finestTable.number, finestTable.name)
 			default:
@@ -113,8 +113,8 @@ func (t *table) scale(c batch.Column) (_ batch.Column, row int, err error) {
 					"among the sources; store all sources in the same unit", c.Name)
 			}
 			if fill != 0 && float64(times[i]) == fill {
-				return c, k, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v is "+
-					"indistinguishable from a real time; use 0 as the fill value", c.Name, fill)
+				return c, k, fmt.Errorf("cannot convert column %q to a common time unit because fill value %v for nulls is "+
+					"indistinguishable from a real time value; use 0 as the fill value", c.Name, fill)
 			}
 			times[i] *= factor
 		}

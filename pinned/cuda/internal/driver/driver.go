@@ -113,9 +113,8 @@ func Ready() error {
 		return NoDeviceError()
 	case DriverMismatch, CompatNotSupported:
 		return fmt.Errorf("cuda: libcuda.so.1 does not match the NVIDIA kernel driver: %w; "+
-			"remove CUDA's compat directory, such as /usr/local/cuda/compat, "+
-			"from LD_LIBRARY_PATH and from ldconfig's paths, or update the driver; "+
-			"if the driver was just updated, reboot", Failed("cuInit", code))
+			"update the driver and reboot, or remove CUDA's compat directory (such as /usr/local/cuda/compat) "+
+			"from LD_LIBRARY_PATH and ldconfig", Failed("cuInit", code))
 	default:
 		return fmt.Errorf("cuda: failed to initialize the driver: %w", Failed("cuInit", code))
 	}
