@@ -399,7 +399,7 @@ func TestPlanErrors(t *testing.T) {
 	}{
 		{"panic", after(3, func() { panic("boom") }), 3, "loader: epoch 1, step 3: panic: boom\n"},
 		{"panic at once", after(0, func() { panic("boom") }), 0, "loader: epoch 1, step 0: panic: boom\n"},
-		{"goexit", after(3, runtime.Goexit), 3, "loader: epoch 1, step 3: the loader's plan or source called runtime.Goexit"},
+		{"goexit", after(3, runtime.Goexit), 3, "loader: epoch 1, step 3: the iterator that supplies the loader's steps called runtime.Goexit"},
 		{"panic before the first step", batch.Plan{}, 0, "loader: epoch 1, step 0: panic: batch: invalid Plan.Size 0"},
 		{"no plan", nil, 0, "loader: epoch 1, step 0: panic: runtime error: invalid memory address"},
 	} {

@@ -144,7 +144,7 @@ func TestNoChangeWithinAnOptimizerStep(t *testing.T) {
 	before := openSet(t, named(48, web.at(1), code.at(1)), cfg)
 	after := openSet(t, named(48, web.at(5), code.at(1)), cfg)
 	_, _, err := after.Resume(before.Cursor(batch.Step{Index: 3}))
-	wantText(t, err, "Config.AllowChanges has no effect", "after batch 3 or 6")
+	wantText(t, err, "Config.AllowChanges applies only between optimizer steps", "after batch 3 or 6")
 	if _, skip, err := after.Resume(before.Cursor(batch.Step{Index: 5})); err != nil || skip != 6 {
 		t.Errorf("at the end of the optimizer step, the run goes on with batch %d: %v", skip, err)
 	}

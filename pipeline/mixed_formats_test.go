@@ -84,7 +84,7 @@ func TestMatrixOfAllColumnsRefusesTimesInTwoUnits(t *testing.T) {
 	if err == nil {
 		p.Close()
 	}
-	if err == nil || !strings.Contains(err.Error(), "matrix or float columns cannot be rescaled") {
-		t.Fatalf("the error is %v, want one about times matrix or float columns cannot be rescaled", err)
+	if err == nil || !strings.Contains(err.Error(), "is read as floats or into a matrix") {
+		t.Fatalf("the error is %v, want one about times is read as floats or into a matrix", err)
 	}
 }

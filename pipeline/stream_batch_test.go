@@ -98,8 +98,8 @@ func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 		early, edited := other, other
 		early.Step--
 		edited.Global = 8
-		wantText(t, newWorld(t, d, cfg, 1).resume(early), "where the run's configuration changed")
-		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "global batch size 8 in the saved state is not the value")
+		wantText(t, newWorld(t, d, cfg, 1).resume(early), "settings were changed at that point")
+		wantText(t, newWorld(t, d, cfg, 1).resume(edited), "global batch size 8 in the saved state does not match")
 	}
 }
 

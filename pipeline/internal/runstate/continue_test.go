@@ -41,7 +41,7 @@ func TestContinue(t *testing.T) {
 		{"grown without a mixture", alone(web), alone(grown), between, 1, "the dataset has grown by 2 rows"},
 
 		{"grown midway", named, mixture(t, 8, grown, code), midway, 0, "only between epochs"},
-		{"grown under a selection", alone(web), selected, between, 0, "would change the rows"},
+		{"grown under a selection", alone(web), selected, between, 0, "would apply to different rows"},
 		{"shrunk", named, mixture(t, 8, files(t, "web", 4), code), between, 0, "has changed since the state was saved"},
 		{"removed without names", nameless, mixture(t, 8, unnamed(web)), midway, 0, "unnamed sources cannot be removed"},
 		{"swapped without names", nameless, mixture(t, 8, unnamed(code), unnamed(web)), midway, 0, "restore the original order or names"},
@@ -120,9 +120,9 @@ func TestRefusedCursors(t *testing.T) {
 		`keyed/2(6)`:                                   "unsupported sampling order keyed/2",
 		`keyed/1(6) over course/2 {}`:                  `unsupported format "course/2"`,
 		`my own order`:                                 "unknown sampling order",
-		prefix + `"stages":[]}`:                        "list of training stages is empty",
+		prefix + `"stages":[]}`:                        "history of dataset settings is empty",
 		prefix + `"stages":[{"parts":[[1,1]]}]}`:       "unknown or duplicate source 1",
-		prefix + `"stages":[{"parts":[[0,-1]]}]}`:      "invalid mixture component [0 -1]",
+		prefix + `"stages":[{"parts":[[0,-1]]}]}`:      "invalid saved mixture source [0 -1]",
 		prefix + `"stages":[{"parts":[[0,1]],"x":1}]}`: "unknown field",
 	} {
 		err := CheckVersion(order)

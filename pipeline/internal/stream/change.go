@@ -333,6 +333,6 @@ func (s *Stream) newMismatchError(sec *laneSection, made bookmark.Bookmark) erro
 			sec.Row, sec.file, advice)}
 	}
 	return &mismatchError{made, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
-		"changed (in the shuffle window starting at row %d of file %s). Restore the original transform and file, "+
+		"changed for the shuffle window starting at row %d of file %s. Restore the original transform and file, "+
 		"and seed any random number generator with the row's seed; %s", s.Name, sec.Row, sec.file, advice)}
 }

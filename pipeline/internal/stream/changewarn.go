@@ -59,7 +59,7 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	if skipped {
-		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so skipping steps may not skip the intended documents; "+
+		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}
 }
