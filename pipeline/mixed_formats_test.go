@@ -85,6 +85,6 @@ func TestMatrixOfAllColumnsRefusesTimesInTwoUnits(t *testing.T) {
 		p.Close()
 	}
 	if err == nil || !strings.Contains(err.Error(), "is read as floats or into a matrix") {
-		t.Fatalf("the error is %v, want one about times is read as floats or into a matrix", err)
+		t.Fatalf("the error is %v, want one about times in a matrix", err)
 	}
 }
