@@ -32,7 +32,7 @@ type Stretch struct {
 
 	// Windows, if set, restricts the stretch to selected rows of the shuffle windows that a change interrupted.
 	Windows []Selection
-	// Length is the packed length before the change. It determines the size of those windows.
+	// Length is the packed row length before the change, which is needed to read the same Windows again.
 	Length int
 }
 
@@ -57,7 +57,8 @@ func (s Share) Has(number int) bool { return s.Below <= number && number < Share
 func (s Share) IsAll() bool { return s == Share{} }
 
 // IndexOf returns the index in b.Stretches of a position in the backlog. Position.Stretch counts from the end,
-// so that it stays valid when finished stretches are removed.
+// so that it stays valid when finished stretches are removed. With 3 stretches, it is 3 in the first, 1 in the
+// last, and 0 after the backlog.
 func (b Backlog) IndexOf(at Position) int { return len(b.Stretches) - at.Stretch }
 
 // NextStretch returns where a lane continues once it has finished the stretch or the pass that contains at.
@@ -109,7 +110,7 @@ func (b Backlog) isLongerThan(other *Backlog) bool {
 // bookmark. It drops the stretches and holes before mark, and returns nil if none are left.
 func (b Backlog) StoredWith(mark Bookmark) *Backlog {
 	b.Stretches = b.Stretches[max(0, b.IndexOf(mark.Position)):]
-	b.Holes = b.Holes.Within(mark.Before, Samples)
+	b.Holes = b.Holes.Within(mark.Before, Samples) // all holes from the bookmark's first row on
 	if len(b.Stretches) == 0 && len(b.Holes) == 0 {
 		return nil
 	}

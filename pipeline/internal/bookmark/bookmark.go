@@ -35,28 +35,30 @@ func (p Position) NextPass() Position { return Position{Pass: p.Pass + 1} }
 type FileRow struct{ File, Row int }
 
 // Bookmark marks the start of a section, both in the files and in its lane. It also has a hash of the
-// section, so that a resume can detect a change. A bookmark without rows is a jump: it only marks the
-// position at which the lane continues after a change. The fields are a stored format: see
-// [Bookmark.String].
+// section, so that a resume can detect a change.
+//
+// A bookmark without rows is called a jump. It only marks the position at which the lane continues after a change.
+//
+// The fields are a stored format, which has grown twice: v0.2.0 stored the first group below (the short form),
+// v0.3.0 the first two groups, and later releases store all three. See [Bookmark.String].
 type Bookmark struct {
 	Lane int
 	Position
 	Before int // the number of the section's first row in the lane
 	Rows   int // the number of rows in the section
-	Hash   int // a checksum of the section; Hash % RowKinds is the kind of its rows
+	Hash   int // a checksum of the section; its lowest two bits are a row kind, such as PackedRows
 
-	// v0.2.0 stored a short form without these three fields. Until is zero only in the short form and in a
-	// jump.
+	// Added in v0.3.0. Until is zero only in the short form and in a jump.
 	Until  FileRow // the stored row after the section's last window
 	Length int     // the length of a packed row, or 0 without packing
 	Passed int     // when the bookmark was saved, training had moved past all rows below this number
 
-	// Releases up to v0.3.0 stored none of the following, so IsRecent is false for their bookmarks.
-	IsRecent  bool
+	// Added after v0.3.0.
+	IsRecent  bool     // whether the bookmark has this group of fields
 	Deal      int      // how often the number of lanes had changed when the bookmark was made
 	Losses    Losses   // the documents that the lane has left out before the section
 	OwnLosses Losses   // the documents that the section itself has left out
-	Record    *Record  // nil for a jump, and while Contents is set
+	Record    *Record  // the section's undelivered input rows; nil for a jump, and while Contents is set
 	Backlog   *Backlog // set only in a lane's first bookmark, and only until the backlog is finished
 
 	Contents Contents // set for sections that this process has made recently; never stored
@@ -65,7 +67,7 @@ type Bookmark struct {
 // Contents describes a section that this process has made. A record depends on the step at which the
 // cursor is saved, so a running lane keeps this description, and builds the record on demand.
 type Contents interface {
-	// Records returns the result of [Record.Forms], given the rows of the lane that are still pending.
+	// Records returns the record for the given undelivered rows of the lane, in each level of detail.
 	Records(pending Runs) []*Record
 	// Pieces returns the number of documents, or parts of documents, that it describes.
 	Pieces() int
@@ -103,7 +105,7 @@ func (b Bookmark) String() string {
 	for _, n := range fields {
 		text = append(strconv.AppendInt(text, int64(*n), 36), '.')
 	}
-	text = text[:len(text)-1]
+	text = text[:len(text)-1] // remove the last dot
 	if !b.IsRecent {
 		return string(text)
 	}
@@ -133,7 +135,7 @@ func (b Bookmark) Size() int {
 // gets the given one.
 func Parse(word string, length int) (b Bookmark, err error) {
 	b.Length = length
-	parts := strings.Split(word, "/")
+	parts := strings.Split(word, "/") // the numbers, the record and the backlog
 	numbers := strings.Split(parts[0], ".")
 	fields := b.fields()
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)

@@ -102,7 +102,9 @@ func (c *coder) number(n int) int {
 	if c.failed {
 		return 0
 	}
-	return int(1<<zeros|c.read(zeros)) - 1
+	// The loop has consumed the leading 1 of n+1. As many digits follow as there were zeros.
+	nPlusOne := 1<<zeros | c.read(zeros)
+	return int(nPlusOne) - 1
 }
 
 // fields writes or reads some numbers.
@@ -134,10 +136,12 @@ func list[S ~[]T, T any](c *coder, elements *S, code func(*T)) {
 	}
 }
 
-// runs writes or reads a set of numbers. Each range is stored as the gap before it and its length.
+// runs writes or reads a set of numbers. Each range is stored as its distance from the earliest possible start,
+// and its length minus one. Ranges never touch, so the set 1, 2, 3, 7 is stored as the pairs (1, 2) and (2, 0).
 func (c *coder) runs(r *Runs) {
 	least := 0 // the lowest number at which the next run can begin
 	list(c, r, func(each *Run) {
+		// When writing, number returns its argument, so first and end are just each.First and each.End.
 		first := least + c.number(each.First-least)
 		end := first + 1 + c.number(each.End-first-1)
 		c.check(end < 1<<numberBits)

@@ -10,6 +10,8 @@ import (
 // A lane is one of a stream's independent sequences of rows. It produces them in chunks called sections, and a
 // bookmark records where in the files a section starts. A cursor (the saved state of a run) stores the
 // bookmarks around the last row that was delivered to training.
+//
+// A section consists of the rows from Bookmark.Before to Bookmark.End()-1.
 type List []Bookmark
 
 // keptBookmarks is how many bookmarks a running lane keeps for sections that it has finished. The lane
@@ -26,8 +28,8 @@ func (all List) At(row int) (Bookmark, bool) {
 }
 
 // Search returns the index of the first bookmark that begins at or after a row, and whether it begins at that row.
-func (all List) Search(before int) (int, bool) {
-	return slices.BinarySearchFunc(all, before, func(b Bookmark, before int) int { return cmp.Compare(b.Before, before) })
+func (all List) Search(row int) (int, bool) {
+	return slices.BinarySearchFunc(all, row, func(b Bookmark, row int) int { return cmp.Compare(b.Before, row) })
 }
 
 // With adds a bookmark, or replaces the one that begins at the same row.
@@ -40,26 +42,26 @@ func (all List) With(b Bookmark) List {
 	return slices.Insert(all, i, b)
 }
 
-// keptPieces limits the memory used by the bookmarks of finished sections. Apart from the newest one, their
-// Contents may describe at most this many documents or parts of documents in total.
+// keptPieces limits the memory used by Bookmark.Contents, the in-memory description of a section's documents.
+// The finished sections other than the newest may describe this many documents, or parts of them, in total.
 const keptPieces = 1 << 14
 
-// From frees the bookmarks that begin before a row, except the last keptBookmarks of them. It also clears
-// the oldest Contents, to stay within keptPieces.
+// From frees the memory of finished sections, which are those that begin before row. It removes all but the
+// last keptBookmarks of their bookmarks, and clears the oldest Contents to stay within keptPieces.
 func (all List) From(row int) List {
-	i, _ := all.Search(row)
+	numFinished, _ := all.Search(row)
+	newestFinished := numFinished - 1 // always keeps its Contents
 	pieces := 0
-	// Bookmark i-1 is the newest one before the row, and always keeps its Contents.
-	for k := i - 2; k >= 0 && all[k].Contents != nil; k-- {
-		pieces += all[k].Contents.Pieces()
+	for i := newestFinished - 1; i >= 0 && all[i].Contents != nil; i-- {
+		pieces += all[i].Contents.Pieces()
 		if pieces > keptPieces {
-			all[k].Contents = nil
+			all[i].Contents = nil
 		}
 	}
-	return slices.Delete(all, 0, max(0, i-keptBookmarks))
+	return slices.Delete(all, 0, max(0, numFinished-keptBookmarks))
 }
 
-// Backlog returns the lane's backlog, which may be empty. A cursor stores it with the first bookmark.
+// Backlog returns the leftover rows that the lane must read after a change. The first bookmark stores them.
 func (all List) Backlog() Backlog {
 	if len(all) == 0 || all[0].Backlog == nil {
 		return Backlog{}
@@ -67,8 +69,9 @@ func (all List) Backlog() Backlog {
 	return *all[0].Backlog
 }
 
-// Cover reports whether the bookmarks locate a lane that has delivered the given number of rows. They do
-// if the last delivered row is in a bookmarked section, or at most tolerance rows beyond its end.
+// Cover reports whether the bookmarks locate a lane that has delivered the given number of rows. They do if no
+// row was delivered, if the first bookmark starts at the next row, or if the last delivered row is in a
+// bookmarked section or at most tolerance rows beyond its end.
 func (all List) Cover(rows, tolerance int) bool {
 	startsAtNextRow := len(all) > 0 && all[0].Before == rows
 	if rows == 0 || startsAtNextRow {
@@ -89,7 +92,7 @@ func (all List) Current(passed, reached int, afterChange bool) List {
 	end, _ := all.Search(reached)
 	startsAtNextRow := len(all) > 0 && all[0].Before == passed
 	if first > 0 {
-		first--
+		first-- // the section that contains row passed-1
 	} else if afterChange && startsAtNextRow {
 		// The change restarted the lane here, and no row was delivered since, so there is no earlier bookmark.
 		end = max(end, 1)

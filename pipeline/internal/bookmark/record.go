@@ -71,26 +71,42 @@ const detailLevels = 4
 //   - short: also the partially delivered rows, with truncated hashes of their documents,
 //   - r itself: everything, with full hashes.
 func (r *Record) Forms() []*Record {
-	short, onlyWhole := *r, *r
-	short.Windows, onlyWhole.Windows = nil, nil
+	short, onlyWhole := r.withShortHashes(), r.withoutPartialRows()
+	minimal := onlyWhole
+	minimal.Windows = nil
+	minimal.Documents = 0
+	minimal.Omitted.LeftOut += r.Documents
+	hasPartialRows := onlyWhole.Omitted != r.Omitted
+	if !hasPartialRows { // the last three versions are the same
+		return []*Record{minimal.Sealed(), r, r, r}
+	}
+	return []*Record{minimal.Sealed(), onlyWhole.Sealed(), short.Sealed(), r}
+}
+
+// withShortHashes returns an unsealed copy in which the partially delivered rows have truncated hashes.
+func (r *Record) withShortHashes() Record {
+	short := *r
+	short.Windows = nil
 	for _, w := range r.Windows {
-		onlyWhole.Windows = AppendSelection(onlyWhole.Windows, Selection{Spans: w.Spans, Whole: w.Whole})
-		onlyWhole.Omitted.LeftOut += w.partialDocuments()
 		w.Partial = slices.Clone(w.Partial)
 		for i, u := range w.Partial {
 			w.Partial[i] = u.shortened()
 		}
 		short.Windows = append(short.Windows, w)
 	}
-	minimal := onlyWhole
-	minimal.Windows = nil
-	minimal.Documents = 0
-	minimal.Omitted.LeftOut += r.Documents
-	// If no stored row was partly delivered, the last three versions are the same.
-	if onlyWhole.Omitted == r.Omitted {
-		return []*Record{minimal.Sealed(), r, r, r}
+	return short
+}
+
+// withoutPartialRows returns an unsealed copy that lists only the entirely pending rows. It counts the pending
+// documents of the other rows as omitted.
+func (r *Record) withoutPartialRows() Record {
+	onlyWhole := *r
+	onlyWhole.Windows = nil
+	for _, w := range r.Windows {
+		onlyWhole.Windows = AppendSelection(onlyWhole.Windows, Selection{Spans: w.Spans, Whole: w.Whole})
+		onlyWhole.Omitted.LeftOut += w.partialDocuments()
 	}
-	return []*Record{minimal.Sealed(), onlyWhole.Sealed(), short.Sealed(), r}
+	return onlyWhole
 }
 
 // isBetterThan chooses between two records of one section, since ranks that share a lane may save
@@ -104,16 +120,17 @@ func (r *Record) isBetterThan(other *Record) bool {
 		cmp.Compare(r.Pending.Size(), other.Pending.Size()),
 		cmp.Compare(r.Omitted.Uncounted, other.Omitted.Uncounted),
 		cmp.Compare(r.Omitted.LeftOut, other.Omitted.LeftOut),
-		cmp.Compare(len(other.text), len(r.text)),
-		cmp.Compare(r.text, other.text),
+		cmp.Compare(len(other.text), len(r.text)), // reversed, since a longer record has more detail
+		cmp.Compare(r.text, other.text),           // breaks ties in the same way on all ranks
 	) < 0
 }
 
 // Progress says which rows of a lane were delivered before a step, on all ranks together.
 type Progress struct {
-	Passed int // the earlier steps used all rows below this number
-	// The delivered rows are all rows below Taken, and the rows in Ahead. For rows 0 to 5 and 7, Taken is 6
-	// and Ahead has 7. If some batches of the step were delivered, the whole step counts as delivered.
+	// Passed ignores the current step: the earlier steps used all rows below this number.
+	Passed int
+	// Taken and Ahead also count the whole current step, if any of its batches was delivered. The delivered rows
+	// are all rows below Taken, and the rows in Ahead. For rows 0 to 5 and 7, Taken is 6 and Ahead has 7.
 	Taken int
 	Ahead []int
 }
@@ -128,5 +145,6 @@ func (p Progress) Reached() int {
 
 // PendingOf returns the undelivered rows of a bookmark's section.
 func (p Progress) PendingOf(b Bookmark) Runs {
-	return RunsOf(slices.Clone(p.Ahead)).Gaps(max(b.Before, p.Taken), b.End())
+	deliveredAhead := RunsOf(slices.Clone(p.Ahead))
+	return Between(max(b.Before, p.Taken), b.End()).Without(deliveredAhead)
 }

@@ -73,6 +73,7 @@ func (r Runs) Slice(first, end int) (subset Runs) {
 	for _, each := range r {
 		size := each.End - each.First
 		subset = AppendRun(subset, each.First+max(0, first), each.First+min(size, end))
+		// Make the indexes relative to the next range.
 		first -= size
 		end -= size
 	}
@@ -85,6 +86,7 @@ func (r Runs) Gaps(first, end int) Runs { return Between(first, end).Without(r) 
 // Without returns the numbers of r that aren't in other.
 func (r Runs) Without(other Runs) (rest Runs) {
 	for _, each := range r {
+		// Keep the part of each before the next excluded range, and continue after that range.
 		for len(other) > 0 && other[0].First < each.End {
 			rest = AppendRun(rest, each.First, other[0].First)
 			each.First = max(each.First, other[0].End)

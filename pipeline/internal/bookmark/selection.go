@@ -59,12 +59,12 @@ func AppendSelection(windows []Selection, w Selection) []Selection {
 // maxWindowRows exceeds the size of any real window, so a larger count means that the data is corrupt.
 const maxWindowRows = 1 << 30
 
-// code writes or reads the stored form: see [coder]. Each file is stored as its distance from the previous
-// one.
+// code writes or reads the stored form, depending on the direction of c. When writing, c.number stores and
+// returns its argument, and set does nothing. When reading, c.number returns the stored number, and set assigns it.
 func (w *Selection) code(c *coder) {
 	file, rows := 0, 0
 	list(c, &w.Spans, func(span *shards.Span) {
-		file += c.number(span.File - file)
+		file += c.number(span.File - file) // a file is stored as its distance from the previous one
 		set(c, &span.File, file)
 		c.fields(&span.Row, &span.Rows)
 		rows += span.Rows
@@ -75,6 +75,7 @@ func (w *Selection) code(c *coder) {
 	list(c, &w.Partial, func(u *Unit) { u.code(c) })
 }
 
+// codeSelections writes or reads a list of selections.
 func codeSelections(c *coder, windows *[]Selection) {
 	list(c, windows, func(w *Selection) { w.code(c) })
 }

@@ -16,6 +16,9 @@ import (
 // If the stream is unchanged, a lane without bookmarks can be replayed from row 0. After a change, such as a
 // new transform, that is impossible. The lane must jump instead: it restarts with a backlog of the rows that
 // its bookmarks list as undelivered. So a change requires complete bookmarks.
+//
+// A deal is one assignment of the files to the lanes. A run begins with deal 0, and each change of the number of
+// lanes starts the next.
 
 // Start holds everything from a cursor that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
@@ -25,7 +28,7 @@ type Start struct {
 	// in a mixture. After rows 0 to 5 and 7, Passed is 6 and Reached is 8.
 	Passed, Reached []int
 
-	Deals int // how often the number of lanes has changed in the run
+	Deals int // the current deal, which equals the number of times that the number of lanes has changed
 
 	Marks    []Bookmark // the bookmarks of all lanes, from all ranks in the cursor
 	Coverage Coverage
@@ -76,9 +79,8 @@ func (st Start) KnowsWindow(lane int, marks List) bool {
 	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-// Deal returns the oldest deal among the bookmarks, but at most limit. A deal is one assignment of files to
-// lanes; each change of the number of lanes starts a new one. The result is below Deals if the number of lanes
-// has changed, but the lanes have not jumped yet.
+// Deal returns the oldest deal among the bookmarks, but at most limit. It is older than the current deal if the
+// number of lanes has changed, but the lanes have not jumped yet.
 func (st Start) Deal(limit int) int {
 	oldest := limit
 	for _, mark := range st.Marks {
@@ -91,7 +93,7 @@ func (st Start) Deal(limit int) int {
 // [Start.Deal]. Ranks that share a lane may have saved different ones, so these rules apply:
 //
 //   - Of two bookmarks for the same section, the one with the better record wins.
-//   - A section's bookmark replaces a jump at the same row.
+//   - A section's bookmark replaces a jump (a bookmark without rows) at the same row.
 //   - A jump removes all bookmarks before it, since they describe rows from before the change.
 //   - The longest backlog wins, and is attached to the lane's first bookmark.
 func (st Start) ByLane(lanes int) []List {
@@ -153,7 +155,7 @@ func (st Start) IsRedealt() bool { return st.Deal(st.Deals) < st.Deals }
 //
 // This method handles steps that were skipped after saving. [Start.Delivered] handles those skipped before.
 func (st Start) RewindToBookmarks() Start {
-	if st.Coverage.Stale {
+	if st.Coverage.Stale { // the steps since the bookmarks were delivered, not skipped
 		return st
 	}
 	if st.IsRedealt() { // the new lanes start at row 0, so any progress comes from skipped steps
@@ -172,7 +174,7 @@ func (st Start) RewindToBookmarks() Start {
 		}
 		// The cursor's step puts the lane further than it was when the bookmark was saved.
 		st.Skipped = true
-		if last.HasWindowEnd() { // a lane whose last bookmark is a jump is not rewound
+		if last.HasWindowEnd() { // false for a jump, which is not rewound
 			st.Passed[lane] = last.Passed
 			st.Reached[lane] = min(st.Reached[lane], max(last.Passed, last.End()))
 		}

@@ -15,7 +15,10 @@ type Summary struct {
 // undelivered. lanes is the number of lanes.
 func HasRecords(marks []Bookmark, lanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
-		return !b.IsJump() && (b.Record == nil || b.Record.Omitted.Uncounted > 0)
+		if b.Rows == 0 {
+			return false
+		}
+		return b.Record == nil || b.Record.Omitted.Uncounted > 0 // the latter is a record of unknown contents
 	}
 	st := Start{Marks: marks}
 	for _, laneMarks := range st.ByLane(lanes) {
@@ -29,31 +32,29 @@ func HasRecords(marks []Bookmark, lanes int) bool {
 // Summarize returns the Summary of a stream. lanes lists the numbers of lanes that the run has had, with
 // the current one last. passed has the number of rows that each current lane has delivered.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {
-	st := Start{Marks: marks, Deals: len(lanes) - 1}
-	deal := st.Deal(st.Deals) // the bookmarks were saved with lanes[deal] lanes
+	// A deal is an index in lanes. If the number of lanes has just changed, the bookmarks are from an older deal.
+	currentDeal := len(lanes) - 1
+	st := Start{Marks: marks, Deals: currentDeal}
+	savedDeal := st.Deal(currentDeal)
 	var sum Losses
 	var passes []int
-	for lane, laneMarks := range st.ByLane(lanes[deal]) {
+	for lane, laneMarks := range st.ByLane(lanes[savedDeal]) {
 		var rows int // the number of rows that the lane has delivered
-		if deal == st.Deals {
+		if savedDeal == currentDeal {
 			rows = passed[lane]
 		} else if len(laneMarks) > 0 {
-			// The number of lanes has just changed, so passed does not apply to these bookmarks.
+			// passed describes the new lanes, so use the count that the old lane saved.
 			rows = laneMarks[0].Passed
 		}
-		pass := -1 // stays unknown if the lane's bookmarks are missing
-		for _, mark := range laneMarks {
-			if mark.Before <= rows { // includes a bookmark that starts at the very next row
-				pass = max(pass, mark.Pass)
-			}
+		neverRead := rows == 0 && savedDeal == 0
+		if neverRead { // such a lane needs no bookmark
+			passes = append(passes, 0)
+		} else {
+			passes = append(passes, laneMarks.passAt(rows))
 		}
-		if rows == 0 && deal == 0 { // a lane that was never read needs no bookmark
-			pass = 0
-		}
-		passes = append(passes, pass)
 		if len(laneMarks) > 0 {
 			last := laneMarks[len(laneMarks)-1]
-			sum = sum.Plus(last.Losses).Plus(last.OwnLosses)
+			sum = sum.Plus(last.Losses).Plus(last.OwnLosses) // the losses before the bookmark's rows, and among them
 		}
 	}
 	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.LeftOut, TooLong: sum.TooLong}
@@ -61,8 +62,19 @@ func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 	if slices.Contains(passes, 0) {
 		summary.Passes = 0
 	}
-	if sum.Uncounted > 0 {
+	if sum.Uncounted > 0 { // a change has skipped an unknown number of documents
 		summary.LeftOut = -1
 	}
 	return summary
+}
+
+// passAt returns the highest pass among the bookmarks that start at or before a row, or -1 if there are none.
+func (all List) passAt(row int) int {
+	pass := -1
+	for _, mark := range all {
+		if mark.Before <= row {
+			pass = max(pass, mark.Pass)
+		}
+	}
+	return pass
 }

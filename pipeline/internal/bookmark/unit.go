@@ -47,7 +47,8 @@ func (u Unit) Documents() int {
 	for _, p := range u.Pieces {
 		cut = append(cut, p.Document)
 	}
-	return u.Whole.Size() + RunsOf(cut).Size()
+	distinctCut := RunsOf(cut).Size() // a document may have several pieces
+	return u.Whole.Size() + distinctCut
 }
 
 // Slice returns the unit with only its pending items from first to end-1, so that lanes can divide it. The
@@ -88,25 +89,25 @@ func (u Unit) Identify(fingerprints []uint32) []int {
 	before, now := u.Fingerprints, lowBits(fingerprints, u.Bits)
 	newIndex := slices.Repeat([]int{-1}, len(before))
 	switch {
-	case len(now) <= len(before) && isSignificant(len(now), len(before), u.Bits):
+	case len(now) <= len(before) && isSignificant(len(now), len(before), u.Bits): // documents may have been removed
 		for i, old := range findSubsequence(now, before) {
 			if old >= 0 {
 				newIndex[old] = i
 			}
 		}
-	case len(now) > len(before) && isSignificant(len(before), len(now), u.Bits):
+	case len(now) > len(before) && isSignificant(len(before), len(now), u.Bits): // documents may have been added
 		copy(newIndex, findSubsequence(before, now))
 	}
 	if u.Bits < LongBits {
 		return newIndex
 	}
-	for i, f := range before {
-		k := slices.Index(now, f)
-		if newIndex[i] >= 0 || k < 0 { // already matched, or missing
+	for i, fingerprint := range before {
+		match := slices.Index(now, fingerprint)
+		if newIndex[i] >= 0 || match < 0 { // already matched, or missing
 			continue
 		}
-		if isUnique(now, k) && isUnique(before, i) {
-			newIndex[i] = k
+		if isUnique(now, match) && isUnique(before, i) {
+			newIndex[i] = match
 		}
 	}
 	return newIndex
@@ -167,7 +168,7 @@ func (u *Unit) code(c *coder) {
 	c.check(u.Bits > 0 && u.Bits <= LongBits)
 	list(c, &u.Fingerprints, func(f *uint32) { set(c, f, uint32(c.bits(uint64(*f), u.Bits))) })
 	c.runs(&u.Whole)
-	outOfRange := u.Whole.Within(len(u.Fingerprints), Samples)
+	outOfRange := u.Whole.Within(len(u.Fingerprints), Samples) // Samples serves as infinity
 	c.check(len(u.Fingerprints) > 0 && len(outOfRange) == 0)
 	list(c, &u.Pieces, func(p *Cut) {
 		c.fields(&p.Document, &p.Offset, &p.Length)

@@ -21,18 +21,21 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 	if err != nil {
 		return g, 0, err
 	}
-	least := 1.0 // zero lengths are raised to this value, or a bucket could have unlimited rows
+	// A zero length counts as the smallest positive one, at most 1. Otherwise a bucket could have unlimited rows.
+	minLength := 1.0
 	for row, length := range lengths {
 		if err := checkLength(row, length, c.GivenSize); err != nil {
 			return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
 		}
 		if length > 0 {
-			least = min(least, length)
+			minLength = min(minLength, length)
 		}
 	}
+	// g.pieces lists the rows, and g.ends the index in that list at which each bucket ends. The sort is only
+	// approximate, so the first row of a bucket need not be its longest.
 	g.pieces = sortedByLength(lengths)
-	first := 0       // the index of the current bucket's first row
-	longest := least // the longest length in the current bucket
+	first := 0           // the index of the current bucket's first row
+	longest := minLength // the longest length in the current bucket
 	for i, p := range g.pieces {
 		rows := i - first + 1
 		longest = max(longest, lengths[p.document])
@@ -40,13 +43,14 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 		if overflows && rows > 1 { // start a new bucket with this row
 			g.ends = append(g.ends, i)
 			first = i
-			longest = max(least, lengths[p.document])
+			longest = max(minLength, lengths[p.document])
 		}
 	}
 	g.ends = append(g.ends, len(g.pieces))
 	return g, int(crc32.Checksum(batch.Values("", lengths).Data, castagnoli)), nil
 }
 
+// checkLength returns an error unless a row's length is between 0 and the bucket size.
 func checkLength(row int, length, size float64) error {
 	switch {
 	case math.IsNaN(length):
@@ -66,6 +70,7 @@ func checkLength(row int, length, size float64) error {
 func sortedByLength(lengths []float64) []piece {
 	const levels = 1 << 16
 	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64)
+	// The longest rows are on level 0.
 	level := func(length float64) int { return levels - int(math.Ceil(length/longest*levels)) }
 	next := make([]int, levels+1)
 	for _, length := range lengths {

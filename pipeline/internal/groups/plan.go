@@ -33,8 +33,8 @@ type Config struct {
 	Shards  []int  // the number of documents in each shard
 	// Lengths returns the lengths of the documents from first to end-1.
 	Lengths func(ctx context.Context, first, end int) ([]int, error)
-	// Stored is called if the counts aren't cached. It may return a histogram of the lengths in each
-	// shard, as shards.Table.StoredLengths does. Each window is then planned only when it is read.
+	// Stored is optional, and avoids reading all lengths at the start. It returns a function that provides the
+	// histogram of a shard (length to number of documents), or nil if the dataset stores no histograms.
 	Stored func() (counts func(shard int) (map[int]int, error), err error)
 
 	// The strategy GivenLengths uses GivenSize instead of Size, and Given instead of Lengths and Stored.
@@ -68,8 +68,8 @@ type Counts struct {
 // window is a range of documents that are grouped together.
 type window struct {
 	first, end int   // the window contains the documents first to end-1
-	shards     []int // the shards that lie wholly within it
-	starts     []int // its first document in each shard
+	shards     []int // the shards that lie wholly within the window
+	starts     []int // the window's first document in each shard that it overlaps, wholly or not
 	firstGroup int   // the number of its first group in the plan
 	planning   sync.Mutex
 }
@@ -109,9 +109,9 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 	if p.cfg.InMemory {
 		return p.count(ctx)
 	}
-	counted := false
+	triedCounting := false
 	count := func(error) error {
-		counted = true
+		triedCounting = true
 		if err := p.count(ctx); err != nil {
 			return err
 		}
@@ -119,14 +119,16 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 		return nil
 	}
 	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
-	err := cachedir.Ensure(ctx, lock, func() error { return p.store.loadCounts(&p.Counts) }, count)
-	cacheFailed := err != nil && !counted
+	load := func() error { return p.store.loadCounts(&p.Counts) }
+	err := cachedir.Ensure(ctx, lock, load, count) // if load fails, this calls count under the lock
+	cacheFailed := err != nil && !triedCounting
 	if cacheFailed && ctx.Err() == nil { // count without the cache, which may be read-only
 		return count(err)
 	}
 	return err
 }
 
+// report passes progress to the user's callback, if there is one.
 func (p *Plan) report(progress shards.Progress) {
 	if show := p.cfg.Options.Progress; show != nil {
 		progress.Source = "the lengths of " + p.cfg.Name
@@ -140,8 +142,8 @@ func (p *Plan) report(progress shards.Progress) {
 // distribute among machines.
 func (c Config) windows() (all []*window) {
 	documents := 0
-	for _, n := range c.Shards {
-		documents += n
+	for _, shardSize := range c.Shards {
+		documents += shardSize
 	}
 	maxDocuments := 1 << 21                                  // larger shards are split
 	maxJoined := min(4*c.Size, documents/512, maxDocuments)  // shards are joined up to this size
@@ -149,16 +151,16 @@ func (c Config) windows() (all []*window) {
 		maxJoined, maxDocuments = math.MaxInt32, math.MaxInt32
 	}
 	at := 0 // the next document
-	for shard, n := range c.Shards {
-		for end := at + n; at < end; {
-			taken := min(maxDocuments, end-at)
+	for shard, shardSize := range c.Shards {
+		for shardEnd := at + shardSize; at < shardEnd; {
+			taken := min(maxDocuments, shardEnd-at)
 			canJoin := len(all) > 0 && at+taken-all[len(all)-1].first <= maxJoined
 			if !canJoin {
 				all = append(all, &window{first: at})
 			}
 			w := all[len(all)-1]
 			w.starts = append(w.starts, at)
-			if taken == n {
+			if taken == shardSize { // the shard was not split
 				w.shards = append(w.shards, shard)
 			}
 			at += taken
@@ -200,21 +202,21 @@ func (p *Plan) count(ctx context.Context) (err error) {
 
 // countStored computes the counts of a window from the length histograms of its shards, without reading documents.
 func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens, tooLong int, err error) {
-	all := map[int]int{}
+	histogram := map[int]int{}
 	for _, shard := range w.shards {
-		documents, err := stored(shard)
+		shardHistogram, err := stored(shard)
 		if err != nil {
 			return 0, 0, 0, err
 		}
-		for n, count := range documents {
-			if p.cfg.Drop && n > p.cfg.Size {
+		for length, count := range shardHistogram {
+			if p.cfg.Drop && length > p.cfg.Size {
 				tooLong += count
 			} else {
-				all[n] += count
+				histogram[length] += count
 			}
 		}
 	}
-	groups, tokens = p.cfg.Strategy.count(all, p.cfg.Size)
+	groups, tokens = p.cfg.Strategy.count(histogram, p.cfg.Size)
 	return groups, tokens, tooLong, nil
 }
 
@@ -224,6 +226,7 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
 		return g, 0, err
 	}
+	// If the groups were counted earlier, as from histograms, the actual lengths must give the same counts.
 	alreadyCounted := p.Groups[i] > 0
 	matchesCounts := len(g.ends) == p.Groups[i] && tokens == p.Tokens[i]
 	if alreadyCounted && !matchesCounts {
@@ -327,12 +330,7 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := group - w.firstGroup
-	first := 0
-	if k > 0 {
-		first = g.ends[k-1]
-	}
-	return w.absolute(g.pieces[first:g.ends[k]]), nil
+	return w.absolute(g.piecesOf(group - w.firstGroup)), nil
 }
 
 // absolute converts pieces from document numbers within the window to global ones.

@@ -7,7 +7,9 @@ type Segment struct{ Document, Offset, Length int }
 // s must be BestFit or Concat. Unlike a [Plan], it caches nothing, and is meant for documents that are in
 // memory.
 func (s Strategy) Rows(lengths []int, size int) [][]Segment {
-	g, _ := s.group(lengths, size, 0) // only buckets can fail
+	// g.pieces lists the segments of all rows, and g.ends says where each row ends in that list. A piece has no
+	// length: it extends to the end of its document or of its row, whichever comes first.
+	g, _ := s.group(lengths, size, 0) // this fails only for the Buckets strategy
 	segments := make([]Segment, len(g.pieces))
 	rows := make([][]Segment, len(g.ends))
 	first := 0

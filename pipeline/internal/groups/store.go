@@ -24,10 +24,13 @@ import (
 // its pieces in the file (uint64), their number (uint32) and their CRC-32C (uint32). The pieces follow,
 // each a document and an offset (both uint32). Numbers are little-endian.
 type store struct {
-	dir, source string
-	opts        shards.Options
-	account     *cachedir.Account             // nil with Config.InMemory
-	windows     []atomic.Pointer[io.ReaderAt] // an open file, the data in memory, or nil
+	dir     string // the cache directory; "" with Config.InMemory
+	source  string // the dataset that the plan belongs to
+	opts    shards.Options
+	account *cachedir.Account // tracks the files against the cache size limit; nil with Config.InMemory
+	// windows has the reader of each window: an open file or the data in memory. If it is nil, load tries to open
+	// the window's file.
+	windows []atomic.Pointer[io.ReaderAt]
 }
 
 const (
@@ -45,6 +48,7 @@ var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// openStore returns the store for a plan with the given number of windows.
 func openStore(cfg Config, windows int) (*store, error) {
 	if cfg.InMemory {
 		return &store{windows: make([]atomic.Pointer[io.ReaderAt], windows)}, nil
@@ -73,6 +77,7 @@ func (s *store) inMemory() bool    { return s.dir == "" }
 func (s *store) aboutFile() string { return filepath.Join(s.dir, "about.json") }
 func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("window-%d", i)) }
 
+// create creates the cache directory, and records which dataset it belongs to.
 func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
 
 // lock returns the lock that lets only one process on a machine compute the counts.
@@ -95,7 +100,7 @@ func (s *store) loadCounts(to *Counts) error {
 	if len(c.Groups) != len(s.windows) {
 		return cachedir.ErrDamaged
 	}
-	cachedir.Touch(s.dir)
+	cachedir.Touch(s.dir) // mark the cache entry as recently used
 	*to = c
 	return nil
 }
@@ -114,14 +119,14 @@ func (s *store) save(i int, g grouping) {
 		return
 	}
 	size := int64(len(data))
-	// The file is written even if it exceeds the cache size limit. Less decoded data is cached in that case.
+	// Reserve cache space. The file is written even if it exceeds the limit, at the expense of other cached data.
 	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size})
-	var memory *io.ReaderAt
+	var memory *io.ReaderAt                                              // stays nil if the file is written
 	if s.create() != nil || cachedir.WriteFile(s.file(i), data) != nil { // fall back to memory
 		memory = new(io.ReaderAt(bytes.NewReader(data)))
 		size = 0
 	}
-	s.account.Settle(s.file(i), size, false)
+	s.account.Settle(s.file(i), size, false) // replace the reservation with the bytes actually written
 	s.replace(i, memory)
 }
 
@@ -137,6 +142,7 @@ func (s *store) load(i, k int) []piece {
 	if err != nil {
 		return nil
 	}
+	// Keep the file open for later calls, unless too many are open or another goroutine was faster.
 	if openFiles.Load() < maxOpen && s.windows[i].CompareAndSwap(nil, new(io.ReaderAt(f))) {
 		openFiles.Add(1)
 	} else {
@@ -177,6 +183,7 @@ func (g grouping) encode() []byte {
 		}
 		le.PutUint64(header, uint64(at))
 		le.PutUint32(header[8:], uint32(end-first))
+		// The group's number seeds the checksum, so that another group's data does not pass.
 		le.PutUint32(header[12:], crc32.Update(uint32(k), castagnoli, data[at:]))
 		first = end
 	}

@@ -33,6 +33,15 @@ type grouping struct {
 	tooLong int // the number of documents that were dropped for their length
 }
 
+// piecesOf returns the pieces of one group.
+func (g grouping) piecesOf(group int) []piece {
+	first := 0
+	if group > 0 {
+		first = g.ends[group-1]
+	}
+	return g.pieces[first:g.ends[group]]
+}
+
 // group makes groups of up to size tokens. first is the number of the first document, for errors.
 func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	switch s {
@@ -41,6 +50,7 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	case BestFit:
 		return bestFit(lengths, size), nil
 	}
+	// The strategy is Buckets, which cannot split documents.
 	if i := slices.IndexFunc(lengths, func(n int) bool { return n > size }); i >= 0 {
 		return grouping{}, fault.Optionf("row %d has %d tokens, which exceeds the limit of %d tokens per bucket; "+
 			"increase the limit, or truncate rows with Options.MaxLength", first+i, lengths[i], size)
@@ -54,8 +64,8 @@ func (s Strategy) count(documents map[int]int, size int) (rows, tokens int) {
 	items := make([]int, size+1) // the number of pieces of each length, after splitting long documents
 	for n, count := range documents {
 		tokens += n * count
-		items[size] += n / size * count
-		items[n%size] += count
+		items[size] += n / size * count // the pieces that fill a row
+		items[n%size] += count          // the remainders
 	}
 	if s == Concat {
 		return (tokens + size - 1) / size, tokens
@@ -84,8 +94,9 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
+	// The pieces of length size end at index ends[0] of sorted, those of length size-1 at ends[1], and so on.
 	sorted, ends := longestFirst(lengths, size)
-	sorted = sorted[:ends[size-1]] // drop the empty documents, which come last
+	sorted = sorted[:ends[size-1]] // keep the lengths down to 1, and drop the empty documents
 
 	// Assign each piece to a row.
 	rows := bestfit.NewRows(size)
@@ -93,7 +104,8 @@ func bestFit(lengths []int, size int) grouping {
 	for shortfall, end := range ends[:size] {
 		length := size - shortfall
 		for len(rowOf) < end {
-			rowOf = append(rowOf, uint32(rows.Add(length)))
+			row := rows.Add(length) // the fullest row that has enough space, or a new one
+			rowOf = append(rowOf, uint32(row))
 		}
 	}
 
@@ -102,7 +114,7 @@ func bestFit(lengths []int, size int) grouping {
 	for _, row := range rowOf {
 		next[row]++
 	}
-	toStarts(next)
+	toStarts(next) // next is now the next free index for each row
 	pieces := make([]piece, len(sorted))
 	for i, row := range rowOf {
 		pieces[next[row]] = sorted[i]
@@ -131,7 +143,8 @@ func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 
 // buckets implements the Buckets strategy. A bucket's first row is its longest, and determines how many rows fit.
 func buckets(lengths []int, size int) (g grouping) {
-	g.pieces, _ = longestFirst(lengths, max(1, slices.Max(lengths)))
+	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
+	g.pieces, _ = longestFirst(lengths, maxLength)
 	for end := 0; end < len(g.pieces); {
 		longest := max(1, lengths[g.pieces[end].document])
 		end = min(len(g.pieces), end+size/longest)

@@ -25,12 +25,12 @@ type aligner struct {
 	columns  []shards.Column
 	decoders map[string]images.Decoder
 	primary  string // the column of the primary image, or "" if there is none
-	whole    bool   // Options.Whole: the columns contain encoded values (package value), which may nest images
+	whole    bool   // whether the caller decodes the images (Options.Whole); columns then contain serialized, nested values
 	// crops maps each randomly cropped column to a key made from its Scale and Ratio. Columns with equal keys
 	// share a crop. A column is omitted if there is no other image to share its crop with.
 	crops     map[string]string
 	warnings  *columnWarnings
-	inspected atomic.Int64 // the number of rows seen so far, not counting the first of each batch
+	inspected atomic.Int64 // counts rows, to limit how many are searched for masks and coordinates
 }
 
 // newAligner returns nil if no image is cropped or flipped.
@@ -51,21 +51,21 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 			a.columns = append(a.columns, c)
 		}
 		d, decoded := decoders[c.Name]
-		own, _ := cfg.Images.forColumn(c.Name)
+		options, _ := cfg.Images.forColumn(c.Name)
 		if d.Mode == images.Labels { // a mask uses the crop of the primary image
-			own, _ = cfg.Images.forColumn(a.primary)
+			options, _ = cfg.Images.forColumn(a.primary)
 		}
-		if !decoded || own.Crop != "random" {
+		if !decoded || options.Crop != "random" {
 			continue
 		}
-		limits := fmt.Sprint(own.Scale, own.Ratio)
-		a.crops[c.Name] = limits
-		sharing[limits]++
+		cropKey := fmt.Sprint(options.Scale, options.Ratio)
+		a.crops[c.Name] = cropKey
+		sharing[cropKey]++
 		if c.Kind == "value" { // a nested value may contain several images
-			sharing[limits]++
+			sharing[cropKey]++
 		}
 	}
-	maps.DeleteFunc(a.crops, func(_, limits string) bool { return sharing[limits] == 1 })
+	maps.DeleteFunc(a.crops, func(_, cropKey string) bool { return sharing[cropKey] == 1 })
 	return a
 }
 
@@ -86,7 +86,7 @@ type Frames struct {
 	rowImages []rowImage
 }
 
-// frames implements BatchDecoder.Frames. a may be nil.
+// frames collects the images of a row with their sizes, and warns about any misalignment. a may be nil.
 func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
@@ -101,17 +101,27 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	for i, each := range f.rowImages {
 		f.rowImages[i].size = uprightSize(each.file)
 	}
-	primary := f.first(a.primary)
-	if a.primary == "" && len(f.rowImages) > 0 {
-		primary = f.rowImages[0]
-	}
-	for _, other := range f.rowImages {
-		a.compare(primary, other, files.Samples[row])
-	}
+	a.warnIfImagesMisaligned(f, files.Samples[row])
 	if inspect {
-		a.inspect(files, row, primary.size)
+		a.inspect(files, row, f.primaryImage().size)
 	}
 	return f
+}
+
+// primaryImage returns the image that the rest of the row should be aligned with, or the zero value.
+func (f Frames) primaryImage() rowImage {
+	if f.aligner.primary == "" && len(f.rowImages) > 0 {
+		return f.rowImages[0]
+	}
+	return f.first(f.aligner.primary)
+}
+
+// warnIfImagesMisaligned compares each image of a row with the primary image.
+func (a *aligner) warnIfImagesMisaligned(f Frames, sample int) {
+	primary := f.primaryImage()
+	for _, other := range f.rowImages {
+		a.compare(primary, other, sample)
+	}
 }
 
 // Of returns the frame for an image in a column: the size of the largest image of the row that has the same
@@ -121,8 +131,9 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	if f.aligner == nil || f.aligner.crops[column] == "" {
 		return image.Point{}
 	}
-	// For a mask, use the image that it belongs to.
-	own := f.first(cmp.Or(f.aligner.decoders[column].Photo, column))
+	// For a mask, Decoder.Photo names the column of its image, which is used instead.
+	imageColumn := cmp.Or(f.aligner.decoders[column].Photo, column)
+	own := f.first(imageColumn)
 	size := own.size
 	if file != nil && !bytes.Equal(file, own.file) {
 		size = uprightSize(file)
@@ -142,7 +153,8 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	return frame.size
 }
 
-// isBetterFrame reports whether p should replace other as the frame of a crop.
+// isBetterFrame reports whether p should replace other as the frame of a crop. The larger image wins, except
+// that with Options.Whole, a JPEG file always wins over other formats.
 func (a *aligner) isBetterFrame(p, other rowImage) bool {
 	if a.whole && p.isJPEG() != other.isJPEG() {
 		return p.isJPEG()
@@ -228,21 +240,21 @@ func (a *aligner) compare(primary, other rowImage, sample int) {
 	if !belongTogether {
 		return
 	}
-	first, second := a.decoders[primary.column], a.decoders[other.column]
-	if op := first.Augment.Geometric(); op != "" {
+	primaryDecoder, otherDecoder := a.decoders[primary.column], a.decoders[other.column]
+	if op := primaryDecoder.Augment.Geometric(); op != "" { // an augmentation that moves pixels, such as a rotation
 		a.warnings.warn(other.column, fmt.Sprintf(
 			"column %q is not transformed by the %s operation that is applied to column %q, "+
 				"so the images will be misaligned; if they must stay aligned, remove that operation from Images.Augment",
 			other.column, op, primary.column))
 		return
 	}
-	sameFlip := (first.Flip == nil) == (second.Flip == nil)
+	sameFlip := (primaryDecoder.Flip == nil) == (otherDecoder.Flip == nil)
 	sharesFrame := sameRatio && sameCropKey
-	if sameFlip && (sharesFrame || sameRegion(first, second, primary.size, size, sample)) {
+	if sameFlip && (sharesFrame || sameRegion(primaryDecoder, otherDecoder, primary.size, size, sample)) {
 		return // the images are aligned
 	}
 	// If images of equal size would be aligned, the aspect ratio is the only problem.
-	if sameFlip && !sameRatio && sameRegion(first, second, primary.size, primary.size, sample) {
+	if sameFlip && !sameRatio && sameRegion(primaryDecoder, otherDecoder, primary.size, primary.size, sample) {
 		a.warnings.warn(other.column, fmt.Sprintf(
 			"the image in column %q (%d×%d pixels) has a different aspect ratio than the %d×%d image in column %q, "+
 				"so they are cropped to different regions; if they must stay aligned, "+
@@ -259,7 +271,7 @@ func (a *aligner) compare(primary, other rowImage, sample int) {
 
 // sameRegion reports whether two decoders crop the same relative area from two images, up to rounding.
 func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point, sample int) bool {
-	// If Part fails because a decoder keeps the size, it returns the whole image.
+	// Part returns the crop rectangle. If it fails because a decoder keeps the size, it returns the whole image.
 	a, _, _ := first.Part(firstSize, 0, sample)
 	b, _, _ := second.Part(secondSize, 0, sample)
 	// near reports whether a/sideA equals b/sideB, allowing an error of one pixel in each image.
@@ -277,9 +289,9 @@ func misalignedWarning(name string) string {
 		"for coordinates and other arrays, crop and flip both columns in a transform", name, labelsAdvice)
 }
 
-// warnOfColumns warns about columns whose name or type suggests masks or coordinates, unless they are decoded
+// warnOfSpatialColumns warns about columns whose name or type suggests masks or coordinates, unless they are decoded
 // in mode "labels".
-func (a *aligner) warnOfColumns(columns []shards.Column) {
+func (a *aligner) warnOfSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
 		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
 			a.warnings.warn(c.Name, misalignedWarning(c.Name))
@@ -295,11 +307,11 @@ func (a *aligner) inspect(files *batch.Batch, row int, primary image.Point) {
 		if d.Mode == images.Labels || a.warnings.warned(c.Name) {
 			continue
 		}
-		found := ""
+		found := "" // the name of the suspicious column, or of a field in it
 		data := files.Column(c.Name).Row(row).Data
 		switch {
 		case c.Kind == "number" || c.Kind == "bool":
-			if hasSides(c.Shape, primary) {
+			if hasImageSize(c.Shape, primary) {
 				found = c.Name
 			}
 		case c.Kind == "image", c.Kind == "binary" && decoded:

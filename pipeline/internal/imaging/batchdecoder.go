@@ -28,7 +28,7 @@ type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []shards.Column
 
-	aligner    *aligner                 // nil unless images are resized, cropped or flipped
+	aligner    *aligner                 // keeps the crops of a row's images aligned; nil unless images are resized, cropped or flipped
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
 	decoders   []columnDecoder          // in the order in which they run
 }
@@ -51,17 +51,26 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		return nil, fault.Optionf("pipeline: Images.Augment cannot be combined with Options.Whole, " +
 			"which leaves image decoding to the caller; remove one of the two options")
 	}
-	warnOfScale(columns, decoders, cfg.Warn)
+	warnOfMeanAndStd(columns, decoders, cfg.Warn)
 	warnings := &columnWarnings{to: cfg.Warn}
 	s := &BatchDecoder{aligner: newAligner(cfg, columns, decoders, warnings)}
 	if s.aligner != nil {
-		s.aligner.warnOfColumns(columns)
+		s.aligner.warnOfSpatialColumns(columns)
 	}
 	if cfg.Whole {
 		warnOfWholeRowMasks(columns, decoders, cfg.Images.Columns, warnings)
 		s.Columns = append(s.Columns, columns...)
 		return s, nil
 	}
+	if err := s.addDecoders(cfg, columns, decoders, warnings); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// addDecoders sets s.Columns, s.checkMasks and s.decoders. decoders has an entry for each column to decode. A
+// column in mode "labels" is a segmentation mask.
+func (s *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
 	var masks, others []images.Decoder
 	for _, c := range columns {
 		d, ok := decoders[c.Name]
@@ -70,12 +79,12 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 			continue
 		}
 		if _, ok := cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
-			return nil, fault.Optionf("pipeline: Options.Pad cannot be applied to mask column %q because masks must "+
+			return fault.Optionf("pipeline: Options.Pad cannot be applied to mask column %q because masks must "+
 				"have the same size as their images; remove the column from that option", c.Name)
 		}
 		decoded, err := decodedColumns(d, c)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		s.Columns = append(s.Columns, decoded...)
 		if d.Mode == images.Labels {
@@ -87,16 +96,17 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	s.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
 	s.decoders = columnDecoders(cfg, slices.Concat(masks, others))
-	return s, nil
+	return nil
 }
 
-// decodedColumns returns the columns that a decoder makes from the column c.
+// decodedColumns returns the columns that a decoder makes from the column c: the pixels and, if the images keep
+// their original sizes, a second column with those sizes.
 func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) {
 	fields, err := decodedFields(d, c.Field)
 	if err != nil {
 		return nil, err
 	}
-	kinds := []string{"image", "size"}              // the second column exists only if the images keep their original sizes
+	kinds := []string{"image", "size"}
 	staysBoolean := c.Kind == "bool" && d.Type == 0 // a boolean mask that is not converted
 	if staysBoolean && len(fields) == 1 {
 		kinds[0] = c.Kind
@@ -142,31 +152,32 @@ func (s *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
 // fails, it also returns the name of the column.
 func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
 	s.checkMasks(files)
-	rows := make([]Frames, len(files.Samples))
-	for row := range rows {
-		rows[row] = s.Frames(files, row)
+	rowFrames := make([]Frames, len(files.Samples))
+	for row := range rowFrames {
+		rowFrames[row] = s.Frames(files, row)
 	}
 	epoch := files.Epoch
 	files.Epoch = randomEpoch // the decoders read the epoch from the batch
 	defer func() { files.Epoch = epoch }()
-	in := files
-	frames := make([]image.Point, len(rows))
+	// Each decoder replaces one column, and its output is the input of the next.
+	current := files
+	frames := make([]image.Point, len(rowFrames))
 	for _, d := range s.decoders {
-		for row := range rows {
-			frames[row] = rows[row].Of(d.column, nil)
+		for row := range rowFrames {
+			frames[row] = rowFrames[row].Of(d.column, nil)
 		}
-		out, err := d.decode(ctx, in, frames)
-		if in != files {
-			in.Release()
+		out, err := d.decode(ctx, current, frames)
+		if current != files { // an intermediate batch
+			current.Release()
 		}
 		if err != nil {
 			return nil, d.column, err
 		}
-		in = out
+		current = out
 	}
-	in.Epoch = epoch
-	in.Sources = files.Sources
-	in.Origins = files.Origins
-	in.Nulls = files.Nulls
-	return in, "", nil
+	current.Epoch = epoch
+	current.Sources = files.Sources
+	current.Origins = files.Origins
+	current.Nulls = files.Nulls
+	return current, "", nil
 }

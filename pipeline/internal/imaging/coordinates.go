@@ -45,7 +45,10 @@ func isCoordinates(name string, dimensions int) bool {
 }
 
 // isTargetImage reports whether the name of a column of images suggests that a model is to predict them.
-func isTargetImage(name string) bool { return isCoordinates(name, 2) || targetName().MatchString(name) }
+func isTargetImage(name string) bool {
+	const imageDimensions = 2
+	return isCoordinates(name, imageDimensions) || targetName().MatchString(name)
+}
 
 // isSpatial reports whether the name and the type of a column show that it refers to pixels.
 func isSpatial(c shards.Column) bool {
@@ -68,8 +71,8 @@ func isIntegerGrid(c shards.Column) bool {
 	return !isSingleList && !tokensName().MatchString(c.Name)
 }
 
-// hasSides reports whether the shape of an array has the height and the width of an image.
-func hasSides(shape []int, size image.Point) bool {
+// hasImageSize reports whether the shape of an array has the height and the width of an image.
+func hasImageSize(shape []int, size image.Point) bool {
 	for i := 1; i < len(shape); i++ {
 		heightMatches := shape[i-1] == size.Y || shape[i-1] == -1 // -1 is a dimension of variable length
 		if heightMatches && shape[i] == size.X {
@@ -83,6 +86,7 @@ func hasSides(shape []int, size image.Point) bool {
 // or "". The value is the first one in values, in the encoding of package value. lists is the number of lists
 // around the value within its field, and depth is its total nesting depth.
 func findCoordinates(name string, values []byte, lists, depth int) string {
+	// value.Next splits off the first value, and returns its type tag, its body and the remaining values.
 	tag, body, _, _ := value.Next(values) // a malformed value has no tag
 	const deepest = 16
 	if depth > deepest {
@@ -104,16 +108,16 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 		const compared = 4 // the other items are probably like these
 		for range compared {
 			found := findCoordinates(name, body, lists+1, depth+1)
-			_, _, body, _ = value.Next(body)
+			_, _, body, _ = value.Next(body) // advance to the next item
 			if found != "" {
 				return found
 			}
 		}
 	case value.Struct, value.Pair:
-		for len(body) > 0 {
+		for len(body) > 0 { // keys and values alternate
 			_, key, field, _ := value.Next(body)
 			found := findCoordinates(name+"."+string(key), field, 0, depth+1)
-			_, _, body, _ = value.Next(field)
+			_, _, body, _ = value.Next(field) // advance to the next key
 			if found != "" {
 				return found
 			}
@@ -139,6 +143,7 @@ func findInText(name string, text []byte, depth int) string {
 	return nameIf(name, numberList().Match(text) && isCoordinates(name, 1))
 }
 
+// nameIf returns name if found is true, and otherwise "".
 func nameIf(name string, found bool) string {
 	if found {
 		return name

@@ -20,13 +20,16 @@ import (
 // corrupts training. Mode "labels" preserves the IDs, and crops the mask like its image. So the checks here
 // look for columns that seem to be masks, but have a different mode.
 
+// isNamedLikeMask reports whether a column's name contains a word such as "mask", "seg" or "depth".
+func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
+
 // warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
 // masks can only be recognized by name. byColumn contains the per-column options. A mask is safe if all
 // columns share the same options, and these only crop and flip. Any other option causes a warning.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
-		looksLikeMask := c.Kind == "image" && spatialName().MatchString(c.Name)
+		looksLikeMask := c.Kind == "image" && isNamedLikeMask(c.Name)
 		if !looksLikeMask || d.Mode == images.Labels {
 			continue
 		}
@@ -43,7 +46,7 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 // It returns false if the column is named like a mask and is interpolated, since that spoils class numbers
 // in any mode. Depth maps hold no classes, so they may be interpolated.
 func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
-	hasClasses := spatialName().MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
+	hasClasses := isNamedLikeMask(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
 	if hasClasses && interpolates(d) {
 		return false
 	}
@@ -62,7 +65,7 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 		for i, d := range decoders {
 			oneChannel[i] = isGrayOrPalette(files.Column(d.Column).Row(0).Data)
 		}
-		anyNamed := slices.ContainsFunc(decoders, func(d images.Decoder) bool { return spatialName().MatchString(d.Column) })
+		anyNamedLikeMask := slices.ContainsFunc(decoders, func(d images.Decoder) bool { return isNamedLikeMask(d.Column) })
 		for i, d := range decoders {
 			if modeIsDeliberate(d, byColumn) {
 				continue
@@ -75,12 +78,13 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 			// A single-channel file is suspect if another column is the actual image. That is a color column
 			// or, if the names give no hint, the first column.
 			hasColorColumn := slices.Contains(oneChannel, false)
-			followsFirstImage := i > 0 && !anyNamed
-			byPixels := oneChannel[i] && (hasColorColumn || followsFirstImage)
+			followsFirstImage := i > 0 && !anyNamedLikeMask
+			suspectByPixels := oneChannel[i] && (hasColorColumn || followsFirstImage)
 			// A column that is named like a mask is suspect if decoding may alter or misalign it.
-			mayAlter := oneChannel[i] || resized || len(byColumn) > 0
-			byName := mayAlter && spatialName().MatchString(d.Column)
-			if byPixels || byName {
+			mayCropDifferently := len(byColumn) > 0
+			mayAlter := oneChannel[i] || resized || mayCropDifferently
+			suspectByName := mayAlter && isNamedLikeMask(d.Column)
+			if suspectByPixels || suspectByName {
 				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
 					"which can alter the class IDs; %s", d.Column, change, labelsAdvice))
 			}

@@ -50,7 +50,7 @@ func (o Options) ChangesPixels() bool {
 	return converts || transforms || len(o.Columns) > 0
 }
 
-// forColumn returns the options of a column, and reports whether o.Columns names it.
+// forColumn returns the column's entry in o.Columns, and true. Without one, it returns the shared options.
 func (o Options) forColumn(column string) (own Options, named bool) {
 	if own, named = o.Columns[column]; !named {
 		own = o
@@ -82,16 +82,19 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 		return nil, fmt.Errorf("pipeline: column %q: %w", primary, err)
 	}
 	for _, c := range columns {
-		own, named := o.forColumn(c.Name)
-		applies := named || mayHaveImages(c)
-		if !applies || own.Encoded {
+		options, hasOwnOptions := o.forColumn(c.Name)
+		applies := hasOwnOptions || mayHaveImages(c)
+		if !applies || options.Encoded {
 			continue
 		}
-		d, err := own.decoder(seed)
+		var d images.Decoder
+		var err error
 		inheritsGeometry := primary != "" || primaryOptions.moves()
-		if own.Mode == images.Labels && inheritsGeometry {
-			d, err = own.maskDecoder(primaryOptions, seed)
-			d.Photo = primary
+		if options.Mode == images.Labels && inheritsGeometry {
+			d, err = options.maskDecoder(primaryOptions, seed)
+			d.Photo = primary // the column of the image that the mask belongs to
+		} else {
+			d, err = options.decoder(seed)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("pipeline: column %q: %w", c.Name, err)
@@ -109,7 +112,8 @@ func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind ==
 
 // checkColumns returns an error for options that cannot apply to the columns.
 func (o Options) checkColumns(columns []shards.Column) error {
-	if shared, _ := o.forColumn(""); shared.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
+	shared, _ := o.forColumn("")
+	if shared.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
 		return fault.Optionf("pipeline: image options are set, but no column contains images; remove Config.Images, " +
 			"Images.Height and Images.Flip, or select an image column")
 	}
@@ -140,25 +144,25 @@ func (o Options) checkColumns(columns []shards.Column) error {
 // checkAugment rejects an Augment that would have no effect, would change a mask, or would move pixels
 // that other columns of the row refer to.
 func (o Options) checkAugment(columns []shards.Column, decoders map[string]images.Decoder) error {
-	sharedIsUsed := false
+	sharedIsUsed := false // whether any column uses the top-level Augment
 	for _, c := range columns {
-		own, named := o.forColumn(c.Name)
-		applies := named || mayHaveImages(c)
-		if !applies || len(own.Augment) == 0 {
+		options, hasOwnOptions := o.forColumn(c.Name)
+		applies := hasOwnOptions || mayHaveImages(c)
+		if !applies || len(options.Augment) == 0 {
 			continue
 		}
-		if own.Encoded {
+		if options.Encoded {
 			return fault.Optionf("pipeline: column %q: Images.Augment cannot be combined with Images.Encoded, "+
 				"which disables decoding; remove one of the two options", c.Name)
 		}
 		looksLikeMask := len(decoders) > 1 && isTargetImage(c.Name)
-		if looksLikeMask && !named {
+		if looksLikeMask && !hasOwnOptions {
 			return fault.Optionf("pipeline: column %q appears to contain segmentation masks, "+
 				"which Images.Augment would alter; set separate options for the column in Images.Columns, "+
 				"such as mode \"labels\"", c.Name)
 		}
-		sharedIsUsed = sharedIsUsed || !named
-		op := own.Augment.Geometric()
+		sharedIsUsed = sharedIsUsed || !hasOwnOptions
+		op := options.Augment.Geometric() // the name of an operation that moves pixels, if there is one
 		if op == "" {
 			continue
 		}
@@ -184,18 +188,18 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 func (o Options) primaryColumn(columns []shards.Column) (name string) {
 	best := 0
 	for _, c := range columns {
-		own, named := o.forColumn(c.Name)
-		isNamedBinary := named && c.Kind == "binary"
+		options, hasOwnOptions := o.forColumn(c.Name)
+		isNamedBinary := hasOwnOptions && c.Kind == "binary"
 		hasFiles := c.Kind == "image" || isNamedBinary
-		decodesAsImage := own.Mode != images.Labels && !own.Encoded
+		decodesAsImage := options.Mode != images.Labels && !options.Encoded
 		if !hasFiles || !decodesAsImage {
 			continue
 		}
 		score := 1
-		if own.moves() {
+		if options.moves() {
 			score += 2
 		}
-		if !spatialName().MatchString(c.Name) {
+		if !isNamedLikeMask(c.Name) {
 			score++
 		}
 		if score > best {
@@ -255,28 +259,13 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 		d.Augment = o.Augment
 		d.AugmentRand = random
 	}
+	if err := o.checkSizeAndCrop(); err != nil {
+		return d, err
+	}
 	var scale, ratio [2]float64
 	copy(scale[:], o.Scale)
 	copy(ratio[:], o.Ratio)
-	hasSize := o.Height > 0 && o.Width > 0
-	hasNoSize := o.Height == 0 && o.Width == 0
 	switch {
-	case !hasSize && !hasNoSize:
-		return d, fault.Optionf("invalid image size (Images.Height %d, Images.Width %d): both must be positive, "+
-			"or both must be unset", o.Height, o.Width)
-	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, o.Crop):
-		return d, fault.Optionf("invalid Images.Crop %q: must be center, random, whole or none", o.Crop)
-	case o.Crop == "random" && o.Height == 0:
-		return d, fault.Optionf("Images.Crop %q requires an output size, but Images.Height is not set", o.Crop)
-	case o.Crop != "random" && (o.Scale != nil || o.Ratio != nil):
-		return d, fault.Optionf("Images.Scale and Images.Ratio apply only to random crops; set Images.Crop to random, " +
-			"or remove them")
-	case o.Scale != nil && !isValidScale(o.Scale):
-		return d, fault.Optionf("invalid Images.Scale %v: must be the minimum and maximum fraction of the image area, "+
-			"between 0 and 1", o.Scale)
-	case o.Ratio != nil && !isValidRatio(o.Ratio):
-		return d, fault.Optionf("invalid Images.Ratio %v: must be the minimum and maximum aspect ratio (width/height), "+
-			"both greater than 0", o.Ratio)
 	case o.Crop == "random":
 		d.Crop = images.RandomWithin(random, scale, ratio)
 	case o.Crop == "whole" && o.Height > 0:
@@ -290,6 +279,31 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 		return d, errors.New(strings.ReplaceAll(message, "Decoder.", "Images."))
 	}
 	return d, nil
+}
+
+// checkSizeAndCrop returns an error if the output size or the crop options are invalid.
+func (o Options) checkSizeAndCrop() error {
+	hasSize := o.Height > 0 && o.Width > 0
+	hasNoSize := o.Height == 0 && o.Width == 0
+	switch {
+	case !hasSize && !hasNoSize:
+		return fault.Optionf("invalid image size (Images.Height %d, Images.Width %d): both must be positive, "+
+			"or both must be unset", o.Height, o.Width)
+	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, o.Crop):
+		return fault.Optionf("invalid Images.Crop %q: must be center, random, whole or none", o.Crop)
+	case o.Crop == "random" && o.Height == 0:
+		return fault.Optionf("Images.Crop %q requires an output size, but Images.Height is not set", o.Crop)
+	case o.Crop != "random" && (o.Scale != nil || o.Ratio != nil):
+		return fault.Optionf("Images.Scale and Images.Ratio apply only to random crops; set Images.Crop to random, " +
+			"or remove them")
+	case o.Scale != nil && !isValidScale(o.Scale):
+		return fault.Optionf("invalid Images.Scale %v: must be the minimum and maximum fraction of the image area, "+
+			"between 0 and 1", o.Scale)
+	case o.Ratio != nil && !isValidRatio(o.Ratio):
+		return fault.Optionf("invalid Images.Ratio %v: must be the minimum and maximum aspect ratio (width/height), "+
+			"both greater than 0", o.Ratio)
+	}
+	return nil
 }
 
 // isValidScale reports whether scale is a range of area fractions that allows a non-empty crop.

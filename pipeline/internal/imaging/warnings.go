@@ -24,8 +24,8 @@ func (w *columnWarnings) warn(column, message string) {
 
 func (w *columnWarnings) warned(column string) bool { return w.columns.Done(column) }
 
-// warnOfScale warns if Mean or Std seems to be meant for values from 0 to 255, as in some libraries.
-func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
+// warnOfMeanAndStd warns if Mean or Std seems to be meant for values from 0 to 255, as in some libraries.
+func warnOfMeanAndStd(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
 	for _, c := range columns {
 		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
 		if len(mean) == 0 {

@@ -62,14 +62,14 @@ func Check(c shards.Column) error {
 	return nil
 }
 
-// Ragged returns a field with a first axis of any length. A single value becomes one item.
+// Ragged returns f with a first axis of variable length (-1). The shape [3, 4] becomes [-1, 4], and a scalar [-1].
 func Ragged(f batch.Field) batch.Field {
 	f.Shape = append([]int{-1}, f.Item().Shape...)
 	return f
 }
 
-// Items returns the values that a document has in a column, and the number of its items. nulls are
-// those of the column, or nil. A null document has no items.
+// Items returns the values that the document in a row has in a column, and the number of its items. nulls has an
+// entry for each row, or is nil. A document whose entire value is null (Null.Row) has no items.
 func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) {
 	if nulls != nil && nulls[row].Row {
 		return nil, 0
@@ -87,7 +87,10 @@ func LengthVote(length, tokens int) int {
 	if length != tokens {
 		return -1
 	}
-	return min(1, length)
+	if length == 0 {
+		return 0
+	}
+	return 1
 }
 
 // IsFilled reports whether Options.Fill has a replacement value for the nulls of a column.
@@ -97,9 +100,9 @@ func IsFilled(column string, opts shards.Options) bool {
 	return named || all
 }
 
-// CheckNull returns an error if a document has a null that would silently become zero. The check is needed
-// because data with kept columns is opened with Options.Nulls. A null is allowed if it has a fill value, or if
-// it stands for the entire value of a column that documents may omit.
+// CheckNull returns an error if a document has a null that would silently become zero. A null is allowed if it
+// has a fill value, or if it stands for the entire value of a column that documents may omit. (The file reader
+// cannot check this: with kept columns, it is told to accept all nulls.)
 func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
 	if !null.Any() || IsFilled(column, opts) {
 		return nil
@@ -120,7 +123,8 @@ type Fields struct {
 func (all *Fields) Learn(f batch.Field) error {
 	f = Ragged(f)
 	stored, _ := all.known.LoadOrStore(f.Name, f)
-	switch first := stored.(batch.Field); {
+	first := stored.(batch.Field)
+	switch {
 	case !slices.Equal(f.Shape, first.Shape) && f.Name == Positions:
 		return fmt.Errorf("column %q has %d values per token in this document, but %d in other documents; "+
 			"use the same number in all documents", f.Name, f.Item().Values(), first.Item().Values())

@@ -33,11 +33,7 @@ func Choose(sources []Source, global, world int) []int {
 	var total, spent cost // the cost of all data, and of the lanes chosen so far
 	for _, s := range sources {
 		c := &choice{Source: s, lanes: 1, rows: sumsOfLargest(s.Rows), bytes: sumsOfLargest(s.Bytes)}
-		rowsPerBatch := int(math.Ceil(s.Share * float64(min(global, maxLanes))))
-		c.wanted = min(global, max(world, rowsPerBatch))
-		if s.Share == 0 {
-			c.wanted = 1
-		}
+		c.wanted = targetLanes(s, global, world)
 		total = total.plus(c.cost(math.MaxInt32, 1)) // unlimited lanes need every unit
 		spent = spent.plus(c.cost(1, world))
 		all = append(all, c)
@@ -61,6 +57,16 @@ func Choose(sources []Source, global, world int) []int {
 		chosen[i] = c.lanes
 	}
 	return chosen
+}
+
+// targetLanes returns the number of lanes that a source should get if cost is no obstacle: one for each of its
+// rows in the global batch, and at least one per rank.
+func targetLanes(s Source, global, world int) int {
+	if s.Share == 0 {
+		return 1
+	}
+	rowsPerBatch := int(math.Ceil(s.Share * float64(min(global, maxLanes))))
+	return min(global, max(world, rowsPerBatch))
 }
 
 // TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
@@ -88,7 +94,7 @@ func neediest(all []*choice) (best *choice) {
 }
 
 // nextLaneCount returns the next number above lanes that is a divisor or a multiple of world, but at most
-// twice lanes.
+// twice lanes. For a world size of 6, the sequence is 1, 2, 3, 6, 12, 18. For 7, it is 1, 2, 4, 7, 14.
 func nextLaneCount(lanes, world int) int {
 	if lanes >= world {
 		return lanes + world
@@ -115,7 +121,11 @@ func (c *choice) cost(lanes, world int) cost {
 	if lanes%world != 0 && world%lanes != 0 {
 		lanesPerRank++ // a rank's part of the batch may start in the middle of a lane
 	}
-	return cost{sumOfFirst(c.rows, lanes), sumOfFirst(c.bytes, lanes), sumOfFirst(c.bytes, lanesPerRank)}
+	return cost{
+		rows:      sumOfLargestN(c.rows, lanes),
+		bytes:     sumOfLargestN(c.bytes, lanes),
+		rankBytes: sumOfLargestN(c.bytes, lanesPerRank),
+	}
 }
 
 func (c cost) plus(d cost) cost {
@@ -143,5 +153,5 @@ func sumsOfLargest[T int | int64](sizes []T) []int64 {
 	return sums
 }
 
-// sumOfFirst returns the sum of the n largest sizes, from a result of sumsOfLargest.
-func sumOfFirst(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }
+// sumOfLargestN returns the sum of the n largest sizes, from a result of sumsOfLargest.
+func sumOfLargestN(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

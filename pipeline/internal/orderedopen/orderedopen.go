@@ -10,6 +10,9 @@ import (
 
 // Sources are opened in parallel, but their hooks (callbacks for warnings and progress) must run in source
 // order. A source's turn begins when all earlier sources are open. Until then, its hook calls are queued.
+//
+// A source may itself consist of several sources, and open them with a nested call of Each. A hook call then
+// travels outward: it waits for its turn in the inner group, and then for the enclosing source's turn.
 
 // Limit is the maximum number of sources that are opened at once. Each may use dozens of connections.
 const Limit = 16
@@ -41,8 +44,10 @@ type call struct {
 	progress bool // whether this is a progress report, which a newer report may replace in the queue
 }
 
+// turnKey is the context key for the turn of the source that is being opened.
 type turnKey struct{}
 
+// goroutinesKey is the context key for the semaphore that nested groups share.
 type goroutinesKey struct{}
 
 // Each calls open for each i from 0 to n-1, and waits for all calls. It returns the error with the
@@ -77,7 +82,7 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 			g.finish(i, err)
 		}
 	})
-	if g.current < n {
+	if g.current < n { // the turn stopped at the first source that failed
 		return g.turns[g.current].err
 	}
 	return nil
@@ -115,7 +120,7 @@ func (g *group) finish(i int, err error) {
 	for ; g.current < len(g.turns); g.current++ {
 		t := g.turns[g.current]
 		for _, c := range t.held {
-			g.parent.report(c)
+			g.parent.report(c) // runs the call if there is no parent
 		}
 		t.held = nil
 		if !t.done || t.err != nil {
@@ -139,7 +144,7 @@ func (t *turn) report(c call) {
 		return
 	}
 	defer g.mu.Unlock()
-	if t.number <= g.current {
+	if t.number <= g.current { // the turn has begun
 		g.parent.report(c)
 		return
 	}

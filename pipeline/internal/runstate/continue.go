@@ -17,6 +17,10 @@ import (
 // sources, weights and epoch length. A component is one source's entry in a stage, and a source's facts
 // describe its rows. In a streaming order, a source is read as several parallel sequences of shards, called
 // lanes.
+//
+// A source has two numbers. In this file, i is its index in the current mixture, and id is its index in
+// State.Sources, which lists every source that the run has ever had. If the mixture [web, code] becomes
+// [code, math], then code has i 0 and id 1, and math has i 1 and id 2.
 
 // EpochPosition is a position in a run: an epoch, and the number of its samples that all ranks together have
 // consumed. The end of an epoch is represented as position 0 of the next one.
@@ -57,7 +61,7 @@ type comparison struct {
 	data    Data
 	sources []view.Source // the result of data.Sources
 	at      EpochPosition
-	Next    // the result so far
+	Next    // the result so far, which provides c.State, c.Sources, c.Stages, c.Changes and c.Warnings
 }
 
 // note records a change that the user has to allow.
@@ -75,17 +79,19 @@ func (c *comparison) warn(format string, args ...any) {
 func (c *comparison) continueSingle() error {
 	saved, now := c.saved.Sources[0], c.now.Sources[0]
 	c.State = c.now
-	if !slices.Equal(saved.Facts, now.Facts) {
+	if !slices.Equal(saved.Facts, now.Facts) { // acceptable only if rows were appended
 		if err := c.checkGrowth("the dataset", saved, now, c.at.Position > 0); err != nil {
 			return err
 		}
+		// The larger dataset has a new sampling order, but it must be of the same kind.
 		order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), nil)
 		if err == nil && saved.Order.Family != order.Family {
 			err = orderChangedError("the dataset", saved.Order, order)
 		}
 		return err
 	}
-	c.notePaths("the dataset", saved, now)
+	c.warnIfMoved("the dataset", saved, now)
+	// Rebuild the sampling order with the saved lanes, and compare it with the saved order.
 	lanes := c.saved.last().Components[0].Lanes
 	order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), lanes)
 	switch {
@@ -102,11 +108,12 @@ func (c *comparison) continueSingle() error {
 
 // continueMixture resumes a run with a mixture. If the mixture has changed, it adds a stage.
 func (c *comparison) continueMixture() error {
-	ids, err := c.match()
+	ids, err := c.matchSourceIDs()
 	if err != nil {
 		return err
 	}
 	c.State = c.saved.upTo(c.at)
+	// Describe the current mixture as a stage that begins here. It is added only if something has changed.
 	stage := c.now.last()
 	stage.Epoch, stage.Position = c.at.Epoch, c.at.Position
 	stage.Components = slices.Clone(stage.Components)
@@ -120,34 +127,41 @@ func (c *comparison) continueMixture() error {
 			return err
 		}
 		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, and lanes can't change then.
-		if c.sources[i].Sources() != nil {
+		isNestedMixture := c.sources[i].Sources() != nil
+		if isNestedMixture {
 			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
 		}
 	}
-	c.noteStage(stage)
-	atStart := c.at == EpochPosition{}
-	switch {
-	case len(c.Changes) == 0: // keep the saved history, including anything that upTo has dropped
-		c.Stages = c.saved.Stages
-		for id, source := range c.saved.Sources {
-			c.Sources[id].Grown = source.Grown
-		}
-		if atStart && c.batchSizeChanged() { // nothing was read, so choose lanes for the new batch size
-			c.State = c.now
-		}
-	case atStart: // nothing was read, so there is no history to keep
-		c.State = c.now
-	default:
-		c.Stages = append(c.Stages, stage)
-		for i, source := range c.sources {
-			c.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
-		}
-	}
-	if !atStart && c.batchSizeChanged() {
+	c.noteStageChanges(stage)
+	c.updateHistory(stage, ids)
+	if c.at != (EpochPosition{}) && c.batchSizeChanged() {
 		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
 			"streamed; some rows may be repeated before all rows have been read")
 	}
 	return c.checkStreaming()
+}
+
+// updateHistory decides which stages the resumed run has. stage describes the current mixture, and ids has the
+// ID of each of its sources.
+func (c *comparison) updateHistory(stage Stage, ids []int) {
+	atStart := c.at == EpochPosition{}
+	hasChanged := len(c.Changes) > 0
+	switch {
+	case atStart && (hasChanged || c.batchSizeChanged()):
+		// Nothing was read, so start over as a new run, with newly chosen lanes.
+		c.State = c.now
+	case hasChanged:
+		c.Stages = append(c.Stages, stage)
+		for i, source := range c.sources { // fingerprint all files, for later resumes to compare with
+			c.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
+		}
+	default:
+		// Keep the whole saved history, even if the program has rewound and upTo has dropped it.
+		c.Stages = c.saved.Stages
+		for id, source := range c.saved.Sources {
+			c.Sources[id].Grown = source.Grown
+		}
+	}
 }
 
 // upTo returns a copy of the state for a run at the given position. If the program has rewound to before the
@@ -184,14 +198,14 @@ func (c *comparison) add(i int) {
 	}
 }
 
-// noteStage notes how a stage differs from the last saved one.
-func (c *comparison) noteStage(stage Stage) {
+// noteStageChanges notes how a stage differs from the last saved one.
+func (c *comparison) noteStageChanges(stage Stage) {
 	before := c.saved.last()
 	if before.Alone {
 		c.note("the dataset has changed from a single source to a mixture")
 		return
 	}
-	var kept []int
+	var kept []int // the old indexes of the sources that remain, in their new order
 	for _, component := range stage.Components {
 		if i := before.index(component.ID); i >= 0 {
 			kept = append(kept, i)
@@ -215,6 +229,7 @@ func (s Stage) index(id int) int {
 	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == id })
 }
 
+// mix returns the weights and the epoch length of the stage.
 func (s Stage) mix() Mix {
 	m := Mix{Length: s.Length}
 	for _, component := range s.Components {

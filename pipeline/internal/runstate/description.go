@@ -18,8 +18,9 @@ func parseDescription(order, description string) (State, error) {
 	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
 		return parseMixture(arguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
 	}
+	// The epoch length is the number in the order's name (-1 if there is none), unless the last fact states it.
 	length := source.Order.Samples
-	if last := source.Facts[len(texts)-1]; last.is(epochLength) {
+	if last := source.Facts[len(source.Facts)-1]; last.is(epochLength) {
 		length = last.count
 	}
 	if length < 0 {
@@ -36,15 +37,16 @@ func parseDescription(order, description string) (State, error) {
 // at OFFSET" for each source whose weight is not 0.
 func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	// The facts of the sources are followed by the weights and the epoch length.
-	n := len(facts) - 2
-	if n < 1 {
+	if len(facts) < 3 {
 		return State{}, ErrUnknown
 	}
-	weights, length := facts[n], facts[n+1]
+	sourceFacts := facts[:len(facts)-2]
+	weights, length := facts[len(facts)-2], facts[len(facts)-1]
 	if !weights.is(mixtureWeights) || !length.is(epochLength) {
 		return State{}, ErrUnknown
 	}
 	s := State{Stages: []Stage{{Length: length.count}}}
+	// The weights fact lists every source, but parts has the exact integer weights.
 	for id, share := range strings.Fields(weights.shares) {
 		var source Source
 		component := Component{ID: id}
@@ -52,23 +54,38 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 			if len(parts) == 0 {
 				return State{}, ErrUnknown
 			}
-			weight, rest := cutNumber(parts[0], "×")
-			end := strings.LastIndex(rest, " at ")
-			if weight < 0 || end < 0 {
+			var ok bool
+			if component.Weight, source.Order, ok = parseMixturePart(parts[0]); !ok {
 				return State{}, ErrUnknown
 			}
-			component.Weight = weight
-			source.Order = parseOrder(rest[:end])
 			parts = parts[1:]
 		}
 		s.Sources = append(s.Sources, source)
 		s.Stages[0].Components = append(s.Stages[0].Components, component)
 	}
-	// Distribute the facts to their sources. Each fact with a table's row count corresponds to one path.
-	for _, fact := range facts[:n] {
+	if err := s.distributeFacts(sourceFacts, paths); err != nil {
+		return State{}, err
+	}
+	return s, s.check()
+}
+
+// parseMixturePart parses "WEIGHT×ORDER at OFFSET", such as "3×keyed/1(60000) at 0".
+func parseMixturePart(part string) (weight int, order Order, ok bool) {
+	weight, rest := cutNumber(part, "×") // -1 if there is no number
+	end := strings.LastIndex(rest, " at ")
+	if weight < 0 || end < 0 {
+		return 0, Order{}, false
+	}
+	return weight, parseOrder(rest[:end]), true
+}
+
+// distributeFacts adds each fact to the source that its prefix "source N: " names. paths has one path for each
+// table, so a source also gets the next path with each fact that states a table's row count.
+func (s *State) distributeFacts(facts []Fact, paths []string) error {
+	for _, fact := range facts {
 		id, text := cutSource(fact.text)
 		if id < 0 || id >= len(s.Sources) {
-			return State{}, ErrUnknown
+			return ErrUnknown
 		}
 		source := &s.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
@@ -77,12 +94,12 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 			paths = paths[1:]
 		}
 	}
-	if len(paths) > 0 { // some path had a comma, so the list was split wrongly
+	if len(paths) > 0 { // paths are stored with commas between them, so a surplus means that one contained a comma
 		for id := range s.Sources {
 			s.Sources[id].Paths = nil
 		}
 	}
-	return s, s.check()
+	return nil
 }
 
 // arguments splits a list at the commas that aren't in parentheses.

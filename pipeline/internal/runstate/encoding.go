@@ -45,10 +45,12 @@ var versions = map[string]int{
 // CheckVersion fails if a later release has written a sampler.Cursor.Order.
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
-	for _, m := range orderName().FindAllStringSubmatch(order, -1) {
-		version, _ := strconv.Atoi(m[2])
-		if latest, known := versions[m[1]]; known && version > latest {
-			return tooNew(fmt.Sprintf("sampling order %s/%s", m[1], m[2]))
+	// Orders can be nested, so check every "NAME/VERSION(" in the text.
+	for _, match := range orderName().FindAllStringSubmatch(order, -1) {
+		name, versionText := match[1], match[2]
+		version, _ := strconv.Atoi(versionText)
+		if latest, known := versions[name]; known && version > latest {
+			return tooNew(fmt.Sprintf("sampling order %s/%s", name, versionText))
 		}
 	}
 	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, jsonPrefix) {
@@ -58,8 +60,8 @@ func CheckVersion(cursorOrder string) error {
 	return nil
 }
 
-func tooNew(what string) error {
-	return fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported %s); upgrade shardfeed", what)
+func tooNew(feature string) error {
+	return fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported %s); upgrade shardfeed", feature)
 }
 
 // ErrUnknown is the error of Parse for a cursor that no pipeline has made.
@@ -82,15 +84,16 @@ func Parse(cursorOrder string) (s State, err error) {
 	return s, nil
 }
 
-// check fails if a stage is malformed or refers to an unknown source. Package sampler checks the
-// weights and positions.
+// check fails if a stage (a period of the run with fixed sources and weights) is malformed or refers to an
+// unknown source. Package sampler checks the weights and positions.
 func (s State) check() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
 	}
 	for i, stage := range s.Stages {
 		isMalformed := stage.Length < 0 || len(stage.Components) == 0
-		mayBeAlone := i == 0 && len(stage.Components) == 1 // a run can become a mixture, but not the reverse
+		// Alone means a single dataset. A run can become a mixture, but not the reverse.
+		mayBeAlone := i == 0 && len(stage.Components) == 1
 		if isMalformed || (stage.Alone && !mayBeAlone) {
 			return fmt.Errorf("entry %d in the saved history of dataset settings has an invalid epoch length (%d) or number of sources (%d)", i, stage.Length, len(stage.Components))
 		}

@@ -20,7 +20,7 @@ type Fact struct {
 	kind   kind
 	count  int    // the number in the text, for the kinds table, orderedRows, epochLength, packedLength and tooLong
 	shares string // the space-separated weights, for the kind mixtureWeights
-	rule   string // the part of the text that must stay the same when rows are appended
+	rule   string // the text without the counts that are derived from the rows; used to compare a dataset that has grown
 }
 
 // kind says what a Fact describes.
@@ -48,10 +48,11 @@ func parseFacts(texts []string) (facts []Fact) {
 	return facts
 }
 
+// parseFact classifies a fact by its wording. Unknown wording has the kind otherFact.
 func parseFact(text string) Fact {
 	words := trimSources(text)
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), rule: text}
-	count, unit := cutNumber(words, " ")
+	count, unit := cutNumber(words, " ") // "60000 rows" gives 60000 and "rows"; count is -1 without a number
 	length, isLength := strings.CutPrefix(words, "an epoch length of ")
 	packing, isPacking := strings.CutPrefix(words, packingTo)
 	packed, _ := cutNumber(packing, " ")
@@ -103,6 +104,7 @@ func (all Facts) PackedLength() int { return all.count(packedLength) }
 // Rows returns the row count of a dataset that is mixed with streams, or 0 for a stream.
 func (all Facts) Rows() int { return all.count(orderedRows) }
 
+// count returns the number in the first fact of kind k, or 0 if there is none.
 func (all Facts) count(k kind) int {
 	for _, f := range all {
 		if f.is(k) {
@@ -127,6 +129,7 @@ func (all Facts) DifferInPacking(others Facts) bool {
 	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.withoutLength() == b.withoutLength() })
 }
 
+// withoutLength returns the text of the fact with any packed length removed.
 func (f Fact) withoutLength() string {
 	return strings.Replace(f.text, packingTo+strconv.Itoa(f.count), packingTo, 1)
 }
@@ -184,6 +187,7 @@ var (
 	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // only streaming orders have lanes
 )
 
+// parseOrder parses the name of an order, which may contain nested orders.
 func parseOrder(text string) Order {
 	if text == "" {
 		return Order{}
@@ -194,8 +198,9 @@ func parseOrder(text string) Order {
 		o.Samples = number(m[3])
 	}
 	for _, m := range orderBatch().FindAllStringSubmatch(text, -1) {
-		if m[1] != "" && o.Global == 0 {
-			o.Global = number(m[2])
+		hasLanes, globalBatch := m[1] != "", m[2]
+		if hasLanes && o.Global == 0 {
+			o.Global = number(globalBatch)
 		}
 	}
 	return o

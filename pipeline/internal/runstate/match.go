@@ -8,36 +8,38 @@ import (
 
 // This file matches the sources of the current mixture with those in a saved state, so that each resumes where
 // it stopped. A source's ID is its index in the saved list of all sources that the run has ever had.
+//
+// c.saved is the saved state, and c.now describes the current sources, in their order in the mixture.
 
-// match returns the ID of each current source. It matches by name if both mixtures have names, and otherwise
+// matchSourceIDs returns the ID of each current source. It matches by name if both mixtures have names, and otherwise
 // by position. New sources get the next free IDs.
-func (c *comparison) match() (ids []int, err error) {
+func (c *comparison) matchSourceIDs() (ids []int, err error) {
 	if !c.saved.Mixes() {
 		return c.matchAlone()
 	}
-	before := c.saved.last().Components
-	hadNames := c.saved.Sources[before[0].ID].Name != ""
+	savedMixture := c.saved.last().Components // the sources in the mixture when the state was saved
+	hadNames := c.saved.Sources[savedMixture[0].ID].Name != ""
 	hasNames := c.now.Sources[0].Name != ""
 	byName := hadNames && hasNames
-	if !byName && len(c.now.Sources) < len(before) {
+	if !byName && len(c.now.Sources) < len(savedMixture) {
 		return nil, fmt.Errorf("the state was saved with %d sources, but the current mixture has %d; "+
-			"unnamed sources cannot be removed, so keep them and set their weights to 0", len(before), len(c.now.Sources))
+			"unnamed sources cannot be removed, so keep them and set their weights to 0", len(savedMixture), len(c.now.Sources))
 	}
-	free := len(c.saved.Sources)
+	nextID := len(c.saved.Sources)
 	for i, source := range c.now.Sources {
 		id := -1
 		if byName {
 			id = slices.IndexFunc(c.saved.Sources, func(s Source) bool { return s.Name == source.Name })
-		} else if i < len(before) {
-			id = before[i].ID
+		} else if i < len(savedMixture) {
+			id = savedMixture[i].ID
 		}
 		if id < 0 {
-			id = free
-			free++
+			id = nextID
+			nextID++
 		}
 		ids = append(ids, id)
 	}
-	addsSources := free > len(c.saved.Sources)
+	addsSources := nextID > len(c.saved.Sources)
 	lostNames := hadNames && !hasNames
 	if addsSources && lostNames {
 		return nil, errors.New("the state was saved with named sources, but the current sources have no names; " +
@@ -46,7 +48,7 @@ func (c *comparison) match() (ids []int, err error) {
 	return ids, nil
 }
 
-// matchAlone is match for a state that was saved with a single dataset rather than a mixture. That dataset has
+// matchAlone is matchSourceIDs for a state that was saved with a single dataset rather than a mixture. That dataset has
 // ID 0. It is matched with the first source that has the same facts (row counts and settings) and paths.
 // Failing that, the same facts are enough. Failing that too, it is assumed to be source 0.
 func (c *comparison) matchAlone() (ids []int, err error) {
@@ -57,25 +59,25 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 			alike = append(alike, i)
 		}
 	}
-	old := 0 // the index of the saved dataset among the current sources
+	savedIndex := 0 // the index of the saved dataset among the current sources
 	hasSamePaths := func(i int) bool { return slices.Equal(c.now.Sources[i].Paths, saved.Paths) }
 	if i := slices.IndexFunc(alike, hasSamePaths); i >= 0 {
-		old = alike[i]
+		savedIndex = alike[i]
 	} else if len(alike) > 0 {
-		old = alike[0]
+		savedIndex = alike[0]
 	}
-	if old > 0 && c.now.Sources[0].Name == "" {
+	if savedIndex > 0 && c.now.Sources[0].Name == "" {
 		return nil, fmt.Errorf("cannot resume: the original dataset must be the first source, "+
-			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", old)
+			"but is now source %d of the mixture; move that source to the front, and add new sources at the end", savedIndex)
 	}
-	if len(alike) > 1 && !hasSamePaths(old) {
+	if len(alike) > 1 && !hasSamePaths(savedIndex) {
 		c.warn("%d sources have the same size as the dataset in the saved state, so %s is assumed to be that dataset. "+
 			"If this is wrong, list the correct source first to avoid repeating rows",
-			len(alike), c.now.Sources[old].label(old))
+			len(alike), c.now.Sources[savedIndex].label(savedIndex))
 	}
-	// The other sources get the IDs 1, 2 and so on, in order.
+	// The other sources get the IDs 1, 2 and so on. If the saved dataset is the second of three, ids is 1, 0, 2.
 	for id := 1; id < len(c.now.Sources); id++ {
 		ids = append(ids, id)
 	}
-	return slices.Insert(ids, old, 0), nil
+	return slices.Insert(ids, savedIndex, 0), nil
 }

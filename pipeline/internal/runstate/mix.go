@@ -37,6 +37,7 @@ func (m Mix) shares() (shares []float64) {
 	return shares
 }
 
+// weightsText formats the normalized weights. If the sources have names, it omits those with weight 0.
 func (m Mix) weightsText() (all []string) {
 	for i, share := range m.shares() {
 		if m.Names == nil {

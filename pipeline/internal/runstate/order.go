@@ -38,7 +38,7 @@ func (d Data) Sources() []view.Source {
 
 // byLength reports whether each step is made of length buckets that are adjacent in size, which overrides Order.
 func (d Data) byLength() bool {
-	_, sorted := d.Set.Sorted()
+	_, sorted := d.Set.Sorted() // whether the samples are buckets that are sorted by length
 	return sorted && d.Order != "sequential" && d.Sampler == nil
 }
 
@@ -55,6 +55,7 @@ func (d Data) chooseLanes() [][]int {
 		streams = append(streams, lanes.Source{Share: s.Share, Rows: s.Sizes().Units, Bytes: s.UnitBytes()})
 	}
 	chosen := lanes.Choose(streams, d.Global, max(1, d.World))
+	// chosen is one flat list. Split it by source: [4, 2, 2] becomes [4] and [2, 2] if the second is a mixture of two.
 	for i, source := range sources {
 		n := len(source.OrderedSets())
 		bySource[i] = chosen[:n:n]
@@ -80,6 +81,8 @@ func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 			lanesOf[s.Set] = chosen[i]
 		}
 	}
+	// source.Order calls the function for each dataset in the source, and combines the orders. Streaming orders
+	// work on units, which are sets of shards that must be fetched together.
 	return source.Order(func(s *view.Set) (sampler.Order, error) {
 		switch {
 		case d.Sampler != nil:
@@ -125,6 +128,11 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 		}
 		return order, err
 	}
+	return s.buildMixture(data)
+}
+
+// buildMixture is Build for a mixture. It converts each stage, with the order that each source had at that time.
+func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	stages := make([]sampler.Stage, len(s.Stages))
 	for i, stage := range s.Stages {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length, Alone: stage.Alone}
@@ -170,15 +178,16 @@ type sourceOrders struct {
 
 // advance moves on to the next stage that has the source.
 func (orders *sourceOrders) advance(stage int, lanes []int) (err error) {
-	before := orders.rows
-	orders.rows = orders.rowsIn(stage, orders.set.Rows())
+	previousRows := orders.rows // 0 in the source's first stage
+	currentRows := orders.set.Rows()
+	orders.rows = orders.rowsIn(stage, currentRows) // fewer than currentRows if the source has grown since
 	orders.added = nil
-	if before > 0 && orders.rows > before {
-		if orders.added, err = orders.data.orderBetween(orders.set, before, orders.rows, lanes); err != nil {
+	if previousRows > 0 && orders.rows > previousRows {
+		if orders.added, err = orders.data.orderBetween(orders.set, previousRows, orders.rows, lanes); err != nil {
 			return err
 		}
 	}
-	isUpToDate := orders.order != nil && orders.rows == before && slices.Equal(orders.lanes, lanes)
+	isUpToDate := orders.order != nil && orders.rows == previousRows && slices.Equal(orders.lanes, lanes)
 	if !isUpToDate {
 		orders.lanes = lanes
 		orders.order, err = orders.data.orderBetween(orders.set, 0, orders.rows, lanes)

@@ -24,18 +24,19 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 	if at.Position >= s.Length() {
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
-	s = s.upTo(at)
-	slots := 0 // in a streaming order, each position in the global batch (a slot) is mixed independently
-	if s.readsIn(Order.streams) {
+	s = s.upTo(at) // drops the history if the position lies before the last stage
+	slots := 0     // in a streaming order, each position in the global batch (a slot) is mixed independently
+	if s.anyActiveOrder(Order.streams) {
 		slots = global
 	}
 	drawn, err := s.drawn(seed, slots, at)
 	if err != nil {
 		return nil, err
 	}
-	// In the middle of such a step, it is unknown which slots the ranks have read.
+	// The ranks read different slots, so such a mixture cannot be counted in the middle of an optimizer step.
 	mixesBySlot := slots > 0 && s.Mixes()
-	isUnknown := within < 0 || (within > 0 && mixesBySlot)
+	isMidStep := within > 0
+	isUnknown := within < 0 || (isMidStep && mixesBySlot)
 	reads := make([]Read, len(s.Sources))
 	for id, source := range s.Sources {
 		reads[id] = source.read(id, drawn)
@@ -56,17 +57,20 @@ func (s Source) TooLong() (documents int) {
 	return documents
 }
 
-// readsIn reports whether the order of any source that is currently read satisfies matches.
-func (s State) readsIn(matches func(Order) bool) bool {
+// anyActiveOrder reports whether the order of any source that is currently read satisfies matches.
+func (s State) anyActiveOrder(matches func(Order) bool) bool {
 	return slices.ContainsFunc(s.last().Components, func(p Component) bool {
 		return p.Weight > 0 && matches(s.Sources[p.ID].Order)
 	})
 }
 
-func (o Order) streams() bool       { return o.Global > 0 }
+// streams reports whether o is a streaming order. Global is set only for those.
+func (o Order) streams() bool { return o.Global > 0 }
+
+// streamsEvenly reports whether o uses sampler.StreamingEvenly.
 func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
 
-// drawn returns how many samples each stage has drawn from each source, up to a position.
+// drawn returns the number of samples drawn before a position, indexed by stage and then by source ID.
 func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
 	if s.Length() == 0 {
 		return nil, nil
@@ -78,7 +82,7 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}})
 		}
 	}
-	return sampler.Drawn(stages, slots, s.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)
+	return sampler.Drawn(stages, slots, s.anyActiveOrder(Order.streamsEvenly), seed, at.Epoch, at.Position)
 }
 
 // read adds up the samples that were drawn from a source in each stage. Appended rows lengthen the current pass.
@@ -87,7 +91,8 @@ func (s Source) read(id int, drawn []map[int]int) (r Read) {
 	for stage, samples := range drawn {
 		r.Rows += samples[id]
 		inCurrentPass += samples[id]
-		if length := s.rowsIn(stage, s.passLength()); length > 0 {
+		length := s.rowsIn(stage, s.passLength()) // the pass length at that time, before any later growth
+		if length > 0 {
 			r.Passes += inCurrentPass / length
 			inCurrentPass %= length
 		}

@@ -14,49 +14,45 @@ const newSourceAdvice = "restrict the dataset to its original files, and add the
 // The functions below check that a source of a resumed run still has the rows that it was saved with. They
 // compare its paths, a fingerprint of its files, its sampling order, and its facts (statements such as "60000
 // rows").
+//
+// c.saved is the saved state, c.now describes the current data, and c.Sources and c.Stages belong to the state
+// that is being built. c.note records a change that requires Config.AllowChanges, and c.warn a warning.
 
-// continueSource checks that the current source i has the rows of the saved source id, possibly followed by
-// new rows. It then updates that source in the result.
+// continueSource checks that source i of the current mixture has the rows of the saved source id, possibly
+// followed by new rows. It then updates that source in the result.
 func (c *comparison) continueSource(i, id int) error {
 	saved, now := c.Sources[id], c.now.Sources[i]
 	set := c.sources[i].Set
 	saved.Name = cmp.Or(now.Name, saved.Name)
 	label := saved.label(id)
-	savedRows := set.Rows() // corrected below if the source has grown
 	if err := c.checkPaths(id, saved, now); err != nil {
 		return err
 	}
 	moved := saved.Paths != nil && !slices.Equal(saved.Paths, now.Paths)
-	filesChanged := saved.Files.differs(listing(set, saved.Files.Count))
-	if !slices.Equal(saved.Facts, now.Facts) { // the only acceptable cause is appended rows
+	firstFiles := listing(set, saved.Files.Count) // a fingerprint of as many files as the source had when saved
+	filesChanged := saved.Files.differs(firstFiles)
+	savedRows := set.Rows() // corrected below if the source has grown
+	switch {
+	case !slices.Equal(saved.Facts, now.Facts): // the only acceptable cause is appended rows
 		if moved || filesChanged {
 			return fmt.Errorf("%s has changed since the state was saved, and its original files were moved or are "+
 				"no longer listed first (saved: [%s], current: [%s]); %s", label, saved.text(), now.text(), newSourceAdvice)
 		}
-		midEpoch := c.at.Position > 0 && c.saved.last().index(id) >= 0
-		if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
+		var err error
+		if savedRows, err = c.acceptGrowth(id, saved, now); err != nil {
 			return err
 		}
-		if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
-			return fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
-				"but rows cannot be added to a packed, concatenated or otherwise derived source of a mixture; %s",
-				label, saved.text(), now.text(), newSourceAdvice)
-		}
-		savedRows = saved.Facts[0].count
-		saved.Grown = append(slices.Clip(saved.Grown), Growth{Stage: len(c.Stages), Rows: savedRows})
-		if saved.Files == (Listing{}) {
-			c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
-				"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
-		}
-	} else if moved && filesChanged {
+		nextStage := len(c.Stages)
+		saved.Grown = append(slices.Clip(saved.Grown), Growth{Stage: nextStage, Rows: savedRows})
+	case moved && filesChanged:
 		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
 			"use a new source name for different data",
 			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
-	} else if filesChanged {
+	case filesChanged:
 		c.warn("the files of %s have changed since the state was saved; "+
 			"resuming on the assumption that they contain the same rows", label)
 	}
-	c.notePaths(label, saved, now)
+	c.warnIfMoved(label, saved, now)
 	if saved.Order != (Order{}) { // the saved rows must still be sampled in the same order
 		order, err := c.data.orderOf(set, savedRows, c.saved.latestComponent(id).Lanes)
 		if err == nil {
@@ -70,6 +66,28 @@ func (c *comparison) continueSource(i, id int) error {
 	saved.Files = cmp.Or(now.Files, saved.Files)
 	c.Sources[id] = saved
 	return nil
+}
+
+// acceptGrowth returns the original row count of a mixture's source whose facts have changed. It fails unless
+// rows were appended, and the source may grow now.
+func (c *comparison) acceptGrowth(id int, saved, now Source) (savedRows int, err error) {
+	label := saved.label(id)
+	wasInMixture := c.saved.last().index(id) >= 0
+	midEpoch := c.at.Position > 0 && wasInMixture
+	if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
+		return 0, err
+	}
+	if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
+		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
+			"but rows cannot be added to a packed, concatenated or otherwise derived source of a mixture; %s",
+			label, saved.text(), now.text(), newSourceAdvice)
+	}
+	savedRows = saved.Facts[0].count
+	if saved.Files == (Listing{}) { // the saved state has no fingerprint of the files
+		c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
+			"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
+	}
+	return savedRows, nil
 }
 
 // text describes a source in a message.
@@ -112,8 +130,8 @@ func (s State) firstPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// notePaths warns if a path has changed in a run that has several. This is not an error, since data may be moved.
-func (c *comparison) notePaths(label string, saved, now Source) {
+// warnIfMoved warns if a path has changed in a run that has several. This is not an error, since data may be moved.
+func (c *comparison) warnIfMoved(label string, saved, now Source) {
 	moved := len(saved.Paths) > 0 && !slices.Equal(saved.Paths, now.Paths)
 	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
 	if moved && hasSeveralPaths {
@@ -126,10 +144,10 @@ func (c *comparison) notePaths(label string, saved, now Source) {
 // nothing else differs, and otherwise it fails. It also fails if a selection or weights refer to
 // the rows by index, or if midEpoch is set, which means that the current epoch is already reading the source.
 func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool) error {
-	differs := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
+	errChanged := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
 		label, saved.text(), now.text(), ErrOther)
 	if len(saved.Facts) != len(now.Facts) {
-		return differs
+		return errChanged
 	}
 	added := 0
 	usesIndices := c.data.Selected
@@ -140,12 +158,12 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 		if isSameTable && fact.count > before.count {
 			added += fact.count - before.count
 			usesIndices = usesIndices || now.usesRowIndices(fact)
-		} else if fact.rule != before.rule {
+		} else if fact.rule != before.rule { // rule is the text without derived counts, such as packed rows
 			hasOtherChanges = true
 		}
 	}
 	if added == 0 {
-		return differs
+		return errChanged
 	}
 	growth := fmt.Sprintf("%s has grown by %d rows", label, added)
 	if usesIndices {
@@ -153,7 +171,7 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 			"would apply to different rows; %s", label, added, newSourceAdvice)
 	}
 	if hasOtherChanges {
-		return differs
+		return errChanged
 	}
 	if midEpoch {
 		return fault.Optionf("%s has grown by %d rows, but Config.AllowChanges allows a dataset to grow only between epochs; "+
@@ -167,6 +185,7 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 func (s Source) usesRowIndices(table Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
 		refersToRows := f.kind == selection || f.kind == mixtureWeights
+		// Fact.source is a path through nested sources, such as "source 1: source 0: ".
 		enclosesTable := strings.HasPrefix(table.source, f.source)
 		return refersToRows && enclosesTable
 	})
@@ -175,10 +194,12 @@ func (s Source) usesRowIndices(table Fact) bool {
 // checkOrder fails if the order of a source has changed. It accepts an order that differs only
 // because of a new global batch, but only between epochs.
 func (c *comparison) checkOrder(label string, saved, now Order) error {
+	differsBeyondBatch := saved.base != now.base // base omits the global batch size and the lanes
+	batchIsUnchanged := saved.Global == c.data.Global
 	switch {
 	case saved == now:
 		return nil
-	case saved.base != now.base || saved.Global == c.data.Global: // the batch size does not explain the difference
+	case differsBeyondBatch || batchIsUnchanged:
 		return orderChangedError(label, saved, now)
 	case c.at.Position > 0:
 		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +

@@ -18,10 +18,10 @@ type State struct {
 // Source describes a dataset as it was when the run last used it.
 type Source struct {
 	Name  string   `json:"name,omitempty"`
-	Facts []Fact   `json:"facts"`
+	Facts []Fact   `json:"facts"`           // statements about the rows, such as "60000 rows"
 	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
-	Order Order    `json:"order,omitzero"`
-	Files Listing  `json:"files,omitzero"`
+	Order Order    `json:"order,omitzero"`  // the name of the sampling order
+	Files Listing  `json:"files,omitzero"`  // a fingerprint of the files
 	Grown []Growth `json:"grown,omitempty"`
 }
 
@@ -46,8 +46,8 @@ type Stage struct {
 // Component contains the settings of one source in one stage.
 type Component struct {
 	ID, Weight int
-	// Lanes is the number of shard sequences that are read in parallel, for each of the source's
-	// view.Set.OrderedSets. It is set only for the order "streaming:auto".
+	// Lanes is the number of shard sequences that are read in parallel. A source that is itself a mixture has a
+	// number for each of its datasets. Lanes is set only for the order "streaming:auto".
 	Lanes []int
 }
 
@@ -60,7 +60,7 @@ func New(data Data) (s State) {
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}
-	if s.Mixes() && s.needsJSON() {
+	if s.Mixes() && s.needsJSON() { // only the JSON format can store fingerprints
 		for id, source := range data.Sources() {
 			s.Sources[id].Files = listing(source.Set, math.MaxInt)
 		}
@@ -92,12 +92,12 @@ func (s State) Lanes() (sum int) {
 // Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
 // batch needs, or "".
 func (s State) Starved(global int) (label string, chosen int) {
-	shares := s.last().mix().shares()
+	shares := s.last().mix().shares() // the weights, normalized to a sum of 1
 	for i, component := range s.last().Components {
-		if len(component.Lanes) != 1 {
+		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
 			continue
 		}
-		// Scale the source's lanes up to a whole batch, and tolerate a factor of 2.
+		// Scale the lanes up to a whole batch, and tolerate a factor of 2: 4 lanes for a quarter of it count as 32.
 		scaled := int(2 * float64(component.Lanes[0]) / max(shares[i], 1e-6))
 		if lanes.TooFew(scaled, global) {
 			return s.Sources[component.ID].label(component.ID), component.Lanes[0]

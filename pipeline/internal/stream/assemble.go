@@ -51,7 +51,8 @@ func (a *assembler) run(tasks <-chan *task) error {
 	return nil
 }
 
-// handle waits for a task, and processes its result.
+// handle waits for a task, and processes its result. Throughout this file, afterLostFile is only passed on to
+// the lane. It means that a missing file was skipped, so the rows may differ from those in the saved state.
 func (a *assembler) handle(t *task) error {
 	if t.flush {
 		return a.flush(t.afterLostFile)
@@ -81,10 +82,11 @@ func (a *assembler) packOrHoldBack(sec *laneSection, afterLostFile bool) error {
 		sec = a.heldBack
 		a.heldBack = nil
 	}
-	rows := a.lane.stream.group(sec)
+	rows := a.lane.stream.planPackedRows(sec)
 	if !a.lane.stream.isComplete(a.lane.order, sec, len(rows)) {
 		a.heldBack = sec
-		a.lane.release(a.session) // free the section's reservation, so that the next task can start
+		// The lane limits the number of sections in progress. Stop counting this one, so that the next can start.
+		a.lane.release(a.session)
 		return nil
 	}
 	a.pack(sec, rows, false)
@@ -101,8 +103,8 @@ func (a *assembler) flush(afterLostFile bool) error {
 		return nil
 	}
 	a.heldBack = nil
-	sec.reservations = 0 // packOrHoldBack has already released the reservation
-	a.pack(sec, a.lane.stream.group(sec), true)
+	sec.reservations = 0 // packOrHoldBack has already stopped counting the section as in progress
+	a.pack(sec, a.lane.stream.planPackedRows(sec), true)
 	return a.publish(sec, afterLostFile)
 }
 
@@ -119,10 +121,10 @@ func (a *assembler) pack(sec *laneSection, rows [][]groups.Segment, passEnded bo
 
 // publish numbers the rows of a finished section, and adds the section to the lane.
 func (a *assembler) publish(sec *laneSection, afterLostFile bool) error {
-	sec.place(a.session.end, a.holes) // no lock is needed, because only this goroutine writes session.end
-	sec.losses = a.losses
+	sec.numberRows(a.session.end, a.holes) // no lock is needed, because only this goroutine writes session.end
+	sec.losses = a.losses                  // the total before this section
 	a.losses = a.losses.Plus(sec.ownLosses())
-	a.lane.count(&a.passCounter, sec)
+	a.lane.countRowsOfPass(&a.passCounter, sec)
 	return a.lane.add(a.session, sec, afterLostFile)
 }
 
@@ -134,10 +136,8 @@ const manyDropped = 1_000_000
 // and returns an error once the lane has read all of the stream's files without output.
 func (a *assembler) checkProgress(sec *laneSection) error {
 	stream := a.lane.stream
-	hasOutput := len(sec.pieces) > 0
-	if stream.Packed() && sec.tokens == 0 {
-		hasOutput = false
-	}
+	hasOnlyEmptyDocuments := stream.Packed() && sec.tokens == 0
+	hasOutput := len(sec.pieces) > 0 && !hasOnlyEmptyDocuments
 	// It is normal for a backlog to contain only rows that the transform drops.
 	if hasOutput || sec.InBacklog() {
 		a.lastPassWithOutput = sec.Pass

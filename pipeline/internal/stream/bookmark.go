@@ -16,7 +16,8 @@ import (
 
 // startMark returns a bookmark without rows that points to the start of the lane.
 func (l *lane) startMark() bookmark.Bookmark {
-	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: len(l.order.EarlierLanes)}
+	laneCountChanges := len(l.order.EarlierLanes)
+	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: laneCountChanges} // IsRecent selects the current format
 }
 
 // markOf returns the bookmark of a section that is complete.
@@ -27,9 +28,9 @@ func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	mark.Before = sec.before
 	mark.Rows = sec.end() - sec.before
 	mark.Hash = sec.hash
-	mark.Length = l.stream.length()
+	mark.Length = l.stream.packedLength()
 	mark.Losses, mark.OwnLosses = sec.losses, sec.ownLosses()
-	if !mark.IsJump() {
+	if mark.Rows != 0 {
 		mark.Contents = l.stream.contentsOf(sec)
 	}
 	return mark
@@ -45,7 +46,8 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 	l := o.lanes[lane]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	changed := o.changed.Load()
+	changed := o.changed.Load() // whether the run has ever resumed with a change
+	// Select the sections that training is in: it has used all rows below Passed, and none from Reached on.
 	marks := l.marks.Current(at.Passed, at.Reached(), changed)
 	// After a change, a resume needs a bookmark for every lane. So a lane that is still at row 0 then gets
 	// one even without hasBegun.
@@ -58,9 +60,10 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 		records := l.recordsOf(mark, at)
 		mark.Passed = at.Passed
 		mark.Contents, mark.Backlog = nil, nil
-		if i == 0 {
+		if i == 0 { // the lane's backlog is stored once, with its first bookmark
 			mark.Backlog = l.backlog.StoredWith(mark)
 		}
+		// Start with the same bookmark at every level of detail, and then attach each level's record.
 		forms := bookmark.Only(mark)
 		for detail, r := range records {
 			mark.Record = r
@@ -96,8 +99,9 @@ func (l *lane) remember(marks bookmark.List, forget bool) {
 		l.backlog = marks.Backlog()
 	}
 	for _, mark := range marks {
-		if i, exists := l.marks.Search(mark.Before); exists && !l.marks[i].Agrees(mark) {
-			l.stop() // make the section again, so that add compares it with this bookmark
+		i, exists := l.marks.Search(mark.Before) // look for a bookmark that starts at the same row
+		if exists && !l.marks[i].Agrees(mark) {
+			l.stop() // discard the buffered section, so that it is made again and compared with this bookmark
 		} else if exists && l.marks[i].Contents != nil {
 			continue // the lane's own bookmark is more detailed
 		}
@@ -108,7 +112,7 @@ func (l *lane) remember(marks bookmark.List, forget bool) {
 // recordsOf returns the record for a bookmark, in several levels of detail. It returns nil if the bookmark
 // cannot have a record. The caller holds the lane's mutex.
 func (l *lane) recordsOf(b bookmark.Bookmark, at bookmark.Progress) []*bookmark.Record {
-	if b.IsJump() || !b.HasWindowEnd() {
+	if b.IsJump() || !b.HasWindowEnd() { // it has no rows, or was saved by v0.2.0
 		return nil
 	}
 	pending := at.PendingOf(b)

@@ -43,16 +43,16 @@ func (s *Stream) Resume(st bookmark.Start) {
 	hasHistory := st.Changed || len(st.Marks) > 0
 	mayHaveChanged := st.AllowChanges && hasHistory
 	needsCheck := lanesChanged || lengthChanged || mayHaveChanged
-	o.complete.Store(!st.Coverage.Stale && !st.LacksNeededRank())
+	coversAllRanksAndSteps := !st.Coverage.Stale && !st.LacksNeededRank()
+	o.complete.Store(coversAllRanksAndSteps)
 	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must
 	// then forget their sections.
 	wasChanged := o.changed.Swap(st.Changed)
-	forget := wasChanged || st.Changed
-	if !forget && needsCheck {
-		forget = st.CanChange() == nil // the check may make the lanes jump
-	}
+	hasChanged := wasChanged || st.Changed
+	mayJump := func() bool { return needsCheck && st.CanChange() == nil }
+	forget := hasChanged || mayJump()
 	for number, marks := range st.ByLane(o.Lanes) {
-		if lanesChanged {
+		if lanesChanged { // the bookmarks belong to the old lanes, and only the check uses them
 			marks = nil
 		}
 		if !st.Changed { // a bookmark without rows then only points to the lane's start
@@ -90,7 +90,7 @@ func (s *Stream) beginCheck() *check {
 		return c
 	}
 	c.begun = true
-	s.start(func() {
+	s.goUnlessClosed(func() {
 		defer close(c.done)
 		if c.err = s.findChanges(s.ctx, o, c); c.err == nil {
 			o.check.CompareAndSwap(c, nil)
@@ -110,7 +110,8 @@ func (s *Stream) AwaitCheck(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.err != nil && s.order.Load().check.Load() == c {
+		isCurrent := s.order.Load().check.Load() == c // false if Retry or Resume has replaced the check
+		if c.err != nil && isCurrent {
 			return c.err
 		}
 	}
@@ -139,7 +140,7 @@ func (o *order) retryCheck() {
 //   - If its bookmarks are missing, it jumps to an estimate (estimate.go).
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
-	if st.IsRedealt() {
+	if st.IsRedealt() { // the number of lanes has changed, so all lanes jump
 		return s.changeLanes(ctx, o, c)
 	}
 	marks := st.ByLane(o.Lanes)
@@ -147,44 +148,68 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	if err != nil {
 		return err
 	}
-	differs := func(lane int) bool { return differences[lane] != nil }
 	firstDiff := slices.IndexFunc(differences, func(d *mismatchError) bool { return d != nil })
 	anyDiffers := firstDiff >= 0
 
-	// coverageErr is non-nil if the cursor is missing bookmarks that this resume needs.
-	coverageErr := st.CanChange()
+	var coverageErr error // set if the cursor is missing bookmarks that this resume needs
 	switch {
-	case !anyDiffers && !st.Changed: // the stream has never changed
-		return nil
-	case !anyDiffers && st.OwnOnly: // the rank needs no bookmarks of other ranks
-		coverageErr = nil
-	case !anyDiffers: // the stream changed at an earlier resume, so any bookmark for each lane is enough
-		coverageErr = st.CanGoOn()
-	case coverageErr != nil && !st.AllowChanges:
-		return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
-	default:
+	case anyDiffers: // a jump requires up-to-date bookmarks
+		coverageErr = st.CanChange()
+		if coverageErr != nil && !st.AllowChanges {
+			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
+		}
 		if err := o.lanes[firstDiff].checkDeterministic(ctx, differences[firstDiff]); err != nil {
 			return err
 		}
+	case !st.Changed: // the stream has never changed
+		return nil
+	case st.OwnOnly: // the rank resumes from its own cursor, and needs no other bookmarks
+	default: // the stream changed at an earlier resume, so any bookmark for each lane is enough
+		coverageErr = st.CanGoOn()
 	}
-	estimateJump := s.jumpEstimator(ctx, o, marks)
+
+	found := findings{marks: marks, differences: differences, probed: probed, isIncomplete: coverageErr != nil}
+	jumps, isUnrecorded, err := s.planJumps(ctx, o, st, found)
+	if err != nil {
+		return err
+	}
+	if s.applyJumps(o, c, jumps) {
+		s.warnOfChange(st, jumps, change{isNew: anyDiffers, isUnrecorded: isUnrecorded, isApproximate: found.isIncomplete})
+	}
+	return nil
+}
+
+// findings is the outcome of comparing the lanes with their bookmarks.
+type findings struct {
+	marks        []bookmark.List  // the bookmarks of each lane
+	differences  []*mismatchError // the first difference of each lane, or nil
+	probed       []int            // the lanes that every rank has compared
+	isIncomplete bool             // whether the cursor is missing bookmarks that this resume needs
+}
+
+// planJumps returns the jump of each of this rank's lanes, or nil for a lane that needs none. isUnrecorded
+// reports whether a lane jumps that an earlier release saved without records.
+func (s *Stream) planJumps(ctx context.Context, o *order, st bookmark.Start, found findings) (_ []*jump, isUnrecorded bool, err error) {
+	differs := func(lane int) bool { return found.differences[lane] != nil }
+	estimateJump := s.jumpEstimator(ctx, o, found.marks)
 
 	// Unless Coverage.Exact is set, a lane may have delivered rows beyond its last bookmark, and those can't be
 	// compared. If an earlier release saved such a lane, it is assumed to have changed if any probed lane has.
 	// All ranks probe the same lanes, so they decide alike.
-	jumpUnknown := !st.Coverage.Exact && slices.ContainsFunc(probed, differs)
+	suspectUncomparedRows := !st.Coverage.Exact && slices.ContainsFunc(found.probed, differs)
 	jumps := make([]*jump, o.Lanes)
-	isUnrecorded := false
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.FirstLane; number < st.EndLane; number++ {
-		laneMarks := marks[number]
+		laneMarks := found.marks[number]
 		hasRecords := savedWithRecords(laneMarks, st.Marks)
-		bookmarksMissing := len(laneMarks) == 0 && st.Reached[number] > 0
-		assumedChanged := jumpUnknown && !laneMarks.Cover(st.Reached[number], 0)
+		hasDeliveredRows := st.Reached[number] > 0
+		bookmarksMissing := len(laneMarks) == 0 && hasDeliveredRows
+		hasUncomparedRows := !laneMarks.Cover(st.Reached[number], 0)
+		assumedChanged := suspectUncomparedRows && hasUncomparedRows
 		switch {
-		case bookmarksMissing && coverageErr != nil:
+		case bookmarksMissing && found.isIncomplete:
 			if jumps[number], err = estimateJump(number, st.Passed[number]); err != nil {
-				return errors.Join(err, group.Wait())
+				return nil, false, errors.Join(err, group.Wait())
 			}
 		case hasRecords && differs(number):
 			jumps[number] = new(o.jumpFrom(o.Lanes, laneMarks))
@@ -197,13 +222,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 			})
 		}
 	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	if s.applyJumps(o, c, jumps) {
-		s.warnOfChange(st, jumps, change{isNew: anyDiffers, isUnrecorded: isUnrecorded, isApproximate: coverageErr != nil})
-	}
-	return nil
+	return jumps, isUnrecorded, group.Wait()
 }
 
 // savedWithRecords reports whether a lane was saved by a release that stores records. If the lane has no
@@ -233,6 +252,7 @@ func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, 
 			continue
 		}
 		group.Go(func() (err error) {
+			// Of the sections that were being delivered, compare those that every cursor stores.
 			current := marks[number].Current(st.Passed[number], st.Reached[number], st.Changed)
 			differences[number], err = l.compare(comparing, current.Essential())
 			if !st.Owns(number) {
@@ -269,12 +289,13 @@ func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError
 	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
 		return &mismatchError{}, nil
 	}
+	// Requesting a row makes the lane produce its section. That fails if the section differs from its bookmark.
 	for row := marks[0].Before; row <= marks[len(marks)-1].Before; {
 		sec, err := l.awaitSection(ctx, row)
 		if other, ok := errors.AsType[*mismatchError](err); ok {
 			return other, nil
 		}
-		if errors.Is(err, fault.ErrShortened) {
+		if errors.Is(err, fault.ErrShortened) { // the file now ends before the bookmark
 			return &mismatchError{}, nil
 		}
 		if err != nil {
@@ -290,14 +311,14 @@ func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError
 
 // hasDifferentLength reports whether a bookmark was saved with a different packed length.
 func (s *Stream) hasDifferentLength(b bookmark.Bookmark) bool {
-	return !b.IsJump() && b.Length != s.length()
+	return !b.IsJump() && b.Length != s.packedLength()
 }
 
 // checkDeterministic distinguishes a changed transform from a nondeterministic one. It produces the differing
 // section a second time, and fails if the two new results disagree. The transform is then stateful or ignores
 // the rows' seeds, and a jump would not help.
 func (l *lane) checkDeterministic(ctx context.Context, firstDiff *mismatchError) error {
-	if firstDiff.made == (bookmark.Bookmark{}) {
+	if firstDiff.made == (bookmark.Bookmark{}) { // no section was produced, so there is nothing to repeat
 		return nil
 	}
 	l.forgetFailure()

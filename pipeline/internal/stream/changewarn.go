@@ -39,18 +39,25 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
+	s.warnOfLosses(st, jumps, c)
+}
+
+// warnOfLosses warns about the documents that the jumps omit, and about training steps that the program skips.
+// jumps is nil for each lane that does not jump.
+func (s *Stream) warnOfLosses(st bookmark.Start, jumps []*jump, c change) {
 	var omitted bookmark.Losses
-	skipped := st.Skipped
+	skipsSteps := st.Skipped
 	for _, j := range jumps {
 		if j == nil {
 			continue
 		}
 		omitted = omitted.Plus(j.omitted)
 		if j.skipped && !c.isApproximate {
-			skipped = true
+			skipsSteps = true
 		}
 	}
-	if omitted.Uncounted > 0 && !c.isApproximate {
+	omitsUnknownNumber := omitted.Uncounted > 0
+	if omitsUnknownNumber && !c.isApproximate { // an approximate resume has its own warning
 		s.Options.Warn(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}
@@ -58,7 +65,7 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 		s.Options.Warn(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
-	if skipped {
+	if skipsSteps {
 		s.Options.Warn(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}

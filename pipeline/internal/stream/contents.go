@@ -14,6 +14,10 @@ import (
 // chunk of the resulting output rows. Output is pending until it has been delivered to training.
 //
 // A unit is the smallest set of stored rows that a document can be traced to: a single row, or all rows of one
+//
+// For example, stored row A yields one short document, and row B yields one that packing cuts in two. A's piece
+// is described by A's position alone. B's two pieces are parts of a unit, since one may be delivered before the
+// other.
 // call if the transform does not report its inputs.
 
 // contents maps the rows of a section back to the stored rows that they were made from. When a cursor is
@@ -77,8 +81,9 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		*result
 		input int
 	}
-	units := map[unitKey]int{}
+	units := map[unitKey]int{} // the index of each unit in c.units
 	for i, p := range sec.pieces {
+		// p is row p.row of the result of one transform call. input is its stored row among that call's inputs.
 		input := s.tracedInput(p.result, p.row)
 		isWhole := s.packing == nil || !p.isPart()
 		c.pieces[i].window = int32(p.window)
@@ -87,14 +92,15 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 			c.pieces[i].position = int32(p.origins[input].position)
 			continue
 		}
-		number, ok := units[unitKey{p.result, input}]
+		unitIndex, ok := units[unitKey{p.result, input}]
 		if !ok {
-			number = len(c.units)
-			units[unitKey{p.result, input}] = number
+			unitIndex = len(c.units)
+			units[unitKey{p.result, input}] = unitIndex
 			c.units = append(c.units, sectionUnit{Unit: s.unitOf(p, input), window: p.window, isPartial: p.isPartial})
 		}
-		c.units[number].parts++
-		piecePart := part{Cut: bookmark.Cut{Document: p.row}, unit: number}
+		c.units[unitIndex].parts++
+		// Document is an index among the unit's documents: the whole result, or only those from the same input.
+		piecePart := part{Cut: bookmark.Cut{Document: p.row}, unit: unitIndex}
 		if input != unknownInput {
 			piecePart.Document, _ = slices.BinarySearch(p.siblings[input], p.row)
 		}
@@ -110,14 +116,16 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 // unitOf returns the unit that a piece belongs to. That is the stored row with the index input, or all
 // rows of the transform's call if input is unknownInput.
 func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
-	origins := p.origins
-	documents := []int{p.row}
+	var origins []origin // the unit's stored rows
+	var documents []int  // the rows of the result that were made from them
 	if input == unknownInput {
+		origins = p.origins
 		documents = slices.Collect(bookmark.Between(0, p.rows()).All())
 	} else {
-		origins = origins[input : input+1]
-		if p.siblings[input] != nil {
-			documents = p.siblings[input]
+		origins = p.origins[input : input+1]
+		documents = p.siblings[input]
+		if documents == nil { // the stored row produced only this document
+			documents = []int{p.row}
 		}
 	}
 	u := bookmark.Unit{Bits: bookmark.LongBits}
@@ -152,15 +160,10 @@ func (c *contents) Records(pending bookmark.Runs) []*bookmark.Record {
 func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	sec := c.section
 	r := bookmark.Record{Pending: pending}
-	isPending := make([]bool, len(c.pieces))
-	for row := range pending.All() {
-		for i, end := sec.rangeOf(row); i < end; i++ {
-			isPending[i] = true
-		}
-	}
-	delivered := make([][]int, len(sec.windows))   // for each window, the positions with some delivered output
-	whole := make([][]int, len(c.units))           // for each unit, the documents that are entirely pending
-	pieces := make([][]bookmark.Cut, len(c.units)) // for each unit, the pending pieces of split documents
+	isPending := c.pendingPieces(pending)
+	delivered := make([][]int, len(sec.windows))    // for each window, the positions with some delivered output
+	pendingDocuments := make([][]int, len(c.units)) // for each unit, the documents that are entirely pending
+	pieces := make([][]bookmark.Cut, len(c.units))  // for each unit, the pending pieces of split documents
 	for i, p := range c.pieces {
 		switch {
 		case p.isWholeRow() && isPending[i]:
@@ -170,7 +173,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 		case isPending[i]:
 			part := c.parts[p.partIndex()]
 			if part.Length == 0 {
-				whole[part.unit] = append(whole[part.unit], part.Document)
+				pendingDocuments[part.unit] = append(pendingDocuments[part.unit], part.Document)
 			} else {
 				pieces[part.unit] = append(pieces[part.unit], part.Cut)
 			}
@@ -179,8 +182,9 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	// A unit that is entirely pending needs no fingerprints: its stored rows are simply read again.
 	partial := make([][]bookmark.Unit, len(sec.windows))
 	for i, u := range c.units {
-		u.Whole, u.Pieces = bookmark.RunsOf(whole[i]), pieces[i]
-		if u.Size() == u.parts && !u.isPartial {
+		u.Whole, u.Pieces = bookmark.RunsOf(pendingDocuments[i]), pieces[i]
+		allPartsPending := u.Size() == u.parts
+		if allPartsPending && !u.isPartial {
 			r.Documents += u.Documents()
 			continue
 		}
@@ -199,6 +203,18 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	last := sec.windows[len(sec.windows)-1]
 	r.Later = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, Whole: last.later})
 	return r.Sealed()
+}
+
+// pendingPieces reports for each piece whether it lies in one of the pending rows of the lane.
+func (c *contents) pendingPieces(pending bookmark.Runs) []bool {
+	isPending := make([]bool, len(c.pieces))
+	for row := range pending.All() {
+		first, end := c.section.rangeOf(row)
+		for i := first; i < end; i++ {
+			isPending[i] = true
+		}
+	}
+	return isPending
 }
 
 // provenance holds the facts about a result that contentsOf needs to trace its documents to stored rows.

@@ -22,7 +22,7 @@ import (
 // breaks ties, so the order of the listing doesn't matter.
 func deal(o Order, lanes int) [][]string {
 	tie := make([]uint64, len(o.Files))
-	byBytes := make([]int, len(o.Files))
+	byBytes := make([]int, len(o.Files)) // indexes in o.Files, to be sorted from the largest file to the smallest
 	for i, f := range o.Files {
 		byBytes[i] = i
 		if !o.Sequential {
@@ -33,7 +33,8 @@ func deal(o Order, lanes int) [][]string {
 		return cmp.Or(cmp.Compare(o.Files[b].Bytes, o.Files[a].Bytes), cmp.Compare(tie[a], tie[b]))
 	})
 	members := make([][]int, lanes) // for each group, the indexes of its files
-	assignToSmallest(descending(o.Files), lanes, func(k, group int) {
+	sizes := descending(o.Files)    // sizes[k] is the size of file byBytes[k]
+	assignToSmallest(sizes, lanes, func(k, group int) {
 		members[group] = append(members[group], byBytes[k])
 	})
 	groups := make([][]string, lanes)
@@ -140,6 +141,7 @@ func descending(files []shards.StreamFile) []int64 {
 	return sizes
 }
 
+// evenness is Evenness for file sizes in descending order.
 func evenness(sizes []int64, lanes int) int {
 	sums := assignToSmallest(sizes, lanes, func(int, int) {})
 	var all int64
@@ -155,6 +157,8 @@ const evenEnough = 85
 // ChooseLanes returns the largest number of lanes, up to limit, among which the files can be dealt evenly.
 // slots is the number of parts that the global batch is divided into. ChooseLanes prefers a divisor of slots,
 // so that no slot reads two lanes, unless that would more than halve the number of lanes.
+//
+// For example, with 64 slots, it returns 32 if both 40 and 32 lanes are even, but 40 if only 40 and 16 are.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
 	isBalanced := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }

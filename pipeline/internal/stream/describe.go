@@ -21,7 +21,7 @@ import (
 const (
 	firstRows   = 16      // the rows in the first call of the transform
 	sampleFiles = 32      // the search first samples about this many files, since a filter may drop whole files
-	searchBytes = 1 << 30 // the search gives up after reading this many bytes, or manyDropped rows
+	searchBytes = 1 << 30 // the search gives up after this many bytes, or a million rows (manyDropped)
 
 	largeResults = 1 << 24 // once the results total this many bytes, each call gets only firstRows, to save memory
 )
@@ -34,7 +34,7 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
+	search := newSearch(s)
 	search.isDone = func() bool { return s.columns != nil }
 	if err := search.run(ctx); err != nil || s.columns != nil {
 		return err
@@ -53,6 +53,11 @@ type search struct {
 	rows        int   // the rows read so far
 	bytes       int64 // the bytes read so far
 	resultBytes int   // the bytes of the results
+}
+
+// newSearch returns a search that reads rows without shuffling them. The caller sets isDone.
+func newSearch(s *Stream) *search {
+	return &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
 }
 
 // run tries the first window of evenly spaced files. If that isn't enough, it reads all files in order.
@@ -91,7 +96,9 @@ func (s *search) inFiles(ctx context.Context, files []string, windows int) error
 		if err != nil {
 			return err
 		}
-		if err := s.inWindow(ctx, newWindow(s.order, read, files, 0, bookmark.Share{})); err != nil {
+		allRows := bookmark.Share{}
+		w := newWindow(s.order, read, files, 0, allRows)
+		if err := s.inWindow(ctx, w); err != nil {
 			return err
 		}
 	}
@@ -104,6 +111,7 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 	defer w.Close()
 	s.bytes += w.Size
 	for rest := w.rows; len(rest) > 0 && !s.isDone(); {
+		// Taking as many rows as were read so far gives calls of 16, 16, 32, 64 rows and so on.
 		n := min(len(rest), max(firstRows, s.rows))
 		if s.resultBytes > largeResults {
 			n = min(n, firstRows)
@@ -116,7 +124,7 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 			return err
 		}
 		if s.packing != nil && s.columns != nil {
-			s.learnOptional(r)
+			s.learnOptional(r) // add the per-token columns that only some documents have
 		}
 		s.resultBytes += r.bytes()
 		s.rows += n
@@ -132,7 +140,7 @@ func (s *Stream) learn(r *result) error {
 	if r.rows() == 0 {
 		return nil
 	}
-	columns := s.describe(r)
+	columns := s.describeColumns(r)
 	if s.packing == nil {
 		s.columns = columns
 		return nil
@@ -140,12 +148,22 @@ func (s *Stream) learn(r *result) error {
 	for _, c := range columns {
 		s.seen[c.Name] = true
 	}
-	for _, name := range r.leftOut {
+	for _, name := range r.leftOut { // columns that the transform computed, but did not return
 		s.seen[name] = true
 	}
-	if _, err := s.keptColumns(r); err != nil || s.columns != nil {
+	// The call records the types of the Packing.Keep columns. Their values are not needed here.
+	if _, err := s.keptColumns(r); err != nil {
 		return err
 	}
+	if s.columns != nil {
+		return nil
+	}
+	return s.choosePackedColumns(r, columns)
+}
+
+// choosePackedColumns sets the columns of a packed stream from a result and the description of its columns. It
+// leaves them unset if the result contains no token, so that the search continues.
+func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
 	names, err := s.packing.Choose(columns, r.columns)
 	if err != nil {
 		return err
@@ -153,13 +171,15 @@ func (s *Stream) learn(r *result) error {
 	var packed []shards.Column
 	for _, name := range names {
 		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
-		if len(packed) == 0 && len(r.columns[i].Data) == 0 {
-			return nil // there is no token yet
+		isFirstColumn := len(packed) == 0 // the first chosen column is the tokens
+		if isFirstColumn && len(r.columns[i].Data) == 0 {
+			return nil
 		}
 		c := columns[i]
-		c.Shape = append([]int{-1}, c.Shape[1:]...)
+		c.Shape = append([]int{-1}, c.Shape[1:]...) // documents vary in length
 		// A transform in another process (Python) may return a different integer width from each call.
-		if s.Foreign && c.Type < batch.Uint64 {
+		fitsInInt64 := c.Type < batch.Uint64
+		if s.Foreign && fitsInInt64 {
 			c.Type = batch.Int64
 		}
 		packed = append(packed, c)

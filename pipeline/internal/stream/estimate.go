@@ -23,7 +23,7 @@ import (
 type estimate struct {
 	pass   int
 	passed float64 // the fraction of the pass's bytes that the known lane has read
-	offset int     // the known lane's Position.Offset
+	offset int     // how many shuffled rows of its current window the known lane had used before its bookmark
 	// rowsPerByte converts bytes to rows within a file. It is counted in the file that the known lane is in.
 	rowsPerByte float64
 }
@@ -31,20 +31,25 @@ type estimate struct {
 // estimateFrom bases an estimate on the first lane whose bookmarks show progress. It returns nil if no
 // lane's do.
 func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
-	hasMoved := func(b bookmark.Bookmark) bool { return !b.IsJump() || b.Position != bookmark.Position{} }
+	hasMoved := func(b bookmark.Bookmark) bool { return b.Rows != 0 || b.Position != bookmark.Position{} }
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
 	if lane < 0 {
 		return nil, nil
 	}
 	mark := marks[lane][len(marks[lane])-1]
 	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
-	// If the lane has delivered over half of a packed window, the window's end is nearer than its start.
-	pastHalf := 2*(mark.Passed-mark.Before) > mark.Rows
+	// at is the start of the lane's shuffle window. If the bookmark covers that whole window, and over half of
+	// its rows were delivered, the window's end (Until) is the better estimate.
+	deliveredRows := mark.Passed - mark.Before
+	pastHalf := 2*deliveredRows > mark.Rows
 	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
 		at = mark.Until
 	}
+
+	// Find the list of files that the lane was reading, and convert its position to bytes within that list.
 	current := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
 	files := o.passFiles(current.Lanes, current.Lane, current.Pass)
+	// starts has the cumulative sizes: 0, 10, 40 for files of 10 and 30 bytes.
 	starts := o.fileOffsets(current.Lanes, current.Lane, current.Pass)
 	at.File = min(at.File, len(files)-1)
 	rows, err := s.countRows(ctx, files[at.File])
@@ -78,13 +83,14 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 // jump returns the position at which a lane continues. lanes is the number of lanes, and before is the lane's next row.
 func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	starts := o.fileOffsets(lanes, lane, e.pass)
-	files := len(starts) - 1
+	numFiles := len(starts) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
-	bytes := float64(e.passed * float64(starts[files]))
-	file := sort.Search(files-1, func(i int) bool { return float64(starts[i+1]) > bytes })
-	row := int(float64((bytes-float64(starts[file]))*e.rowsPerByte) + 0.5)
+	targetByte := float64(e.passed * float64(starts[numFiles]))
+	file := sort.Search(numFiles-1, func(i int) bool { return float64(starts[i+1]) > targetByte })
+	row := int(float64((targetByte-float64(starts[file]))*e.rowsPerByte) + 0.5)
 	next := bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
-	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: bookmark.Losses{Uncounted: 1}}
+	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump may skip any number of documents
+	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: unknownLoss}
 }
 
 // jumpEstimator returns a function that estimates the jump of a lane without bookmarks. An estimate reads a

@@ -18,8 +18,8 @@ import (
 
 // A section stops growing when it reaches any of these limits.
 const (
-	littlePadding = 0.0025
-	manyRows      = 100
+	littlePadding = 0.0025  // the padding has fallen to this fraction
+	manyRows      = 100     // the number of packed rows
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
@@ -37,13 +37,15 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	if s.keepsColumns() && s.reachedKeptLimit(sec, rows) {
 		return true
 	}
-	// The last window still has rows that no section has taken, so this one can grow.
-	if len(sec.windows[len(sec.windows)-1].later) > 0 {
+	lastWindow := sec.windows[len(sec.windows)-1]
+	hasUnusedInputRows := len(lastWindow.later) > 0
+	if hasUnusedInputRows {
 		return false
 	}
 	// After a resume with a change, the leftover rows (the backlog) may be only a few per window, which would
 	// pack badly. Such a section may grow to the size of a whole window even without FullRows.
-	isSparse := sec.InBacklog() && sec.missingInputs > 0
+	isSmallerThanWindow := sec.missingInputs > 0
+	isSparse := sec.InBacklog() && isSmallerThanWindow
 	if !o.FullRows && !isSparse {
 		return true
 	}
@@ -77,14 +79,15 @@ func (s *Stream) padding(tokens, rows int) float64 {
 // extend merges the following section into sec. Neither is packed yet. If next continues sec's last
 // window, the two entries for that window become one.
 func (sec *laneSection) extend(next *laneSection) {
-	if sec.until == next.until {
+	continuesSameWindow := sec.until == next.until // until is where a section's last window ends
+	if continuesSameWindow {
 		last := len(sec.windows) - 1
 		next.windows[0].taken = next.windows[0].taken.Union(sec.windows[last].taken)
 		sec.windows = sec.windows[:last]
 	}
 	// next has a single window. Point its documents to the index that this window is about to get.
 	for _, p := range next.pieces {
-		p.window = len(sec.windows)
+		p.result.window = len(sec.windows)
 	}
 	sec.windows = append(sec.windows, next.windows...)
 	sec.pieces = append(sec.pieces, next.pieces...)
@@ -96,16 +99,17 @@ func (sec *laneSection) extend(next *laneSection) {
 	sec.size += next.size
 	sec.tokens += next.tokens
 	sec.until = next.until
-	// Hash the two 32-bit hashes together, and keep the kind of rows in the lowest two bits.
+	// Hash the two 32-bit hashes together. The lowest two bits of a hash are a tag, which must be preserved.
 	both := binary.LittleEndian.AppendUint64(nil, uint64(sec.hash)<<32|uint64(next.hash))
-	sec.hash = withRowKind(crc32.Checksum(both, castagnoli), sec.hash%bookmark.RowKinds)
+	rowKindTag := sec.hash % bookmark.RowKinds
+	sec.hash = withRowKind(crc32.Checksum(both, castagnoli), rowKindTag)
 }
 
 // packingStats sums up what a lane has read and packed in its current pass.
 type packingStats struct {
 	fromStart         bool // whether the read session has read the pass from its start
-	inputs, documents int
-	sections, rows    int
+	inputs, documents int  // the rows passed to the transform, and those that it returned
+	sections, rows    int  // the packed sections, and their packed rows
 	tokens            int
 }
 
@@ -113,6 +117,7 @@ type packingStats struct {
 // passEnded says that the pass has just ended.
 func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 	const enoughRows = 50 // in a section of this many rows, one partly empty row is at most 2% padding
+	// With FullRows, only a whole pass can be too small. Without it, the first few sections show the problem.
 	sawWholePass := passEnded && stats.fromStart
 	sawEnoughRows := !o.FullRows && stats.rows >= enoughRows/2
 	if !sawWholePass && !sawEnoughRows {

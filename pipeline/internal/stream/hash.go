@@ -13,9 +13,9 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash returns the checksum that a bookmark stores to detect a changed section. It covers the seeds of the
-// stored rows, and the values of the results. It omits floats, which other processors may round
-// differently. Its lowest two bits are the result of rowKind.
+// hash returns the checksum of a section, given the result of each call of the transform. It covers the random
+// seeds of the input rows, which identify those rows, and the output values. It omits floats, which other
+// processors may round differently. Its lowest two bits say whether the rows are transformed, packed or neither.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -53,8 +53,9 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 		// Column 1 has a digest of each row, which is the same in every process.
 		return r.columns[1:]
 	case s.packing != nil:
-		// The columns from AddOptional are excluded too, so that older bookmarks stay valid: see optional.go.
-		return r.columns[:s.tokenColumns()-s.added]
+		// Hash the per-token columns, which come first. The last s.added of them were found only in later
+		// documents. Earlier releases dropped those, so they are excluded to keep older bookmarks valid.
+		return r.columns[:s.numTokenColumns()-s.added]
 	case s.Transform == nil && s.Traits().Moves != nil:
 		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
 		r.storedOrderOnce.Do(func() { r.storedOrder = s.restoreStoredOrder(r.columns) })
@@ -80,7 +81,7 @@ func (s *Stream) rowKind() int {
 // covers the same values as Stream.hash.
 func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 	for _, c := range s.hashedColumns(r) {
-		if c.Type >= batch.Float16 {
+		if isFloat := c.Type >= batch.Float16; isFloat {
 			continue
 		}
 		values := c.Row(row)

@@ -23,7 +23,7 @@ type jump struct {
 // bookmark returns the bookmark without rows that stands for the jump in a lane.
 func (j jump) bookmark(l *lane) bookmark.Bookmark {
 	mark := l.startMark()
-	mark.Position = j.Start(0)
+	mark.Position = j.Backlog.Start(0)
 	mark.Before = j.before
 	mark.Passed = j.before
 	mark.Losses = j.losses
@@ -40,6 +40,9 @@ func (j jump) bookmark(l *lane) bookmark.Bookmark {
 //
 // The lane then continues after its last window. If a section has no record, its remaining rows are left
 // out, because it is unknown which of them were delivered.
+//
+// For example, a section has rows 5 to 8 (its Before is 5, and its End is 9), of which 5 and 7 were delivered.
+// The backlog gets the input rows behind 6 and 8. Numbering restarts at 6, and skips 7, which is called a hole.
 func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	oldBacklog := marks.Backlog()
 	last := marks[len(marks)-1]
@@ -64,7 +67,7 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 		record := mark.Record
 		followsMissingBookmark := mark.Before > coveredEnd
 		if followsMissingBookmark || record == nil {
-			j.omitted.Uncounted++
+			j.omitted.Uncounted++ // an unknown number of documents is lost
 		}
 		coveredEnd = mark.End()
 		if record == nil {
@@ -93,16 +96,21 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	j.losses.TooLong = max(0, j.losses.TooLong)
 
 	// After the leftovers, the lane continues at the end of its last window.
-	until := last.Until
-	if !last.HasWindowEnd() { // v0.2.0 did not store it, so continue with the next file
-		until.File = last.File + 1
-	}
-	j.Backlog = oldBacklog.After(bookmark.Position{Stretch: last.Stretch, Pass: last.Pass, File: until.File, Row: until.Row})
+	j.Backlog = oldBacklog.After(positionAfterWindow(last))
 	j.Stretches = append(leftovers.stretches, j.Stretches...)
-	j.Holes = holes.Within(j.before, bookmark.Samples)
+	j.Holes = holes.Within(j.before, bookmark.Samples) // all holes from j.before on
 	passedButUndelivered := j.Holes.Gaps(j.before, passed)
 	j.skipped = len(passedButUndelivered) > 0
 	return j
+}
+
+// positionAfterWindow returns the position in the files that follows the last window of a bookmark's section.
+func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
+	until := mark.Until
+	if !mark.HasWindowEnd() { // v0.2.0 did not store it, so continue with the next file
+		until.File = mark.File + 1
+	}
+	return bookmark.Position{Stretch: mark.Stretch, Pass: mark.Pass, File: until.File, Row: until.Row}
 }
 
 // stretchBuilder collects pending rows into the stretches of a new backlog.
@@ -124,8 +132,11 @@ func (b *stretchBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selectio
 	sameFiles := b.lastStart.Stretch == mark.Stretch && b.lastStart.Pass == mark.Pass
 	if len(b.stretches) == 0 || !sameFiles {
 		b.lastStart = mark.Position
+		// Copy the stretch that the section was read from, and restrict it to the selected rows.
 		stretch := b.order.stretchAt(b.oldBacklog, b.lanes, mark.Lane, mark.Position)
-		if !stretch.SelectsRows() { // otherwise Length is already set, from an earlier change
+		// Rereading the same windows requires the packed length that they were first read with. A stretch that
+		// already selects rows has that length from an earlier change.
+		if !stretch.SelectsRows() {
 			stretch.Length = mark.Length
 		}
 		stretch.From = windows[0].Start()

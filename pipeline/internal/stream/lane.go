@@ -18,18 +18,21 @@ import (
 // Readers request rows by number. The producer adds rows in chunks called sections. For each section, the lane
 // keeps a bookmark with its position in the files and its hash, so that it can later seek back to that
 // section.
+//
+// Both sections and bookmarks are located by the number of rows before them. For rows 10 to 19, section.before
+// and Bookmark.Before are 10, and marks.At(15) returns that bookmark.
 type lane struct {
 	stream *Stream
-	order  *order
+	order  *order // the settings and state that all lanes of the stream share
 	number int
 
 	mu      sync.Mutex
 	marks   bookmark.List
-	backlog bookmark.Backlog // the rows to read first since the last change; may be empty
+	backlog bookmark.Backlog // leftover rows to read first after a resume with a change; usually empty
 	session *readSession     // nil while the lane is idle
 	waiting []int            // the rows that readers wait for
 	changed chan struct{}    // closed and replaced to wake those readers
-	retired bool             // whether Arrange has replaced the lane
+	retired bool             // whether a new sampling order has replaced the lane
 }
 
 // readSession is one sequential reading of a lane, starting at a bookmark. Seeking replaces it with a new
@@ -55,7 +58,8 @@ var errRetired = errors.New("pipeline: Resume changed the sampling order while a
 func (l *lane) want(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if session := l.request(row); row < session.end {
+	session := l.request(row)
+	if row < session.end {
 		return session.sectionWith(row)
 	}
 	return nil
@@ -123,7 +127,7 @@ func (l *lane) restart(row int) *readSession {
 		return session
 	}
 	backlog := l.backlog
-	l.stream.start(func() { l.produce(ctx, session, from, backlog) })
+	l.stream.goUnlessClosed(func() { l.produce(ctx, session, from, backlog) })
 	return session
 }
 
@@ -173,7 +177,7 @@ func (l *lane) awaitSection(ctx context.Context, row int) (*laneSection, error) 
 	session := l.request(row)
 	if row >= session.end {
 		l.waiting = append(l.waiting, row)
-		defer l.leave(row)
+		defer l.stopWaiting(row)
 	}
 	for row >= session.end {
 		if session.err != nil {
@@ -187,8 +191,8 @@ func (l *lane) awaitSection(ctx context.Context, row int) (*laneSection, error) 
 	return session.sectionWith(row), nil
 }
 
-// held returns the section that has a row, or nil if it isn't in memory.
-func (l *lane) held(row int) *laneSection {
+// bufferedSection returns the section that has a row, or nil if it isn't in memory.
+func (l *lane) bufferedSection(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if session := l.session; session != nil && session.first <= row && row < session.end {
@@ -223,8 +227,8 @@ func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 	}
 }
 
-// leave removes a reader's row from l.waiting. The caller holds the mutex.
-func (l *lane) leave(row int) {
+// stopWaiting removes a reader's row from l.waiting. The caller holds the mutex.
+func (l *lane) stopWaiting(row int) {
 	i := slices.Index(l.waiting, row)
 	l.waiting = slices.Delete(l.waiting, i, i+1)
 	if len(l.waiting) > 0 { // shouldSeek may have been false because of this row
@@ -251,10 +255,10 @@ func (l *lane) evict() {
 	}
 }
 
-// needsSection reports whether the producer should start another section.
+// needsSection reports whether the sections in flight are too few for the requested rows and the prefetch.
 func (l *lane) needsSection(session *readSession) bool {
 	pace := l.order.pace.Load()
-	if session.inFlight >= pace.Sections {
+	if session.inFlight >= pace.Sections { // the concurrency limit
 		return false
 	}
 	missingRows := session.maxRequested + 1 - session.end
@@ -271,7 +275,8 @@ func (l *lane) needsSection(session *readSession) bool {
 	if 4*advanced >= max(1, meanRows) {
 		missingRows += max(meanRows, pace.Slack/4)
 	}
-	return session.inFlight*meanRows < missingRows
+	expectedRows := session.inFlight * meanRows
+	return expectedRows < missingRows
 }
 
 // wakeProducer wakes the producer if another section is needed.
@@ -317,9 +322,10 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		return context.Canceled
 	}
 	if known, ok := l.existingBookmark(sec); ok && !known.Agrees(mark) {
-		// A running check for changes (change.go) must learn of the difference even after a lost file, because
-		// it can use the bookmark's record to restart the lane at its undelivered rows.
-		checkCanRecover := known.Record != nil && l.order.check.Load() != nil
+		// Right after a resume, the stream may be checking for changes (change.go). If the bookmark records its
+		// undelivered rows, that check can restart the lane at them, so it gets the error even after a lost file.
+		isChecking := l.order.check.Load() != nil
+		checkCanRecover := known.Record != nil && isChecking
 		if !afterLostFile || checkCanRecover {
 			return l.stream.newMismatchError(sec, mark)
 		}
@@ -330,7 +336,7 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		session.sections = append(session.sections, sec)
 	}
 	session.end = sec.end()
-	session.inFlight -= sec.reservations
+	session.inFlight -= sec.reservations // 1, or 0 if the section has already been released
 	session.totalSections++
 	session.totalRows += sec.rows()
 	l.evict()

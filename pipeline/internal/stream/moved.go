@@ -16,15 +16,16 @@ import (
 
 // inStoredOrder returns the columns of the files in their stored order.
 func (s *Stream) inStoredOrder(columns []batch.Column) []batch.Column {
-	places := s.Traits().Moves.Places
+	places := s.Traits().Moves.Places // the stored index of each column, by name
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
 // asInput returns b with its columns in the order that the transform or packing expects. It takes ownership of b.
 func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
-	isProcessedInGo := isProcessed && !s.Foreign
-	if s.Traits().Moves == nil || !isProcessedInGo {
+	isProcessedInGo := isProcessed && !s.Foreign // Foreign means in another process
+	isReordered := s.Traits().Moves != nil
+	if !isReordered || !isProcessedInGo {
 		return b, nil
 	}
 	defer b.Release()
@@ -46,16 +47,18 @@ func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	}
 	columns = s.inStoredOrder(columns)
 	for i, c := range columns {
-		if c.Name != moves.Matrix || c.Type >= batch.Float16 { // floats aren't hashed
+		isFloat := c.Type >= batch.Float16
+		if c.Name != moves.Matrix || isFloat { // floats aren't hashed
 			continue
 		}
-		columns[i].Data = aligned(c.Data)
+		columns[i].Data = alignedCopy(c.Data)
 		for row := range c.Rows {
 			from, to := c.Row(row).Data, columns[i].Row(row).Data
 			begin := len(from) - len(shape) - len(moves.Bytes) // the offset of the row's values
-			if begin < 0 {                                     // a bad row
+			if begin < 0 {                                     // a bad row, which is too short to contain the values
 				continue
 			}
+			// moves.Bytes is a permutation: byte k in the stored order is byte moves.Bytes[k] as delivered.
 			for k, source := range moves.Bytes {
 				to[begin+k] = from[begin+source]
 			}

@@ -28,26 +28,36 @@ func (s *Stream) isOptional(name string) bool {
 	return ok
 }
 
-// lacksOptional reports whether a column is optional, and no document of a result has it.
+// lacksOptional reports whether a column is optional, and is absent from all documents in r, the result of one
+// call of the transform.
 func (s *Stream) lacksOptional(r *result, name string) bool {
-	if k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name }); k >= 0 {
-		return s.isOptional(name) && len(r.columns[k].Data) == 0
+	if !s.isOptional(name) {
+		return false
 	}
-	// The reader also omits a column whose type differs between files. That must remain an error, or fill
-	// values would silently replace real ones.
-	isOmitted := s.Transform == nil && slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
-	return s.isOptional(name) && !isOmitted
+	if k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name }); k >= 0 {
+		return len(r.columns[k].Data) == 0
+	}
+	if s.Transform != nil {
+		return true
+	}
+	// r comes straight from the file reader, which omits a column whose type differs between files. If the first
+	// rows of the stream had the column, it does not count as absent, or fill values could replace real ones.
+	wasInFirstRows := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
+	return !wasInFirstRows
 }
 
 // AddOptional adds a token column. Call it after Describe, and before any rows are read.
 func (s *Stream) AddOptional(c shards.Column) {
-	c.Field = keep.Ragged(c.Field)
-	if c.Kind == "number" && c.Type < batch.Uint64 { // later documents may have wider integers
+	c.Field = keep.Ragged(c.Field) // documents vary in length
+	fitsInInt64 := c.Kind == "number" && c.Type < batch.Uint64
+	if fitsInInt64 { // later documents may have wider integers
 		c.Type = batch.Int64
 	}
-	s.columns = slices.Insert(s.columns, s.tokenColumns(), c)
+	s.columns = slices.Insert(s.columns, s.numTokenColumns(), c) // after the last token column
 	s.added++
-	s.files.Need(c.Name) // otherwise fill values could replace the real values of a later file
+	// The file reader normally skips a column that first appears in a later file. Make that an error, or fill
+	// values would replace the real ones.
+	s.files.Need(c.Name)
 }
 
 // FindOptional transforms more rows until it sees the optional column name. Giving up is not an error.
@@ -58,11 +68,12 @@ func (s *Stream) FindOptional(ctx context.Context, name string) error {
 // learnOptional adds the optional columns that first appear in a result. It adds a column only if it seems
 // to have one value for each token. Each document with values votes on that, by comparing the two lengths.
 func (s *Stream) learnOptional(r *result) {
-	tokens := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == s.columns[0].Name })
-	if tokens < 0 {
+	// The stream's first column contains the tokens.
+	tokenColumn := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == s.columns[0].Name })
+	if tokenColumn < 0 {
 		return
 	}
-	for i, c := range s.describe(r) {
+	for i, c := range s.describeColumns(r) {
 		isNumericArray := len(c.Shape) > 0 && keep.Check(c) == nil
 		isNewOptional := s.isOptional(c.Name) && !slices.Contains(s.TokenColumns(), c.Name)
 		if !isNumericArray || !isNewOptional {
@@ -70,9 +81,9 @@ func (s *Stream) learnOptional(r *result) {
 		}
 		votes := 0
 		for row := range r.rows() {
-			_, length := itemsOf(&r.columns[tokens], row)
-			if _, n := itemsOf(&r.columns[i], row); n > 0 {
-				votes += keep.LengthVote(n, length)
+			_, numTokens := itemsOf(&r.columns[tokenColumn], row)
+			if _, numValues := itemsOf(&r.columns[i], row); numValues > 0 {
+				votes += keep.LengthVote(numValues, numTokens) // +1 if they are equal, and otherwise -1
 			}
 		}
 		winsTie := votes == 0 && slices.Contains(keep.TokenTypes, c.Name) // these are known to be per-token columns

@@ -37,7 +37,7 @@ func (c *TransformBatch) checkInputs(result []batch.Column) error {
 	return nil
 }
 
-// inputOf returns the index in r.origins of the input row that produced an output row, or unknownInput.
+// inputOf returns which input of a transform call (an index in r.origins) produced an output row, or unknownInput.
 func (s *Stream) inputOf(r *result, row int) int {
 	switch {
 	case s.Transform == nil:
@@ -55,10 +55,12 @@ func (s *Stream) inputOf(r *result, row int) int {
 //
 // newOrigin builds the origin for a row of a file. Its results are cached, so each call must pass an equivalent function.
 func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file string, row int) batch.Origin) ([]batch.Origin, error) {
+	// There is one piece for each document in the sample. It refers to an output row of one transform call.
 	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
+	// locate converts the stream's internal reference to a row into the public form.
 	locate := func(o origin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
 	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
@@ -70,6 +72,7 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 			origins[i].Row = p.origins[input].row
 		}
 	}
+	// The second loop replaces each fetched file and row with its public form.
 	for i, p := range pieces {
 		if o := origins[i]; o.Row != unknownInput {
 			origins[i] = locate(origin{file: o.File, row: o.Row})

@@ -42,8 +42,8 @@ func mulDiv(a, b, d int) int {
 	return int(quotient)
 }
 
-// endOfPasses returns the first pass that no old lane has begun.
-func endOfPasses(old []jump) (pass int) {
+// firstUnstartedPass returns the first pass that no old lane has begun. jump.Next is where a lane's regular reading resumes.
+func firstUnstartedPass(old []jump) (pass int) {
 	for _, j := range old {
 		pass = max(pass, j.Next.Pass)
 		if j.Next.File > 0 || j.Next.Row > 0 {
@@ -55,8 +55,10 @@ func endOfPasses(old []jump) (pass int) {
 
 // redeal returns the jump that starts a new lane. old has the remaining work of each old lane, as a jump.
 func (o *order) redeal(old []jump, lane int) jump {
-	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: endOfPasses(old)}}}
-	// Lay the lanes out as in the diagram above. With these widths, both rows have the same total width.
+	firstFreshPass := firstUnstartedPass(old)
+	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: firstFreshPass}}}
+	// Lay the lanes out as in the diagram above. From 2 lanes to 3, each old lane is 3 units wide, and each new
+	// lane 2 units, so both rows are 6 units wide. New lane 1 then covers units 2 and 3.
 	oldWidth, newWidth := o.Lanes, len(old)
 	first, end := lane*newWidth, (lane+1)*newWidth
 	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
@@ -72,7 +74,7 @@ func (o *order) redeal(old []jump, lane int) jump {
 		}
 		// The old lane still had to read its own stretches, and then the rest of each unfinished pass.
 		stretches := slices.Clone(work.Stretches)
-		for at := work.Next; at.Pass < j.Next.Pass; at = at.NextPass() {
+		for at := work.Next; at.Pass < firstFreshPass; at = at.NextPass() {
 			s := o.stretchAt(bookmark.Backlog{}, len(old), oldLane, at)
 			s.From = bookmark.FileRow{File: at.File, Row: at.Row}
 			stretches = append(stretches, s)
@@ -100,7 +102,8 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 		part := s
 		part.From = from
 		part.EndFile = from.File + 1
-		// s may already be limited to a share of the rows, so subdivide that share.
+		// A share is a range of row hashes, which excludes Below values at the bottom and Above values at the
+		// top. s may already be limited to a share, so subdivide that range.
 		width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
 		first, end := f.cut(width)
 		part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
@@ -110,7 +113,7 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 		parts = append(parts, shareOfFile(s.From, f))
 		s.From = bookmark.FileRow{File: s.From.File + 1}
 	}
-	starts := o.fileOffsets(s.Lanes, s.Lane, s.Pass)
+	starts := o.fileOffsets(s.Lanes, s.Lane, s.Pass) // the cumulative file sizes, starting with 0
 	s.EndFile = min(s.EndFile, len(starts)-1)
 	if s.From.File >= s.EndFile {
 		return parts
@@ -142,7 +145,9 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
 	var windows []bookmark.Selection
 	for _, w := range s.Windows {
-		w.Whole = w.Whole.Slice(f.cut(w.Whole.Size()))
+		// Whole lists the rows with no delivered output, and Partial those with some.
+		first, end := f.cut(w.Whole.Size())
+		w.Whole = w.Whole.Slice(first, end)
 		w.Partial = partOfUnits(w.Partial, f)
 		windows = bookmark.AppendSelection(windows, w)
 	}
@@ -174,17 +179,18 @@ func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 // changeLanes restarts this rank's lanes from bookmarks (saved positions) that were saved with a different
 // number of lanes. It collects the unfinished work of each old lane, and divides it among the new lanes.
 func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
-	st := c.start
-	marks := st.ByLane(o.EarlierLanes[st.Deal(st.Deals)])
+	st := c.start                                 // the loaded state
+	oldLanes := o.EarlierLanes[st.Deal(st.Deals)] // the number of lanes when the bookmarks were saved
+	marks := st.ByLane(oldLanes)
 	estimateJump := s.jumpEstimator(ctx, o, marks)
-	isApproximate := st.CanChange() != nil
+	isApproximate := st.CanChange() != nil // some bookmarks are missing or out of date
 	old := make([]jump, len(marks))
 	for lane, laneMarks := range marks {
 		if len(laneMarks) > 0 {
 			old[lane] = o.jumpFrom(len(marks), laneMarks)
 			continue
 		}
-		if st.Coverage.Exact { // the lane has delivered nothing, so all its work remains
+		if st.Coverage.Exact { // no bookmark is missing, so the lane has delivered nothing, and all its work remains
 			continue
 		}
 		isApproximate = true

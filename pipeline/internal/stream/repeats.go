@@ -30,13 +30,18 @@ const (
 )
 
 // groupYield is the number of rows that a group of files has given in one pass, so far.
+//
+// Yields are compared in two ways. Once a group has been read completely, its exact count is used. To warn
+// sooner, the rows per byte are also estimated from the part that has been read.
 type groupYield struct {
 	stored int64 // the bytes of the group's files
 
+	// These fields are for the estimate.
 	rows  int     // the rows that the read session has made in this pass
 	size  int64   // the decoded bytes that were read for them
 	share float64 // the fraction of the group that these rows represent, up to 1
 
+	// These fields are for the exact count.
 	least    int  // a lower bound for the rows of the whole group
 	complete bool // whether the pass has ended, so that least is the exact count
 }
@@ -116,7 +121,7 @@ type passCounter struct {
 func (l *lane) startPass(counter *passCounter, sec *laneSection) {
 	hasPreviousPass := counter.starts != nil
 	if hasPreviousPass {
-		counter.complete = counter.fromStart
+		counter.complete = counter.fromStart // the count is exact only if it covers the whole pass
 		l.compareGroups(counter)
 	}
 	starts := l.order.fileOffsets(l.order.Lanes, l.number, sec.Pass)
@@ -129,18 +134,20 @@ func (l *lane) startPass(counter *passCounter, sec *laneSection) {
 	}
 }
 
-// count adds the lane's next section to counter, and warns if the groups are uneven.
-func (l *lane) count(counter *passCounter, sec *laneSection) {
+// countRowsOfPass adds the lane's next section to counter, and warns if the groups are uneven.
+func (l *lane) countRowsOfPass(counter *passCounter, sec *laneSection) {
 	if l.order.Lanes == 1 || sec.InBacklog() {
 		return
 	}
-	if counter.starts == nil || sec.Pass != counter.from.Pass {
+	isFirstSection := counter.starts == nil
+	if isFirstSection || sec.Pass != counter.from.Pass {
 		l.startPass(counter, sec)
 	}
 	counter.rows += sec.rows()
 	counter.size += sec.size
 	counter.least = sec.end() - counter.before
-	openedBytes := counter.starts[sec.until.File+1] - counter.starts[counter.from.File]
+	currentFile := sec.until.File
+	openedBytes := counter.starts[currentFile+1] - counter.starts[counter.from.File]
 	counter.share = float64(min(openedBytes, maxExtrapolation*counter.size)) / float64(counter.stored)
 	// A comparison visits all groups, so repeat it only after size has grown by a sixteenth.
 	if counter.size > counter.recorded+counter.recorded/16 {
@@ -148,6 +155,7 @@ func (l *lane) count(counter *passCounter, sec *laneSection) {
 	}
 }
 
+// compareGroups records the yield of the lane's current group, and warns if it is far from another group's.
 func (l *lane) compareGroups(counter *passCounter) {
 	counter.recorded = counter.size
 	group := (l.number + counter.from.Pass) % l.order.Lanes
@@ -168,16 +176,19 @@ func (s *Stream) CompareBookmarks() {
 		if !ok || !mark.HasWindowEnd() {
 			continue
 		}
-		if mark.InBacklog() || mark.Deal > 0 { // after such a change, row numbers no longer reflect the bytes read
+		laneCountChanged := mark.Deal > 0
+		if mark.InBacklog() || laneCountChanged { // after a change, row numbers no longer reflect the bytes read
 			continue
 		}
 		starts := o.fileOffsets(o.Lanes, l.number, mark.Pass)
-		if max(mark.File, mark.Until.File)+1 >= len(starts) {
+		if max(mark.File, mark.Until.File)+1 >= len(starts) { // the bookmark points beyond the last file
 			continue
 		}
-		// The bytes that the lane has read are only known to the nearest file, so compute a low and a high
-		// estimate of its yield, and record them under separate keys. Only a complete yield can count as too
-		// low. So a warning requires one lane's high estimate to be far below the estimate for another lane.
+		// The bytes that the lane has read are only known to the nearest file. The low estimate of its yield
+		// assumes that the current file was read completely, and the high estimate that none of it was.
+		//
+		// Both are recorded as if they were separate groups. Only high is marked complete, which lets it count
+		// as too small. So a lane causes a warning only if even its high estimate is far below another yield.
 		earlierPassBytes := int64(mark.Pass) * starts[len(starts)-1]
 		low := groupYield{stored: earlierPassBytes + starts[mark.Until.File+1], least: mark.End()}
 		high := groupYield{stored: earlierPassBytes + starts[mark.File], least: mark.Before, complete: true}

@@ -44,7 +44,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 
 		// If the file was replaced by one that ends before from.Row, continue with the next file. That is not
 		// possible if the saved state expects rows at this exact position.
-		expectsRows := from == start.Position && !start.IsJump()
+		expectsRows := from == start.Position && start.Rows != 0
 		if errors.Is(err, fault.ErrShortened) && !expectsRows {
 			nextFile := bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1}
 			windows, err = s.readStretch(ctx, stretch, nextFile)
@@ -52,6 +52,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		if err != nil {
 			return err
 		}
+		// Tell the receiver that the stretch has ended, so that it delivers the rows that it has held back.
 		s.tasks <- &task{flush: true, afterLostFile: s.afterLostFile}
 
 		if windows > 0 || from.InBacklog() {
@@ -73,9 +74,10 @@ func (s *scheduler) readStretch(ctx context.Context, stretch bookmark.Stretch, f
 	if from.File >= len(files) {
 		return 0, nil
 	}
-	packedLength := stream.length()
+	packedLength := stream.packedLength()
 	if stretch.SelectsRows() {
-		// The selection refers to windows from before the change, so use the window size of that time.
+		// This backlog stretch selects rows from the windows that were open before the change. The window size
+		// depends on the packed length, so use the length of that time.
 		packedLength = stretch.Length
 	}
 	scanner := stream.files.Scan(ctx, files[from.File:], from.Row, stream.windowLimit(packedLength))
@@ -91,6 +93,7 @@ func (s *scheduler) readStretch(ctx context.Context, stretch bookmark.Stretch, f
 		loaded, err := scanner.Next()
 		stream.Reading.Add(int64(time.Since(began)))
 		if err == io.EOF {
+			// Gaps reports whether the scanner has skipped rows, such as those of a missing file.
 			s.afterLostFile = s.afterLostFile || scanner.Gaps()
 			return windows, nil
 		}
@@ -99,11 +102,11 @@ func (s *scheduler) readStretch(ctx context.Context, stretch bookmark.Stretch, f
 		}
 		windows++
 		s.afterLostFile = s.afterLostFile || loaded.Gaps
-		firstHistograms = stream.watchSorting(ctx, firstHistograms, loaded)
+		firstHistograms = stream.checkWindowSorting(ctx, firstHistograms, loaded)
 
 		w := s.prepareWindow(loaded, files, stretch, from)
-		isLast := stretch.SelectsRows() && bookmark.EndOf(w.Spans).Compare(stretch.SelectionEnd()) >= 0
-		if err := s.startTasks(ctx, w); err != nil || isLast {
+		isLastSelectedWindow := stretch.SelectsRows() && bookmark.EndOf(w.Spans).Compare(stretch.SelectionEnd()) >= 0
+		if err := s.startTasks(ctx, w); err != nil || isLastSelectedWindow {
 			return windows, err
 		}
 	}
@@ -121,7 +124,8 @@ func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, stretch
 	// A resumed run may start in the middle of its first window. If that window has shrunk, keep at least one
 	// row, so that there is a section to compare with the saved state.
 	if w.start.File == from.File && w.start.Row == from.Row {
-		w.start.Offset = max(0, min(from.Offset, w.picked.Size()-1))
+		lastOffset := w.picked.Size() - 1 // w.picked is the set of rows to transform
+		w.start.Offset = max(0, min(from.Offset, lastOffset))
 	}
 	return w
 }

@@ -13,7 +13,7 @@ import (
 
 // This file builds sections. A stream is divided into independent sequences of rows, called lanes. A lane
 // loads and shuffles the rows of its files (stored rows) one window at a time. It passes them to the user's
-// transform, and a chunk of the output is a section.
+// transform in batches. The output of one call is a result, and a section consists of one or more results.
 //
 // Two more terms matter only after a resume with a change, such as a new transform. A hole is a row number
 // that was used before the change, and must be skipped. A unit is a set of stored rows whose output was only
@@ -76,21 +76,23 @@ func (sec *laneSection) ownLosses() bookmark.Losses {
 	return bookmark.Losses{LeftOut: sec.leftOut, TooLong: sec.tooLong}
 }
 
-// place numbers the section's rows from before on, and skips the holes. For example, 3 rows from 6 on,
+// numberRows numbers the section's rows from before on, and skips the holes. For example, 3 rows from 6 on,
 // with the holes 7 and 10, get the numbers 6, 8 and 9. The hole 10 is left to the next section.
-func (sec *laneSection) place(before int, holes bookmark.Runs) {
+func (sec *laneSection) numberRows(before int, holes bookmark.Runs) {
 	sec.before = before
 	if len(holes) == 0 || sec.rows() == 0 {
 		return
 	}
-	numbers := holes.Gaps(before, bookmark.Samples).Slice(0, sec.rows())
+	freeNumbers := holes.Gaps(before, bookmark.Samples) // Samples exceeds every row number
+	numbers := freeNumbers.Slice(0, sec.rows())
 	sec.holes = holes.Within(before, numbers[len(numbers)-1].End)
 }
 
 // rangeOf returns the range of sec.pieces that makes up a row of the lane. For a hole, it returns the next
 // row's range.
 func (sec *laneSection) rangeOf(row int) (first, end int) {
-	i := row - sec.before - sec.holes.Within(0, row).Size()
+	holesBefore := sec.holes.Within(0, row).Size()
+	i := row - sec.before - holesBefore // the index of the row within the section
 	switch {
 	case sec.ends == nil:
 		return i, i + 1
@@ -106,17 +108,14 @@ func (sec *laneSection) piecesOf(row int) []piece {
 	return sec.pieces[first:end]
 }
 
-// makeSection transforms the picked rows of a window from first to end-1, and returns them as a section
-// that isn't packed yet. A window's first section also finishes the units that were partly delivered
-// before a change. Each of those gets its own call of the transform, so that its documents can be
-// identified.
-//
-// The picked rows are all rows of the window, unless a backlog selects only some. first and end count
-// among the picked rows, in shuffled order.
+// makeSection transforms some rows of a window, and returns them as a section that is not packed yet. w.picked
+// is the set of rows that the lane uses, in shuffled order, and the section takes its elements first to end-1.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
 	taken := w.picked.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
 	wholeBatches := len(batches)
+	// The window's first section also finishes the partially delivered units. Each gets an extra batch, so that
+	// its documents can be identified.
 	if first == 0 {
 		for _, u := range w.partial {
 			batches = append(batches, w.rowsAt(u.Positions.Within(0, len(w.rows))))
@@ -138,12 +137,12 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
 	sec.windows = []sectionWindow{{spans: w.Spans, taken: taken, later: w.picked.Slice(end, bookmark.Samples)}}
 	for i, r := range results {
-		sec.bytes += r.bytes() - r.addedBytes
+		sec.bytes += r.bytes() - r.addedBytes // columns that were added late do not count: see optional.go
 		if i >= wholeBatches {
 			s.addRest(sec, w.partial[i-wholeBatches], r)
 			continue
 		}
-		s.trace(r)
+		s.trace(r) // record which input produced each document
 		for row := range r.rows() {
 			sec.pieces = append(sec.pieces, piece{result: r, row: row})
 		}
@@ -153,7 +152,7 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	}
 	sec.shuffle = w.shuffle
 	sec.missingInputs = w.Len() - sec.inputs
-	err = s.measure(sec)
+	err = s.measure(sec) // sets the lengths of the documents, and sec.tokens and sec.tooLong
 	// Include the number of dropped documents in the hash, so that a change of Packing.Drop is detected.
 	// Adding a multiple of RowKinds preserves the lowest two bits, which hold the kind of rows.
 	sec.hash = (sec.hash + bookmark.RowKinds*sec.tooLong) % (1 << 32)
@@ -163,7 +162,8 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 // addRest adds the pending pieces of a partly delivered unit to a section. r is the result of transforming
 // the unit's rows again.
 func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
-	r.isPartial, r.isUntraced = true, true
+	r.isPartial = true
+	r.isUntraced = true // a later saved state tracks these rows as one unit again
 	pieces, missing := s.pendingOf(u, r)
 	sec.pieces = append(sec.pieces, pieces...)
 	sec.leftOut += missing
@@ -183,17 +183,17 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 	results := make([]*result, len(batches))
 	errs := make([]error, len(batches))
 	workers := w.order.pace.Load().Workers
-	group, starting := errgroup.WithContext(ctx)
+	group, untilFirstError := errgroup.WithContext(ctx)
 	for i, rows := range batches {
-		if errs[i] = workers.Acquire(starting, 1); errs[i] != nil {
+		if errs[i] = workers.Acquire(untilFirstError, 1); errs[i] != nil {
 			break
 		}
 		group.Go(func() error {
 			defer workers.Release(1)
 			results[i], errs[i] = s.transform(ctx, w, rows)
-			s.stall.rows.Add(int64(len(rows)))
+			s.stall.rows.Add(int64(len(rows))) // for progress reports
 			if errs[i] == nil {
-				errs[i] = s.conform(results[i])
+				errs[i] = s.conformColumns(results[i])
 			}
 			return errs[i]
 		})
@@ -212,8 +212,9 @@ func (s *Stream) pendingOf(u bookmark.Unit, r *result) (pieces []piece, missing 
 	for row := range fingerprints {
 		fingerprints[row] = s.fingerprintOf(r, row)
 	}
-	newIndex := u.Identify(fingerprints)
+	newIndex := u.Identify(fingerprints) // the row in r of each old document, or -1
 	var lost bookmark.Unit
+	// u.Whole lists the documents that are entirely pending, and u.Pieces the pending parts of the others.
 	for document := range u.Whole.All() {
 		if newIndex[document] < 0 {
 			lost.Whole = bookmark.AppendRun(lost.Whole, document, document+1)

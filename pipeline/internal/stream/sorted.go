@@ -120,15 +120,15 @@ func (w *sortWatch) notify(column string) {
 }
 
 // WatchSorting calls report at most once, with the name of a column that the files are sorted by. It
-// checks the rows of [Stream.Head] before it returns, if they fill two windows. After that, the lanes
+// checks the stream's first rows before it returns, if they fill two windows. After that, the lanes
 // check each window that they read. Only the first call of WatchSorting has an effect.
 func (s *Stream) WatchSorting(report func(column string)) {
 	if s.sorting.began.Swap(true) {
 		return
 	}
 	s.sorting.report.Store(&report)
-	head := s.Head()
-	limit := s.windowLimit(s.length())
+	head := s.Head() // the first rows of the files
+	limit := s.windowLimit(s.packedLength())
 	rowsWithinByteLimit := int(limit.Bytes * int64(head.Len()) / max(1, head.Bytes()))
 	rows := min(limit.Rows, rowsWithinByteLimit) // the rows in one window
 	if head.Len() < 2*rows {
@@ -137,15 +137,17 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	// Compare the first window with the second and the last.
 	first := probe(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
-		s.sorting.notify(first.sortedColumn(probe(s.ctx, head, end-rows, end)))
+		later := probe(s.ctx, head, end-rows, end)
+		s.sorting.notify(first.sortedColumn(later))
 	}
 }
 
-// watchSorting compares w with the first window that the caller probed in this pass. first holds the
+// checkWindowSorting compares w with the first window that the caller probed in this pass. first holds the
 // histograms of that window, or is nil if there is none yet. The caller passes the result to the next call.
-func (s *Stream) watchSorting(ctx context.Context, first histograms, w *shards.Window) histograms {
+func (s *Stream) checkWindowSorting(ctx context.Context, first histograms, w *shards.Window) histograms {
 	hasNoClassColumn := first != nil && len(first) == 0
-	if s.sorting.report.Load() == nil || hasNoClassColumn {
+	isWatching := s.sorting.report.Load() != nil
+	if !isWatching || hasNoClassColumn {
 		return first
 	}
 	now := probe(ctx, w.Table, 0, w.Len())

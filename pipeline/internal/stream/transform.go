@@ -22,9 +22,9 @@ import (
 type TransformBatch struct {
 	*batch.Batch
 	stream  *Stream
-	origins []origin
-	inputs  []int    // see SetInputs
-	leftOut []string // see LeaveOut
+	origins []origin // the file, row number and seed of each row
+	inputs  []int    // the input row of each output row, if the transform has called SetInputs
+	leftOut []string // the array columns that the transform computed, but did not return
 }
 
 // Stream returns the stream that has read the rows.
@@ -54,7 +54,7 @@ type result struct {
 
 	addedBytes int // the size of the columns from AddOptional
 
-	provenance
+	provenance // traces the output rows to their inputs, for saved states
 
 	storedOrderOnce sync.Once
 	storedOrder     []batch.Column // the columns in their stored order, cached for hashing
@@ -83,31 +83,32 @@ func (r *result) bytes() int {
 // batch.SampleError, and Options.SkipBad allows it, the call is repeated without that row.
 func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
 	for len(rows) > 0 {
-		c, err := s.read(ctx, w, rows)
+		input, err := s.read(ctx, w, rows)
 		if err != nil {
 			return nil, err
 		}
-		if s.Transform == nil || len(c.origins) == 0 {
-			return &result{columns: columnsOf(c.Batch), nulls: c.Nulls, origins: c.origins}, nil
+		if s.Transform == nil || len(input.origins) == 0 {
+			return &result{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
 		}
-		r, err := s.call(ctx, c)
+		r, err := s.call(ctx, input)
 		bad, isBad := errors.AsType[*batch.SampleError](err)
 		canSkip := isBad && !fault.IsPassing(err) // a transient error is not the row's fault
 		if !canSkip || ctx.Err() != nil {
 			return r, err
 		}
-		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
+		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
 			return nil, fmt.Errorf("%w; SampleError.Sample must be one of the values in Rows.Samples", fault.Opaque(err))
 		}
-		if err := c.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
+		if err := input.Skip(i, fmt.Errorf("transform %s failed: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
 		}
-		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == c.origins[i] })
+		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == input.origins[i] })
 	}
 	return new(result), nil
 }
 
+// columnsOf returns views of all columns of a batch.
 func columnsOf(b *batch.Batch) []batch.Column {
 	columns := make([]batch.Column, len(b.Layout.Fields()))
 	for i := range columns {
@@ -120,7 +121,7 @@ func columnsOf(b *batch.Batch) []batch.Column {
 func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 	defer c.Release()
 	r := &result{origins: c.origins}
-	failed := make(chan error, 1)
+	finished := make(chan error, 1)
 	go func() { // a separate goroutine, since the transform may call runtime.Goexit
 		err := errors.New("the transform called runtime.Goexit")
 		defer func(began time.Time) {
@@ -128,7 +129,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 			}
 			s.Transforming.Add(int64(time.Since(began)))
-			failed <- err
+			finished <- err
 		}(time.Now())
 		columns, callErr := s.Transform(ctx, c)
 		if callErr == nil {
@@ -145,7 +146,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 		r.columns = columns
 		err = callErr
 	}()
-	if err := <-failed; err != nil {
+	if err := <-finished; err != nil {
 		return nil, fmt.Errorf("pipeline: transform %s failed on rows of file %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
 	}
 	return r, nil
@@ -174,13 +175,13 @@ func checkColumns(columns []batch.Column) error {
 func cloneColumns(columns []batch.Column) []batch.Column {
 	clones := make([]batch.Column, len(columns))
 	for i, c := range columns {
-		clones[i] = batch.Column{Field: c.Field, Rows: c.Rows, Data: aligned(c.Data), Offsets: slices.Clone(c.Offsets)}
+		clones[i] = batch.Column{Field: c.Field, Rows: c.Rows, Data: alignedCopy(c.Data), Offsets: slices.Clone(c.Offsets)}
 	}
 	return clones
 }
 
-// aligned returns a copy of some bytes that is aligned for every element type.
-func aligned(data []byte) []byte {
+// alignedCopy returns a copy of some bytes that is aligned for every element type.
+func alignedCopy(data []byte) []byte {
 	clone := batch.Values("", make([]int64, (len(data)+7)/8)).Data[:len(data)]
 	copy(clone, data)
 	return clone
@@ -200,15 +201,16 @@ func isWellFormed(c batch.Column) bool {
 	return int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
 }
 
-// conform puts the columns of a result into the stream's order, so that later code can find them by index.
-// It fails if a required column is missing or has another type. An extra column is an error without
-// packing, and is dropped with packing.
-func (s *Stream) conform(r *result) error {
+// conformColumns puts the columns of a result into the stream's order, so that later code can find them by index.
+// It fails if a required column is missing or has a different type.
+// With packing, the order is: the tokens, the other per-token columns, and the columns of Packing.Keep.
+// An extra column is then dropped. Without packing, it is an error.
+func (s *Stream) conformColumns(r *result) error {
 	isUnprocessed := s.Transform == nil && s.packing == nil
 	if r.rows() == 0 || isUnprocessed {
 		return nil
 	}
-	columns := make([]batch.Column, s.tokenColumns(), len(s.columns))
+	columns := make([]batch.Column, s.numTokenColumns(), len(s.columns))
 	for i, want := range s.columns[:len(columns)] {
 		k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == want.Name })
 		mayBeOptional := s.packing != nil && i > 0 // column 0 contains the tokens
@@ -216,11 +218,11 @@ func (s *Stream) conform(r *result) error {
 		case k >= 0 && s.fits(r.columns[k].Field, want.Field):
 			columns[i] = r.columns[k]
 		case mayBeOptional && s.lacksOptional(r, want.Name):
-			columns[i] = batch.Column{Field: want.Field, Rows: r.rows(), Offsets: make([]int32, r.rows()+1)}
+			columns[i] = emptyColumn(want.Field, r.rows())
 		default:
 			return s.columnMismatchError(r)
 		}
-		if i >= len(columns)-s.added { // the columns from AddOptional come last
+		if i >= len(columns)-s.added { // the last s.added per-token columns are optional ones that were discovered late
 			r.addedBytes += len(columns[i].Data)
 		}
 	}
@@ -274,7 +276,7 @@ func (s *Stream) fits(got, want batch.Field) bool {
 // columnMismatchError returns the error for a result whose columns differ from the first result's.
 func (s *Stream) columnMismatchError(r *result) error {
 	var first, now []batch.Field
-	for _, c := range s.columns[:s.tokenColumns()] {
+	for _, c := range s.columns[:s.numTokenColumns()] {
 		first = append(first, c.Field)
 	}
 	for _, c := range r.columns {
@@ -285,10 +287,10 @@ func (s *Stream) columnMismatchError(r *result) error {
 		s.Name, first, now, s.files.Path(r.origins[0].file))
 }
 
-// describe returns the columns of a result. A column with the name, type and shape of a stored one keeps
+// describeColumns returns the columns of a result. A column with the name, type and shape of a stored one keeps
 // the stored column's Kind, unless the transform is foreign.
-func (s *Stream) describe(r *result) (columns []shards.Column) {
-	stored := s.Head().Columns()
+func (s *Stream) describeColumns(r *result) (columns []shards.Column) {
+	stored := s.Head().Columns() // the columns of the files
 	for _, c := range r.columns {
 		column := shards.Column{Field: c.Field, Kind: "number"}
 		i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) })

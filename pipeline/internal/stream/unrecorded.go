@@ -18,22 +18,24 @@ import (
 
 // jumpWithoutRecords returns the jump of a lane whose bookmarks have no records, or that has no bookmarks.
 func (l *lane) jumpWithoutRecords(ctx context.Context, st bookmark.Start, marks bookmark.List) (jump, error) {
+	// The lane has delivered all rows below passed, and none from reached on.
 	passed, reached := st.Delivered(l.number, marks)
 	next, err := l.nextWindowStart(ctx, marks, reached)
-	return jump{Backlog: bookmark.Backlog{Next: next}, before: passed, losses: bookmark.Losses{Uncounted: 1}}, err
+	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump skips an unknown number of documents
+	return jump{Backlog: bookmark.Backlog{Next: next}, before: passed, losses: unknownLoss}, err
 }
 
 // nextWindowStart returns the start of the first window that has no delivered rows, so that a jump to it
 // repeats nothing. reached is the number of the row after the lane's highest delivered one.
 func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached int) (bookmark.Position, error) {
-	last, ok := marks.At(reached - 1)
-	if !ok && len(marks) > 0 { // no row was delivered since a jump
+	last, ok := marks.At(reached - 1) // the last bookmark at or before the highest delivered row
+	if !ok && len(marks) > 0 {        // no row was delivered since a jump
 		return marks[0].Position, nil
 	}
 	if !ok { // there are no bookmarks, so assume that the lane is in its first window
-		return l.skipWindow(ctx, bookmark.Position{}, l.stream.length(), 0)
+		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), 0)
 	}
-	if last.IsJump() {
+	if last.IsJump() { // the bookmark only marks the target of an earlier jump
 		return last.Position, nil
 	}
 	// The lane may have delivered rows beyond its last bookmark. Their windows must be skipped as well.
@@ -44,9 +46,11 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached
 		// Assume that each window yields as many rows as the bookmarked one, and add a margin of 25%.
 		extraWindows = 1 + rowsBeyond*5/4/last.Rows
 	} else if rowsBeyond > 0 {
-		// Without packing, those rows are in the same window, unless the bookmark is close to its end.
+		// Without packing, assume that those rows are within 1024 input rows of the bookmark, which starts at
+		// row Offset of its window. If the window ends sooner than that, the next one is skipped too.
 		minRows = last.Offset + 1024
 	}
+	// Until is the end of the bookmarked window.
 	next := bookmark.Position{Pass: last.Pass, File: last.Until.File, Row: last.Until.Row}
 	var err error
 	// Read the bookmarked window again if its end is unknown, or if its size must be checked.
@@ -74,7 +78,7 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, length, m
 		switch {
 		case err == io.EOF:
 			continue
-		case errors.Is(err, fault.ErrShortened):
+		case errors.Is(err, fault.ErrShortened): // the file now ends before from.Row
 			return bookmark.Position{Pass: from.Pass, File: from.File + 1}, nil
 		case err != nil:
 			return from, err

@@ -22,6 +22,9 @@ import (
 //   - by its row number in the table,
 //   - by its position, which is its index in the shuffled order.
 //
+// For example, a window has rows 8 and 9 of file a, and row 0 of file b. These are rows 0, 1 and 2 of the table.
+// If they are shuffled to 2, 0, 1, the row from b has position 0.
+//
 // A window is read by one lane (one of a stream's independent sequences of rows), and is transformed in chunks
 // called sections. The lane normally uses all rows. After a resume with a change, it may use only its share of
 // a file that several lanes divide, or only a selection of rows that were not delivered before.
@@ -72,7 +75,8 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, laneShar
 	return w
 }
 
-// pick restricts the window to the undelivered rows that current.Windows selects.
+// pick restricts the window to the rows that were not delivered before a change. current.Windows has a selection
+// for each window of that time, which lists the entirely undelivered rows (Whole) and the partly delivered ones.
 //
 // Usually, one selection has exactly the spans of w, and its positions apply directly. If a file has changed,
 // the windows may have different boundaries, and thus a different shuffle. pick then recomputes the shuffle of
@@ -86,9 +90,9 @@ func (w *window) pick(current bookmark.Stretch, files []string) {
 		return
 	}
 	w.picked = nil
-	positions := make(map[bookmark.FileRow]int, len(w.rows))
+	newPositionOf := make(map[bookmark.FileRow]int, len(w.rows))
 	for position := range w.rows {
-		positions[w.fileRowAt(position)] = position
+		newPositionOf[w.fileRowAt(position)] = position
 	}
 	start := bookmark.FileRow{File: w.start.File, Row: w.start.Row}
 	for _, old := range current.Windows {
@@ -100,15 +104,16 @@ func (w *window) pick(current bookmark.Stretch, files []string) {
 		translate := func(oldPositions bookmark.Runs) bookmark.Runs {
 			var newPositions []int
 			for position := range oldPositions.Within(0, len(oldWindow.rows)).All() {
-				if now, ok := positions[oldWindow.fileRowAt(position)]; ok {
-					newPositions = append(newPositions, now)
+				if newPosition, ok := newPositionOf[oldWindow.fileRowAt(position)]; ok {
+					newPositions = append(newPositions, newPosition)
 				}
 			}
 			return bookmark.RunsOf(newPositions)
 		}
 		w.picked = w.picked.Union(translate(old.Whole))
 		for _, u := range old.Partial {
-			if u.Positions = translate(u.Positions); len(u.Positions) > 0 {
+			u.Positions = translate(u.Positions)
+			if len(u.Positions) > 0 {
 				w.partial = append(w.partial, u)
 			}
 		}
@@ -186,7 +191,8 @@ func (s *Stream) transformBatchRows(w *window) int {
 		maxRows = 4
 	}
 	const maxBytes = 256 << 10
-	rowsThatFit := max(1, maxBytes*int64(len(w.positions))/max(1, w.Size))
+	tableRows := int64(len(w.positions))
+	rowsThatFit := max(1, maxBytes*tableRows/max(1, w.Size))
 	powerOfTwo := 1 << (bits.Len64(uint64(rowsThatFit)) - 1) // rounds down: 100 becomes 64
 	return min(maxRows, powerOfTwo)
 }
@@ -225,7 +231,7 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 func (s *Stream) read(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
 	b, err := s.readComplete(ctx, w, rows)
 	if err == nil {
-		b, err = s.asInput(b)
+		b, err = s.asInput(b) // reorders the columns if necessary
 	}
 	if err != nil {
 		return nil, err
@@ -252,8 +258,9 @@ func (s *Stream) rowName(o origin) string {
 // directory of images, o.file is only the first of several files that are read together.
 func (s *Stream) locateRow(o origin) (file string, row int) {
 	first := s.files.Path(o.file)
-	if file, row := s.files.Locate(o.file, o.row); redact.Path(file) != first {
-		return redact.Path(file), row
+	actualFile, actualRow := s.files.Locate(o.file, o.row)
+	if redact.Path(actualFile) != first {
+		return redact.Path(actualFile), actualRow
 	}
 	return first, o.row
 }

@@ -64,7 +64,8 @@ const stateBytes = 60_000
 // rows.
 const spareBytes = 36_000
 
-// Choice is a bookmark in several levels of detail, with the ID of its source.
+// Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,
+// and is nil if the bookmark may be omitted. More detail loses fewer documents if the stream later changes.
 type Choice struct {
 	ID int
 	bookmark.Forms
@@ -74,33 +75,34 @@ type Choice struct {
 // without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
 // first.
 func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
-	const wordBytes = len("999: ")
+	const wordBytes = len("999: ") // the source ID, the colon and the separating space
 	size := func(mark *bookmark.Bookmark) int {
 		if mark == nil {
 			return 0
 		}
 		return mark.Size() + wordBytes
 	}
-	free := stateBytes - otherBytes - len(b.String())
+	freeBytes := stateBytes - otherBytes - len(b.String())
 	chosen := make([]*bookmark.Bookmark, len(choices))
-	order := make([]int, len(choices))
+	cheapestFirst := make([]int, len(choices))
 	for i, c := range choices {
 		chosen[i] = c.Forms[0]
-		order[i] = i
-		free -= size(chosen[i])
+		cheapestFirst[i] = i
+		freeBytes -= size(chosen[i])
 	}
-	costs := make([]int, len(choices))
-	for detail := 1; detail < len(bookmark.Forms{}); detail++ {
-		if detail == len(bookmark.Forms{})-1 {
-			free -= spareBytes
+	costs := make([]int, len(choices)) // the extra bytes for upgrading each bookmark
+	const highestDetail = len(bookmark.Forms{}) - 1
+	for detail := 1; detail <= highestDetail; detail++ {
+		if detail == highestDetail {
+			freeBytes -= spareBytes
 		}
 		for i, c := range choices {
 			costs[i] = size(c.Forms[detail]) - size(chosen[i])
 		}
-		slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(costs[i], costs[j]) })
-		for _, i := range order {
-			if costs[i] <= max(0, free) {
-				free -= costs[i]
+		slices.SortStableFunc(cheapestFirst, func(i, j int) int { return cmp.Compare(costs[i], costs[j]) })
+		for _, i := range cheapestFirst {
+			if costs[i] <= max(0, freeBytes) {
+				freeBytes -= costs[i]
 				chosen[i] = choices[i].Forms[detail]
 			}
 		}
@@ -147,7 +149,8 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			b.Allowed = append(b.Allowed, id)
 			continue
 		}
-		mark, err := bookmark.Parse(rest, s.Sources[id].firstLength())
+		originalPackedLength := s.Sources[id].firstLength() // the default for old bookmarks that store none
+		mark, err := bookmark.Parse(rest, originalPackedLength)
 		if err != nil {
 			return b, fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
@@ -158,6 +161,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
+	// Earlier releases did not count the documents that a change skipped. Mark those counts as unknown.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
 			b.Marks[i].Bookmark = mark.AfterChange()

@@ -22,8 +22,8 @@ const (
 	fewLanes     = 8   // the limit for a stream with a small weight
 )
 
-// laneLimit returns the limit for the lanes of one stream. A rank has few packed rows in a batch,
-// so a large global batch of them means many ranks, and these need more lanes.
+// laneLimit returns the maximum number of lanes for one stream. With packing, it grows with the global batch:
+// each rank takes only a few packed rows per step, so a large global batch implies many ranks to supply.
 func (d Data) laneLimit() int {
 	if d.Set.Keeps() { // with Packing.Keep, each lane may buffer hundreds of megabytes of images
 		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
@@ -38,17 +38,17 @@ func (d Data) laneLimit() int {
 func (d Data) lanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
-	case s.Lanes > 0:
+	case s.Lanes > 0: // the user has specified the number
 		return min(s.Lanes, len(s.Files()))
 	case d.Order == "sequential":
 		return 1
 	}
-	weights := 0
+	totalWeight := 0
 	for _, other := range d.Sources() {
-		weights += other.Weight
+		totalWeight += other.Weight
 	}
 	mixtureLimit := d.laneLimit() * mixtureLanes / usualLanes // grows and shrinks with the per-stream limit
-	share := max(fewLanes, mixtureLimit*source.Weight/weights)
+	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
 
@@ -58,15 +58,16 @@ func (n *Next) updateLanes(d Data, component Component) {
 	saved := &n.Sources[component.ID]
 	asked := component.Stream().Lanes
 	lanes := min(asked, len(component.Files))
-	if lanes == 0 || lanes == saved.Lanes {
+	if lanes == 0 || lanes == saved.Lanes { // unspecified or unchanged
 		return
 	}
-	if advice := d.KeepsLanes(component.ID); advice != "" {
+	advice := d.KeepsLanes(component.ID) // "" if the number may change now
+	if advice != "" {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
 			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
 		return
 	}
-	saved.EarlierLanes = saved.AllLanes()
+	saved.EarlierLanes = saved.AllLanes() // appends the saved number to the history
 	saved.Lanes = lanes
 	n.restarts = append(n.restarts, component.ID)
 }
@@ -77,6 +78,7 @@ func (n *Next) updateLanes(d Data, component Component) {
 //
 // A rank reads all lanes of its slots, so more lanes help only if there are enough slots. renumber picks the
 // smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
+// For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
 func (n *Next) renumber(d Data, next *sampler.EndlessStage, savedSources int) {
 	slotsDivideBatch := d.Global%n.Slots == 0
 	isSuitable := func(slots int) bool {
@@ -97,7 +99,8 @@ func (n *Next) renumber(d Data, next *sampler.EndlessStage, savedSources int) {
 	if n.Slots*factor > n.firstSlots() {
 		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
 		for id := savedSources; id < len(n.Sources); id++ {
-			if n.Sources[id].Lanes > 0 {
+			isStream := n.Sources[id].Lanes > 0
+			if isStream {
 				next.Restarts = append(next.Restarts, id)
 			}
 		}
@@ -117,7 +120,11 @@ func chooseSlots(d Data) int {
 		slots--
 	}
 	for _, source := range d.Sources() {
-		if source.Stream() != nil && slots%d.lanes(source, d.Global) != 0 {
+		if source.Stream() == nil {
+			continue
+		}
+		preferredLanes := d.lanes(source, d.Global) // the choice with one slot per row
+		if slots%preferredLanes != 0 {
 			return d.Global
 		}
 	}

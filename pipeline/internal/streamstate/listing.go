@@ -29,6 +29,7 @@ type listing struct {
 // recordHead is the size of a record before the file name: a 4-byte checksum and the 8-byte file size.
 const recordHead = 12
 
+// record encodes a file as its checksum, size and name.
 func record(f shards.StreamFile) []byte {
 	checksum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
 	head := binary.BigEndian.AppendUint64(checksum[:4], uint64(f.Bytes))
@@ -40,7 +41,7 @@ func record(f shards.StreamFile) []byte {
 func cellsFor(sources int) int {
 	const totalCells, minCells, maxCells = 96, 6, 36
 	cells := min(maxCells, totalCells/sources)
-	cells -= cells % 3
+	cells -= cells % 3 // the table has three equal parts
 	if cells >= minCells {
 		return cells
 	}
@@ -69,6 +70,7 @@ func xor(a, b []byte) []byte {
 	return bytes.TrimRight(sum, "\x00")
 }
 
+// newListing returns the fingerprint of the files, with the given number of cells.
 func newListing(files []shards.StreamFile, cells int) *listing {
 	l := &listing{Files: len(files), Cells: make([][]byte, cells)}
 	for _, f := range files {
@@ -101,8 +103,11 @@ func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 	return files
 }
 
-// folderOf returns the prefix of the current names that corresponds to the listing's Folder. It
-// differs from Folder if the files are now named from another root.
+// folderOf returns the directory that the current file names must be made relative to, so that they can be
+// compared with the listing. That is normally their common directory, which allows the data to be moved.
+//
+// But adding or removing files can change the common directory: if d/a/1 and d/b/2 were saved and the second is
+// gone, it is d/a/ instead of d/. File 1 would then look new, so the saved Folder is used instead.
 func (l *listing) folderOf(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
@@ -148,7 +153,8 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 		cells[i] = xor(cells[i], l.Cells[i])
 	}
 	var added []shards.StreamFile
-	for _, f := range peel(cells) {
+	differing := peel(cells) // also removes these files from cells
+	for _, f := range differing {
 		if slices.Contains(files, f) {
 			added = append(added, f)
 		} else {

@@ -19,6 +19,9 @@ import (
 // The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows
 // from each slot. Such a stage works with any suitable batch size, and its Global is 0. Otherwise the stage is
 // tied to one batch size, which it stores in Global.
+//
+// A stage records the positions at which it began (From) and ended (To). It renumbers if it changes the number
+// of slots or restarts the row numbers of a stream, which happens when the stream's number of lanes changes.
 
 // Next is the result of [State.Continue].
 type Next struct {
@@ -43,20 +46,23 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	if err := n.matchSources(d); err != nil {
 		return n, err
 	}
+	// Describe the current settings as a stage, and compare it with the last saved one.
 	next := n.stage(d)
 	savedMix := n.mix(n.last(), n.Length)
 	currentMix := n.mix(next, d.length())
 	n.Changes = append(n.Changes, savedMix.Changes(currentMix)...)
-	n.renumber(d, &next, len(s.Sources))
+	n.renumber(d, &next, len(s.Sources)) // may set next.Split, the factor by which the slots multiply
 	n.Slots *= max(1, next.Split)
 	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
-	if d.length() == 0 && at[0] > 0 {
+	isUnlimited, savedEpoch := d.length() == 0, at[0]
+	if isUnlimited && savedEpoch > 0 {
 		return n, errors.New("the saved state is past epoch 0, but a stream without an epoch length has only one " +
 			"epoch; set an epoch length")
 	}
 	n.Length = d.length()
 	at = n.startStage(d, c.Tail, next, at, changed)
-	n.At = runstate.EpochPosition{Epoch: at[0], Position: n.last().Step(d.Global, at) * d.Global}
+	step := n.last().Step(d.Global, at)
+	n.At = runstate.EpochPosition{Epoch: at[0], Position: step * d.Global}
 	return n, nil
 }
 
@@ -93,9 +99,11 @@ func (s State) weights(stage sampler.EndlessStage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }
 
-// startStage ends the last stage at the given position and appends next, unless the last stage can simply
-// continue. changed means that the weights or the epoch length differ. It returns the position of the next
-// step.
+// startStage ends the last stage at the given position, appends next, and returns the position of the next step.
+// changed means that the weights or the epoch length differ.
+//
+// If the settings are unchanged, the last stage simply continues in two cases: if it is tied to the current batch
+// size and the position needs no rounding (see firstRow), or if neither stage is tied to a batch size.
 func (n *Next) startStage(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
 	epoch, row := at[0], at[1]
 	last := n.last()
@@ -113,21 +121,24 @@ func (n *Next) startStage(d Data, tail sampler.Tail, next sampler.EndlessStage, 
 		weightsChanged := !slices.Equal(n.weights(*previous), next.Weights)
 		return n.startStage(d, tail, next, at, weightsChanged)
 	}
-	next.From = at
+	startRow := row
 	if n.mustTieToBatch(d, tail, next, row) {
 		next.Global = d.Global
-		next.From[1] = d.firstRow(tail, row)
+		startRow = d.firstRow(tail, row)
 	}
 	neitherIsTied := last.Global == 0 && next.Global == 0
 	if !changed && neitherIsTied {
 		return at
 	}
-	if next.From[1] >= next.Length {
+	if startRow < next.Length {
+		next.From = [2]int{epoch, startRow}
+	} else {
 		next.From = [2]int{epoch + 1, 0}
 	}
 	last.To = at
 	n.Stages = n.Stages[:len(n.Stages)-1]
-	if last.To != last.From || last.Renumbers() { // an empty stage is dropped
+	hasEffect := last.To != last.From || last.Renumbers()
+	if hasEffect {
 		n.Stages = append(n.Stages, last)
 	}
 	n.Stages = append(n.Stages, next)
@@ -142,7 +153,8 @@ func (n *Next) lastStageIsUnused(at [2]int) bool {
 	}
 	previous := n.Stages[len(n.Stages)-2]
 	addedInThisEpoch := previous.To[0] == at[0]
-	return last.Global > 0 && last.From == at && addedInThisEpoch
+	isTied, isEmpty := last.Global > 0, last.From == at
+	return isTied && isEmpty && addedInThisEpoch
 }
 
 // mustTieToBatch reports whether the next stage, starting at the given row, must be tied to the batch size.

@@ -25,11 +25,11 @@ type Source struct {
 	Path  string `json:"path"`  // the abbreviated path, used to match a source that has no name
 	Facts string `json:"facts"` // the settings as text; only the packing settings may change
 
-	Lanes   int      `json:"lanes,omitempty"` // the number of lanes of a stream; 0 for a counted dataset
-	Listing *listing `json:"listing,omitempty"`
+	Lanes   int      `json:"lanes,omitempty"`   // the number of lanes of a stream; 0 for a counted dataset
+	Listing *listing `json:"listing,omitempty"` // a fingerprint of a stream's files; nil for a counted dataset
 
 	// These fields of a stream were added in format stream/2.
-	FullRows    bool `json:"full_rows,omitempty"`    // see stream.Order
+	FullRows    bool `json:"full_rows,omitempty"`    // whether packing may combine several shuffle windows to reduce padding
 	FirstLength int  `json:"first_length,omitempty"` // the original packed length, if it has changed
 	// Resized has two sizes for each file that was replaced: the one in Listing, and the current one.
 	// Files are still assigned to lanes by the first size, so that no file moves to a different lane.
@@ -65,13 +65,13 @@ func (s Source) PackedLength() int { return runstate.SplitFacts(s.Facts).PackedL
 // Rows returns the rows of a dataset, or 0 for a stream.
 func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
 
-// add adds a source that is new to the run.
+// add adds a source that is new to the run: its saved description to r.Sources, and its live data to r.Components.
 func (r *Run) add(d Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
 		component.Folder = commonFolder(s.Files())
-		component.Files = within(component.Folder, s.Files())
+		component.Files = within(component.Folder, s.Files()) // makes the names relative
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.lanes(source, r.Slots)
 		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
@@ -95,7 +95,7 @@ func (d Data) countedData(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }
 
-// facts returns Source.Facts.
+// facts returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum.
 func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
 	facts := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {
@@ -108,9 +108,8 @@ func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, err
 	return facts, nil
 }
 
-// matchSources finds the ID of each current source, checks the known sources, and adds the new ones.
-func (n *Next) matchSources(d Data) error {
-	sources := d.Sources()
+// findSavedIDs returns the ID of the saved source that each current source corresponds to, or -1 if it is new.
+func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	ids := slices.Repeat([]int{-1}, len(sources))
 	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
 	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name }
@@ -131,7 +130,14 @@ func (n *Next) matchSources(d Data) error {
 			}
 		}
 	}
-	n.Mixed = nil
+	return ids
+}
+
+// matchSources finds the ID of each current source, checks the known sources, and adds the new ones.
+func (n *Next) matchSources(d Data) error {
+	sources := d.Sources()
+	ids := n.findSavedIDs(d, sources)
+	n.Mixed = nil // the state lists the IDs only if an unnamed source's index differs from its ID
 	for i, source := range sources {
 		var err error
 		if ids[i] < 0 {
@@ -142,7 +148,7 @@ func (n *Next) matchSources(d Data) error {
 		if err != nil {
 			return err
 		}
-		ids[i] = n.Components[i].ID
+		ids[i] = n.Components[i].ID // a new source has now received its ID
 		if source.Name == "" && ids[i] != i {
 			n.Mixed = ids // shares the slice, so it also gets the IDs that are assigned later
 		}
@@ -178,7 +184,8 @@ func (n *Next) continueSource(d Data, source view.Source, id int) error {
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
 		component.Folder = saved.Listing.folderOf(s.Files())
-		if component.Files, err = n.originalFiles(source, saved, within(component.Folder, s.Files())); err != nil {
+		currentFiles := within(component.Folder, s.Files())
+		if component.Files, err = n.originalFiles(source, saved, currentFiles); err != nil {
 			return err
 		}
 		n.updateLanes(d, component)
@@ -193,16 +200,18 @@ func (n *Next) updateFacts(source view.Source, saved *Source, facts string) erro
 	if facts == saved.Facts {
 		return nil
 	}
-	then, now := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
-	if !then.DifferInPacking(now) {
+	savedFacts, currentFacts := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
+	onlyPackingDiffers := savedFacts.DifferInPacking(currentFacts)
+	if !onlyPackingDiffers {
 		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
 			"restore the original settings. %s", source.Label(), saved.Facts, facts, newSourceAdvice)
 	}
-	if then.PackedLength() != now.PackedLength() {
-		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d", source.Label(), then.PackedLength(), now.PackedLength()))
-		saved.FirstLength = saved.firstLength()
+	if savedFacts.PackedLength() != currentFacts.PackedLength() {
+		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
+			source.Label(), savedFacts.PackedLength(), currentFacts.PackedLength()))
+		saved.FirstLength = saved.firstLength() // preserve the original length before Facts is replaced
 	}
-	if then.DropsLong() != now.DropsLong() {
+	if savedFacts.DropsLong() != currentFacts.DropsLong() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
 		saved.Repacked = true
 	}
@@ -227,24 +236,24 @@ func (n *Next) originalFiles(source view.Source, saved *Source, files []shards.S
 			files[i].Bytes = sizes[original]
 		}
 	}
-	changed := saved.Listing.compare(files)
-	if len(changed.others) > 0 {
+	diff := saved.Listing.compare(files)
+	if len(diff.others) > 0 { // files were added, or there are too many changes to identify
 		return nil, fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
 			"or select only those files with a glob pattern. To read new files as well, "+
-			"add them to a mixture as a separate source and set Config.AllowChanges", source.Label(), changed)
+			"add them to a mixture as a separate source and set Config.AllowChanges", source.Label(), diff)
 	}
-	if len(changed.removed) > source.Stream().Options.SkipBad {
+	if len(diff.removed) > source.Stream().Options.SkipBad {
 		return nil, fault.Optionf("the file list of %s has changed: %v; restore the missing files, "+
-			"or set Options.SkipBad to resume without them", source.Label(), changed)
+			"or set Options.SkipBad to resume without them", source.Label(), diff)
 	}
-	if len(changed.removed) > 0 {
+	if len(diff.removed) > 0 {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("resuming %s without some of its files: %v. "+
 			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
-			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: changed.removed}))
+			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: diff.removed}))
 	}
 
 	// Add the new replacements, and then report each file whose size differs from the last one seen.
-	for _, f := range changed.resized {
+	for _, f := range diff.resized {
 		resized[f.name] = [2]int64{original: f.then, lastSeen: f.then}
 	}
 	for i, f := range files {
@@ -259,7 +268,7 @@ func (n *Next) originalFiles(source view.Source, saved *Source, files []shards.S
 		}
 	}
 	saved.Resized = resized
-	return changed.withRemoved(files), nil
+	return diff.withRemoved(files), nil
 }
 
 const newSourceAdvice = "To use the new settings, add the source to a mixture under a new name and set " +

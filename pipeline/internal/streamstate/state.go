@@ -32,11 +32,12 @@ const (
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
 	isRepacked := func(source Source) bool { return source.Repacked }
-	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) || slices.ContainsFunc(s.Sources, isRepacked) {
+	lanesChanged := slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers)
+	if lanesChanged || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
 	}
-	hasGlobal := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
-	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, hasGlobal) {
+	isTiedToBatchSize := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, isTiedToBatchSize) {
 		return format2
 	}
 	return format1
@@ -97,7 +98,7 @@ func New(d Data) (Run, error) {
 	return r, nil
 }
 
-// length returns State.Length.
+// length returns the epoch length before DropLast, or 0 if it is unlimited.
 func (d Data) length() int {
 	if d.Set.Endless() {
 		return 0
@@ -119,13 +120,13 @@ func (r *Run) stage(d Data) sampler.EndlessStage {
 	return s
 }
 
-// Order returns the order of the run.
+// Order returns the sampling order of the run. It has an entry for every source ID, even of removed sources.
 func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	o := &sampler.Endless{Name: r.text(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
-	first := 0
+	first := 0 // the current sources get consecutive ranges of sample numbers
 	for _, component := range r.Components {
 		source := &o.Sources[component.ID]
 		source.First = first
@@ -133,7 +134,9 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		if source.Order, err = d.countedData(component.Source, r.firstSlots()).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+		// A dataset that is not a stream needs a sampling order of its own.
+		counted := d.countedData(component.Source, r.firstSlots())
+		if source.Order, err = counted.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}
@@ -174,9 +177,9 @@ func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, 
 // Parse returns the state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
 	var text string
-	var ok bool
+	var isKnownFormat bool
 	for _, format := range []string{format1, format2, format3} {
-		if text, ok = strings.CutPrefix(cursorOrder, format); ok {
+		if text, isKnownFormat = strings.CutPrefix(cursorOrder, format); isKnownFormat {
 			break
 		}
 	}
@@ -185,7 +188,7 @@ func Parse(cursorOrder string) (s State, err error) {
 		return s, errors.New("sampler: the saved state is from a different dataset: " +
 			"the current dataset contains a stream, but the saved dataset did not; restore the original dataset, " +
 			"or start a new run")
-	case !ok:
+	case !isKnownFormat:
 		return s, fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported format "+
 			"%.10q); upgrade shardfeed", cursorOrder)
 	}
@@ -220,6 +223,7 @@ func (s *State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
 	}
+	// Let package sampler validate the slots and stages, in an order with placeholder sources.
 	o := sampler.Endless{
 		Slots:   s.Slots,
 		Global:  cmp.Or(s.last().Global, s.Slots),

@@ -89,7 +89,7 @@ func (saved RankCounts) String() string {
 // RunCounts has the counts that the ranks have saved after the same step. Some ranks may be missing.
 type RunCounts []RankCounts
 
-// Parse returns the counts among the bookmarks of a cursor, without duplicates. sources is the number of
+// Parse returns the counts in Cursor.Bookmarks, ignoring other words and duplicates. sources is the number of
 // sources that the run has had.
 func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks))) {
@@ -110,31 +110,31 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 
 // parseRankCounts parses the stored form, without its leading "#".
 func parseRankCounts(text string) (saved RankCounts, ok bool) {
-	text, since, isOld := strings.Cut(text, "@")
-	if isOld {
-		n := parseNumbers(since, ".", 10)
-		if len(n) != 2 {
+	text, since, hasSince := strings.Cut(text, "@")
+	if hasSince {
+		numbers := parseNumbers(since, ".", 10)
+		if len(numbers) != 2 {
 			return saved, false
 		}
-		saved.Since = &Position{n[0], n[1]}
+		saved.Since = &Position{numbers[0], numbers[1]}
 	}
-	rank, sources, _ := strings.Cut(text, ":")
-	n := parseNumbers(rank, "/", 10)
-	if len(n) != 2 {
+	rankAndWorld, sources, _ := strings.Cut(text, ":")
+	numbers := parseNumbers(rankAndWorld, "/", 10)
+	if len(numbers) != 2 {
 		return saved, false
 	}
-	saved.Rank, saved.World = n[0], n[1]
+	saved.Rank, saved.World = numbers[0], numbers[1]
 	if saved.Rank >= saved.World || saved.World > maxWorld {
 		return saved, false
 	}
 	for source := range strings.SplitSeq(sources, ",") {
-		n := parseNumbers(source, ".", 36)
-		if len(n) != 1 && len(n) != 2 && len(n) != 4 {
+		numbers := parseNumbers(source, ".", 36)
+		if len(numbers) != 1 && len(numbers) != 2 && len(numbers) != 4 { // ALL, ALL.ROWS, or all four counts
 			return saved, false
 		}
-		lost := len(n) == 1
-		n = append(n, 0, 0, 0) // omitted counts are zero
-		saved.Counts = append(saved.Counts, Count{All: n[0], Rows: n[1], Tokens: n[2], Padding: n[3], Lost: lost})
+		lost := len(numbers) == 1
+		numbers = append(numbers, 0, 0, 0) // omitted counts are zero
+		saved.Counts = append(saved.Counts, Count{All: numbers[0], Rows: numbers[1], Tokens: numbers[2], Padding: numbers[3], Lost: lost})
 	}
 	return saved, true
 }
@@ -163,9 +163,9 @@ func (run RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
 		if saved.Since == nil {
 			continue
 		}
-		then, now := taken(*saved.Since), taken(cursor)
-		for id := range now {
-			saved.Counts[id].All += max(0, now[id]-then[id])
+		takenWhenCounted, takenAtCursor := taken(*saved.Since), taken(cursor)
+		for id := range takenAtCursor {
+			saved.Counts[id].All += max(0, takenAtCursor[id]-takenWhenCounted[id])
 		}
 		saved.markLost()
 		saved.Since = nil

@@ -13,6 +13,11 @@ import (
 // record for each step that was read, and tracks streaks of steps that were delivered consecutively. The
 // counts at a position are those at the start of its streak, plus the records since. If one of these records
 // is missing, the share is marked as lost.
+//
+// For example, the loop gets steps 0 to 9, and then 20 to 24. The second streak starts at step 20 with the counts
+// of 10 steps. Steps 10 and 11 do not count, even if they were read ahead.
+//
+// Count.All, the rows delivered to all ranks together, needs no records. It is computed from the plan.
 
 // Position identifies the point just before a step.
 type Position struct{ Epoch, Step int }
@@ -62,8 +67,8 @@ type record struct {
 // streak is a run of steps that were delivered consecutively.
 type streak struct {
 	start  subtotal // the counts before the first step
-	folded subtotal // start plus the records that fold has dropped
-	offset []int    // Count.All minus Plan.Taken, by source; skipped steps make them differ
+	folded subtotal // a later subtotal, which includes the old records that were freed to save memory
+	offset []int    // for each source, what to add to Plan.Taken to get Count.All; negative after skipped steps
 }
 
 // subtotal is the counts at a position.
@@ -121,7 +126,9 @@ func (h *History) At(at Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	counts, complete := h.countsAt(at)
-	if complete && h.reached.Before(at) { // a custom loader has delivered the steps without calling Deliver
+	// A custom loader delivers steps without calling Deliver. If it asks for a later position, and all steps
+	// before that were read, assume that they were delivered.
+	if complete && h.reached.Before(at) {
 		h.reached = at
 	}
 	return counts
@@ -129,12 +136,8 @@ func (h *History) At(at Position) Counts {
 
 // countsAt is At without the lock. It also reports whether it has found a record for every step.
 func (h *History) countsAt(at Position) (_ Counts, complete bool) {
-	current := h.streaks[0]
-	for _, later := range h.streaks {
-		if !at.Before(later.start.Position) {
-			current = later
-		}
-	}
+	current := h.streakAt(at)
+	// Start from the latest subtotal that is not beyond the position, and add the records from there on.
 	sum := current.folded
 	if at.Before(sum.Position) {
 		sum = current.start
@@ -167,6 +170,17 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	return sum.Counts, complete
 }
 
+// streakAt returns the last streak that starts at or before a position.
+func (h *History) streakAt(at Position) streak {
+	found := h.streaks[0]
+	for _, later := range h.streaks {
+		if !at.Before(later.start.Position) {
+			found = later
+		}
+	}
+	return found
+}
+
 // Resume begins a streak with the counts of a saved state. If counts is nil, it uses the history's own counts
 // at that position.
 func (h *History) Resume(at Position, counts Counts) {
@@ -193,6 +207,7 @@ func (h *History) Deliver(at Position) {
 	h.reached = h.After(at)
 }
 
+// jump is Jump without the lock. It begins a streak at to, with the counts at from.
 func (h *History) jump(from, to Position) {
 	if from == to {
 		return
@@ -211,16 +226,17 @@ func (h *History) jump(from, to Position) {
 
 // beginStreak starts a streak, and forgets those that start at or after it, except the first.
 func (h *History) beginStreak(at Position, counts Counts) {
-	offset := h.Taken(at)
-	start := subtotal{at, counts.grown(len(offset))}
-	for id := range offset {
-		offset[id] = start.Counts[id].All - offset[id]
+	taken := h.Taken(at)
+	start := subtotal{at, counts.grown(len(taken))} // a copy with an entry for every source
+	offset := make([]int, len(taken))
+	for id := range taken {
+		offset[id] = start.Counts[id].All - taken[id]
 	}
 	kept := 1
 	for kept < len(h.streaks) && h.streaks[kept].start.Before(at) {
 		kept++
 	}
-	h.streaks = append(h.streaks[:kept], streak{start, start, offset})
+	h.streaks = append(h.streaks[:kept], streak{start: start, folded: start, offset: offset})
 	if len(h.streaks) > keptStreaks {
 		h.streaks = slices.Delete(h.streaks, 1, 2) // drop the oldest streak other than the first
 	}
