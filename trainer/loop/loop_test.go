@@ -324,10 +324,10 @@ func TestErrors(t *testing.T) {
 		{"Run.Data, Run.Model and Run.Optimizer must all be set", func(_ int, r *loop.Run) { r.Model = nil }},
 		{"invalid Run.Epochs 0", func(_ int, r *loop.Run) { r.Epochs = 0 }},
 		{"Run.Order.Global is 0", func(_ int, r *loop.Run) { r.Order.Global = 0 }},
-		{"Global", func(_ int, r *loop.Run) { r.Order.Global = 1 }}, // fewer than ranks
+		{"global batch size 1 is smaller than world size 2", func(_ int, r *loop.Run) { r.Order.Global = 1 }}, // fewer than ranks
 		{"set Run.Resume to resume", func(_ int, r *loop.Run) { r.Checkpoint = dir }},
 		{"Run.Checkpoint: cannot write to URL s3://b/run", func(_ int, r *loop.Run) { r.Checkpoint = "s3://b/run" }},
-		{"seed 5, now 6", func(_ int, r *loop.Run) { r.Checkpoint, r.Resume, r.Order.Seed = dir, true, 6 }},
+		{"seed changed from 5 to 6", func(_ int, r *loop.Run) { r.Checkpoint, r.Resume, r.Order.Seed = dir, true, 6 }},
 		{"configuration mismatch between ranks: rank 1 has no checkpoint, but rank 0 has a checkpoint after update 11", func(rank int, r *loop.Run) {
 			r.Checkpoint, r.Resume = []string{dir, ""}[rank], true
 		}},

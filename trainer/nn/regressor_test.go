@@ -55,10 +55,10 @@ func TestBadTargets(t *testing.T) {
 	half := batch.Values("target", make([]uint16, 3*12), 12)
 	half.Type = batch.Float16
 	for want, target := range map[string]batch.Column{
-		"":                         batch.Values("target", make([]float64, 3*12), 12),
-		"shape [3 2 2], but":       batch.Values("target", make([]float32, 3)),
-		"does not match the shape": batch.Values("target", make([]float32, 3*12), 2, 2, 3),
-		"invalid target column":    half,
+		"":                             batch.Values("target", make([]float64, 3*12), 12),
+		"shape [3 2 2] does not match": batch.Values("target", make([]float32, 3)),
+		"does not match the shape":     batch.Values("target", make([]float32, 3*12), 2, 2, 3),
+		"invalid target column":        half,
 	} {
 		wantError(t, target.Field.String(), new(Regressor).Evaluate(t.Context(), rowsWith(t, input, target), new(Score)), want)
 	}

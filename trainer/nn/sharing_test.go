@@ -42,7 +42,7 @@ func runOnce(ctx context.Context, c *Classifier, train bool) (err error) {
 
 // A second pass starts while the first has run the shared layer, but hasn't ended.
 func TestSharedLayers(t *testing.T) {
-	const shared = "is already in use by another model"
+	const shared = "is stateful and is already in use by another model"
 	for name, c := range map[string]struct {
 		layer          Layer // nil means that the whole model is shared
 		trains, second bool  // whether the first and the second pass train
