@@ -69,7 +69,8 @@ type Batch struct {
 // caller. If alloc is nil, the slab is on the Go heap.
 func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	if layout.Rows() != len(step.Samples) {
-		return nil, fmt.Errorf("batch: the layout has %d rows, but the step has %d samples", layout.Rows(), len(step.Samples))
+		return nil, fmt.Errorf("batch: the layout has %d rows, but the step has %d samples; "+
+			"pass len(step.Samples) as the row count to NewLayout", layout.Rows(), len(step.Samples))
 	}
 	if alloc == nil {
 		alloc = Heap
@@ -190,7 +191,8 @@ func (b *Batch) Column(name string) Column {
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {
-		return nil, errors.New("batch: cannot move a batch that was released or was not created by New or From")
+		return nil, errors.New("batch: Move called on a batch that was already released " +
+			"or was not created by batch.New or batch.From")
 	}
 	isExclusive := refs == 1
 	if isExclusive && (alloc == nil || sameAllocator(alloc, b.alloc)) {

@@ -118,7 +118,7 @@ func TestNewErrors(t *testing.T) {
 		alloc   batch.Allocator
 		want    string
 	}{
-		{[]int{1}, nil, "batch: the layout has 2 rows, but the step has 1 samples"},
+		{[]int{1}, nil, "batch: the layout has 2 rows, but the step has 1 samples; pass len(step.Samples) as the row count to NewLayout"},
 		{[]int{1, 2}, &counter{err: full}, "batch: failed to allocate 128 bytes for 2 rows: no slab is left"},
 	} {
 		if b, err := batch.New(batch.Step{Samples: tt.samples}, layout(t, 2), tt.alloc); b != nil || err == nil || err.Error() != tt.want {

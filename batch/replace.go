@@ -66,8 +66,8 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 				return t, err
 			}
 			if !slices.Contains(step.Samples, e.Sample) {
-				return t, fmt.Errorf("batch: SampleError.Sample must be one of Step.Samples, "+
-					"not a row index within the batch: %w", err)
+				return t, fmt.Errorf("batch: the read function returned a SampleError for sample %d, which is not in the "+
+					"batch (Sample must be one of Step.Samples, not a row index): %w", e.Sample, err)
 			}
 			if err := r.add(e, step.Epoch); err != nil {
 				return t, err
@@ -158,8 +158,8 @@ func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error)
 		group := step.Samples[step.Groups[g]:end]
 		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
-			return step, fmt.Errorf("cannot replace a bad sample because no readable sample is within the batch's "+
-				"length limit: %w", r.bad[group[0]])
+			return step, fmt.Errorf("cannot replace a bad sample: found no readable sample that is short enough "+
+				"to fit in the batch: %w", r.bad[group[0]])
 		}
 	}
 	return r.withoutBad(step)

@@ -316,8 +316,8 @@ func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
 	}
 	for k, list := range parts {
 		if list.Len() != dst.Len() {
-			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: the field has %d items, "+
-				"but the enclosing list has %d", list.Len(), dst.Len()))
+			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: cannot scan a list of %d values "+
+				"into a slice or array of length %d", list.Len(), dst.Len()))
 		}
 	}
 	items := make([]reflect.Value, len(parts))

@@ -52,7 +52,8 @@ func (t *tree) finderFor(b *Batch, format traits.Format) (f *finder, err error) 
 	case decodingOf(t.typ, format) == byUnmarshalJSON: // rebuild each row as JSON for the type's own method
 		f.root, err = f.objectScanner(t.member, "")
 	case t.fieldsErr != nil: // the struct cannot be read field by field
-		err = fmt.Errorf("%w; the type's UnmarshalJSON method is only used if all rows are known to come from JSON files", t.fieldsErr)
+		err = fmt.Errorf("%w; cannot fall back to the UnmarshalJSON method of %v "+
+			"because the rows may not come from JSON files", t.fieldsErr, t.typ)
 	default:
 		f.root, err = f.structScanner(t.member, "")
 	}
@@ -193,8 +194,8 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	case t == reflect.TypeFor[any]():
 		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
 	case item.Kind() == reflect.Struct && methodsOf(item).json && format == traits.Unknown:
-		return nil, fmt.Errorf("batch: field %s of type %v implements UnmarshalJSON, "+
-			"but the columns with prefix %q are not known to come from JSON; "+
+		return nil, fmt.Errorf("batch: cannot scan field %s: type %v implements UnmarshalJSON, "+
+			"but the dataset does not record whether the columns under %q came from JSON; "+
 			"regenerate the shards, or use a struct without that method", m.path, m.typ, prefix)
 	case item.Kind() != reflect.Struct || !isPlain(item):
 		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+

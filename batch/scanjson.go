@@ -199,7 +199,7 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
 	case err != nil || encoding != traits.Base64:
-		return fmt.Errorf("cannot decode into type %v: the value is binary in some sources but not in others; "+
+		return fmt.Errorf("cannot decode the column into type %v: it contains binary data in only some data sources; "+
 			"use the same column type in all sources", dst.Type())
 	case dst.Kind() == reflect.String:
 		return setText(dst, string(data))

@@ -144,7 +144,7 @@ func (s *scanner) callWithCell(dst reflect.Value, row int) (err error) {
 	case s.isByteStringColumn():
 		cell = bytes.Clone(s.rowOf(row).Data)
 	case len(s.values.Shape) > 0 || s.numbers.unit > 0: // a list or a time, whose text cannot be rebuilt
-		return fmt.Errorf("type %v can only be decoded from CSV text, but the column is %v; "+
+		return fmt.Errorf("cannot unmarshal into type %v: expected text, but the CSV column was parsed as %v; "+
 			"set the column's type to \"string\" in Options.Types", dst.Type(), s.values.Field)
 	default: // a number or a bool, whose JSON form serves as the cell's text
 		if cell, err = s.appendJSON(nil, row); err != nil {
@@ -298,7 +298,7 @@ func scanMixed(finders []*finder, dst reflect.Value, row int) (err error) {
 			dst.Set(value)
 		case !sameValue(dst, value, 0):
 			return f.tree.differingMember(dst, value).sampleError(f.batch.Samples[row], fmt.Errorf(
-				"the dataset mixes file formats, and this type decodes to different values for %s and %s data; "+
+				"the dataset mixes file formats, and the field's unmarshal methods return different values for %s and %s files; "+
 					"scan each format separately, or use a type without unmarshal methods",
 				first.format, f.format))
 		}

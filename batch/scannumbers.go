@@ -81,7 +81,7 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 // setDecimal sets an integer to the unscaled value of decimal x. For example, 12.34 with scale 2 becomes 1234.
 func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encoding) error {
 	if encoding != traits.Decimal {
-		return errors.New("the field is tagged decimal, but the column's type is not known to be DECIMAL in every file; " +
+		return errors.New("a struct field tagged decimal requires a column of type DECIMAL in every file; " +
 			"use a float64 field")
 	}
 	digits := math.Round(x * math.Pow10(scale))

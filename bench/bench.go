@@ -201,7 +201,7 @@ func (c Config) plan() (work []job, err error) {
 	_, known = List()
 	for _, name := range c.Measures {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return inGroup(e.Name, name) }) {
-			return nil, fmt.Errorf("bench: unknown measure %q; valid measures are %s", name, names(known))
+			return nil, fmt.Errorf("bench: unknown measure %q; valid measures are %s (see shardfeed bench --list)", name, names(known))
 		}
 	}
 	var wanted []measure
@@ -240,7 +240,8 @@ func (c Config) plan() (work []job, err error) {
 		}
 	}
 	if work == nil {
-		return nil, errors.New("bench: none of the selected measures supports the selected workloads; see shardfeed bench --list")
+		return nil, errors.New("bench: none of the selected measures supports the selected workloads, " +
+			"so there are no benchmarks to run; see shardfeed bench --list")
 	}
 	return work, nil
 }

@@ -86,7 +86,8 @@ func (f *family) awaitEnd(patience time.Duration) error {
 			return nil
 		}
 		if time.Since(began) > patience {
-			return fmt.Errorf("%d processes are still running %v after their rank exited, including process %d", len(left), patience, left[0].pid)
+			return fmt.Errorf("%d child processes are still running %v after the training process exited "+
+				"(including PID %d)", len(left), patience, left[0].pid)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	tooMuch := errors.New("download size limit exceeded")
+	tooMuch := errors.New("the benchmark exceeded its download size limit")
 	s.server.SetHook(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
 		if s.server.Bytes("") > 2*limit {
 			cancel(tooMuch)

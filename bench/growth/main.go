@@ -60,7 +60,8 @@ func check(g bench.Growth) (failed error) {
 		fmt.Printf("%-16s CPU time %6.3f s → %6.3f s %5.1f ×    memory %4.0f MB → %4.0f MB %5.1f ×\n",
 			r.Workload, cpu.AgainstValue, cpu.Value, 1/cpu.Ratio, r.AgainstValue, r.Value, 1/r.Ratio)
 		if max(1/cpu.Ratio, 1/r.Ratio) > maxRatio {
-			failed = errors.Join(failed, fmt.Errorf("case %s: the large table uses more than %d times the CPU time or memory of the small table", r.Workload, maxRatio))
+			failed = errors.Join(failed, fmt.Errorf("benchmark %s scales poorly: "+
+				"CPU time or memory grew by more than %dx from the small dataset to the large one", r.Workload, maxRatio))
 		}
 	}
 	if cpu.Unit == "" {

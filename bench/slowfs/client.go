@@ -98,7 +98,8 @@ func checkOnlyLoopback() error {
 	interfaces, err := net.Interfaces()
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
-			return fmt.Errorf("network interface %s is up, but -client requires a loopback-only network; unset %s", i.Name, isolated)
+			return fmt.Errorf("-client requires an isolated network, but interface %s is up; "+
+				"unset environment variable %s so that slowfs creates its own network namespace", i.Name, isolated)
 		}
 	}
 	return err

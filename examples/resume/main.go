@@ -71,7 +71,8 @@ func show() error {
 		case r.kill == "":
 			fmt.Printf("on %d: to the end\n", r.ranks)
 		case err == nil:
-			return fmt.Errorf("the run on %d ranks succeeded, but should have been killed at rank:epoch:step %s", r.ranks, r.kill)
+			return fmt.Errorf("the simulated crash did not occur: the run on %d ranks finished "+
+				"instead of being killed at %s (rank:epoch:step)", r.ranks, r.kill)
 		default:
 			who, at, _ := strings.Cut(r.kill, ":")
 			fmt.Printf("on %d: rank %s killed with SIGKILL at epoch:step %s\n", r.ranks, who, at)

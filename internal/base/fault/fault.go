@@ -27,7 +27,7 @@ const (
 )
 
 // ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
-var ErrWarned = errors.New("the unreadable part of a file was skipped; see the warning for details")
+var ErrWarned = errors.New("part of a data file could not be read and was skipped")
 
 // ErrIncomplete is matched by the error for a sample of an archive that lacks a file.
 var ErrIncomplete = errors.New("a sample in the archive is missing a required file or field")

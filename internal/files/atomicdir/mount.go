@@ -13,7 +13,7 @@ import (
 )
 
 // ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
-var ErrKept = errors.New("the written files are kept")
+var ErrKept = errors.New("the output could not be moved into place, but the written files are kept")
 
 // rename is os.Rename. Tests replace it.
 var rename = os.Rename

@@ -92,7 +92,7 @@ func makePrivate(dir string, uid int) error {
 		return err
 	}
 	if !info.IsDir() {
-		return errors.New("the directory is a symbolic link")
+		return errors.New("expected a directory, but found a file or a symbolic link")
 	}
 	if owner(info) != uid {
 		return fmt.Errorf("the directory is owned by a different user (uid %d)", owner(info))

@@ -156,7 +156,7 @@ func (o *options) prepare() (err error) {
 		return err
 	}
 	if o.draw != "" && o.plot == "" {
-		return errors.New("--draw requires --plot DIR")
+		return errors.New("--draw requires --plot DIR, the output directory for the charts")
 	}
 	if o.against != "" {
 		if o.earlier, err = o.readResults(o.against); err != nil {

@@ -114,7 +114,7 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 		}
 		if !found {
 			return nil, cli.Usagef("no cache entry has the name or source %q; "+
-				"run 'shardfeed cache' to list entries, or use --remove to remove them", name)
+				"run 'shardfeed cache' to list the entries (to delete entries, use the --remove flag)", name)
 		}
 	}
 	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {

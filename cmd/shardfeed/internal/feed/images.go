@@ -178,7 +178,8 @@ func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 	}
 	memory := s.memories[b.Memory]
 	if b.Offset < 0 || b.Size < 0 || b.Size > len(memory)-b.Offset {
-		return nil, fmt.Errorf("feed: byte range is out of bounds for shared memory region %d", b.Memory)
+		return nil, fmt.Errorf("feed: internal error: %d bytes at offset %d are "+
+			"out of bounds for shared memory region %d (%d bytes)", b.Size, b.Offset, b.Memory, len(memory))
 	}
 	return memory[b.Offset:][:b.Size], nil
 }

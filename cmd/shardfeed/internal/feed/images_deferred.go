@@ -73,7 +73,8 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 	}
 	switch size := len(input.Data); {
 	case d.Depth != deferred.File && d.Depth != deferred.Gray && d.Depth != deferred.RGB:
-		return input, fmt.Errorf("invalid pixel depth %d: must be 0, 1 or 4", d.Depth)
+		return input, fmt.Errorf("internal error: invalid image depth of %d bytes per pixel: "+
+			"must be 1 (grayscale), 4 (RGB) or 0 (encoded file)", d.Depth)
 	case d.Width < 0 || d.Height < 0:
 		return input, fmt.Errorf("invalid image size %d×%d: width and height must not be negative", d.Width, d.Height)
 	case d.Depth != deferred.File && float64(d.Depth)*float64(d.Width)*float64(d.Height) != float64(size): // an int could overflow
@@ -104,7 +105,7 @@ func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err 
 		return r, fmt.Errorf("unknown output format %q", r.Form)
 	case len(r.Table) == 0:
 	case r.Form == deferred.Image:
-		return r, fmt.Errorf("output format %q does not support a lookup table", r.Form)
+		return r, fmt.Errorf("internal error: cannot apply a pixel lookup table to image output format %q", r.Form)
 	case !slices.Contains([]int{1, 2, 4, 8}, r.ValueSize()) || len(r.Table) != 256*r.Channels*r.ValueSize():
 		return r, fmt.Errorf("invalid lookup table size of %d bytes for %d channels", len(r.Table), r.Channels)
 	}

@@ -2,7 +2,6 @@ package feed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 
@@ -96,8 +95,8 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 		return nil, err
 	}
 	if all.Start < 0 || all.Start >= all.Count || all.Count > len(output) || len(all.Order) != 0 && len(all.Order) != all.Count {
-		return nil, errors.New("feed: invalid raw image request: the image count is inconsistent with the start index, " +
-			"output size or group list")
+		return nil, fmt.Errorf("feed: internal error: inconsistent sizes in a request for %d raw images "+
+			"(start index %d, %d output bytes, %d group indices)", all.Count, all.Start, len(output), len(all.Order))
 	}
 	groups := make([]rawImage, len(all.Groups)) // each with the input that is left
 	for i := range all.Groups {

@@ -159,7 +159,7 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 		*c.calls = *json.NewDecoder(c.socket) // without the bytes that the old one has read ahead
 	}()
 	if held.rows == nil || held.hasBlock {
-		return 0, errors.New("feed: protocol error: received an output block before its source rows were read")
+		return 0, errors.New("feed: internal error: Python sent transformed rows twice, or before reading the input rows")
 	}
 	held.rows.Retain() // the socket may still ask for their files
 	source := writing.Source{Rows: held.rows.Len(), Declared: held.declared, Release: held.rows.Release}

@@ -56,7 +56,7 @@ func (o *Options) Validate() error {
 	case o.Node >= o.Nodes:
 		return fmt.Errorf("invalid --node-rank %d: must be less than --nnodes (%d)", o.Node, o.Nodes)
 	case o.Nodes > 1 && o.rendezvous == "":
-		return errors.New("--nnodes requires --rdzv HOST:PORT, the address of machine 0")
+		return errors.New("--nnodes requires --rdzv HOST:PORT, the address of machine 0 (the one with --node-rank 0)")
 	case o.Nodes > 1 && o.maxRestarts > 0:
 		return errors.New("--max-restarts cannot be combined with --nnodes; to restart, rerun the command on every machine")
 	}

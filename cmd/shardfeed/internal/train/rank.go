@@ -177,7 +177,7 @@ func (o *options) advise(ctx context.Context, err error, b device.Backend) error
 		return err
 	}
 	if n, countErr := b.Overflows(ctx); countErr == nil && n > 0 {
-		return fmt.Errorf("%w: %d gradients overflowed bfloat16; try --grad-dtype float32", err, n)
+		return fmt.Errorf("training failed: %w (%d gradients overflowed bfloat16); try --grad-dtype float32", err, n)
 	}
 	return fmt.Errorf("training diverged: %w; try lowering --lr (currently %v) or setting --clip-norm", err, o.lr)
 }

@@ -163,7 +163,8 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 			continue
 		}
 		if int(cell.Piece) >= len(parts) || cell.Row < 0 || int(cell.Row) >= lengths[cell.Piece] {
-			return c, fmt.Errorf("column %q contains a value index that is out of range", c.Name)
+			return c, fmt.Errorf("internal error: row %d of column %q from Python has "+
+				"a value index that is out of range", row, c.Name)
 		}
 		c.Cells[row] = parts[cell.Piece].Cell(int(cell.Row))
 		c.Cells[row].Piece += first[cell.Piece]

@@ -117,7 +117,7 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 			}
 		}
 		if len(c.Data) > math.MaxInt32 {
-			return c, nil, refuse("column %q exceeds 2 GiB when %d rows are encoded as JSON; "+
+			return c, nil, refuse("column %q is too large to store as JSON: a batch of %d rows exceeds 2 GiB; "+
 				"convert the values to a single type", want.key(), r.count)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))

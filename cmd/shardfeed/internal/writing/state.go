@@ -87,7 +87,7 @@ func (j Job) check(s state, dir string) error {
 	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
 	case stored != "" && own == "":
 		return refuse("the executor argument is required to resume the write in %s, which was started with an executor; "+
-			"pass any executor to write(), such as a ProcessPoolExecutor, or %s", dir, job.StartAgain(dir))
+			"pass any executor to write(), or %s", dir, job.StartAgain(dir))
 	case stored != "" && own != stored: // a resume takes the stored token
 		return refuse("%s is in use by a more recent call to write(); "+
 			"wait for that call to finish, or call write() again with resume=True", dir)

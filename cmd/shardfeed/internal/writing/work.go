@@ -80,7 +80,7 @@ type work struct {
 // keep records the finished table in dir. It may run at the same time as part.save, unless the part is done.
 func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
 	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table
-		return fmt.Errorf("%s: cannot commit shard %s because the previous shard failed to be written", w.dir, dir)
+		return fmt.Errorf("%s: cannot commit shard %s because writing the previous shard failed", w.dir, dir)
 	}
 	if w.inStore {
 		w.kept.count(t)

@@ -284,7 +284,7 @@ func (e *encoder) row() {
 
 func (e *encoder) dict() error {
 	if e.batch.Samples[e.k] != e.sample() { // Options.SkipBad has replaced it, and Options.Skipped says why
-		return fmt.Errorf("row %d cannot be read and was skipped as a bad row", e.sample())
+		return fmt.Errorf("dataset row %d cannot be read and was skipped", e.sample())
 	}
 	e.frames = e.Frames(e.batch, e.k)
 	e.op(opMark)
