@@ -167,4 +167,4 @@ class NativeRunner:
     def _find_obstacle(self) -> str:
         if self._settings.obstacle:
             return self._settings.obstacle
-        return stock.changed() if is_unix() else f"native transforms require Linux or macOS: {USE_WSL}"
+        return stock.changed() if is_unix() else f"native transforms require Linux or macOS. {USE_WSL}"

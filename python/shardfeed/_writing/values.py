@@ -139,7 +139,11 @@ def numbers(value: Any) -> Array:
             "item is a separate column."
         ) from None
     if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
-        what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"
+        what = (
+            f"an array of {array.dtype}"
+            if isinstance(value, numpy.ndarray)
+            else f"a value of type {type(value).__name__}"
+        )
         advice = (
             "Convert the value to numbers, str, bytes, a list, a dict or a PIL image. To store multiple columns, "
             "return a tuple or dict."
