@@ -133,7 +133,7 @@ def test_arrow_files_by_path(tmp_path):
     shardfeed.write(tmp_path / "a", pa.table({"image": files}))
     assert [file["bytes"] for file in pa.ipc.open_file(tmp_path / "a/part-00000.arrow").read_all()["image"].to_pylist()] == [b"pixels", b"more"] * 150
     # The first block is sent before the error. It must not become a folder.
-    with pytest.raises(ValueError, match=r"row 300: column 'image': .*missing"):
+    with pytest.raises(ValueError, match=r"row 300, column 'image': .*missing"):
         shardfeed.write(tmp_path / "b", pa.table({"image": [*files, {"path": str(tmp_path / "missing")}]}))
     assert sorted(os.listdir(tmp_path)) == ["a", "photo"]
 
@@ -205,19 +205,19 @@ def test_map_style(tmp_path, workers):
 @pytest.mark.parametrize(
     "data, problem",
     [
-        ([], "no rows"),
-        (pa.table({"x": [1]})[:0], "no rows"),
-        (pa.table([[1], [2]], names=["x", "x"]), "the table: .*two columns"),
-        ([{"x": 1}, {"x": {1}}], "row 1: column 'x': it is a set"),
-        ([{"x": 1}, {"x": "a"}], "row 1: column .x. is text, and int64 before"),
-        (({"x": "a" if i < 99 else b"a"} for i in range(200)), "row 99: column .x. is bytes, and text before"),
-        (({"x": 1 if i < 128 else "a"} for i in range(200)), 'row 128: column "x" is text, and int64 before'),
-        ([{"x": 1}, {}], "row 1: it has no columns"),
-        ([(1, 2)] * 64 + [(1,)], "row 64: its columns are"),
+        ([], "empty dataset"),
+        (pa.table({"x": [1]})[:0], "empty dataset"),
+        (pa.table([[1], [2]], names=["x", "x"]), "the table: .*duplicate column name"),
+        ([{"x": 1}, {"x": {1}}], "row 1: column 'x': Cannot store a value of type set"),
+        ([{"x": 1}, {"x": "a"}], "row 1: column .x. is text, but was int64 in earlier rows"),
+        (({"x": "a" if i < 99 else b"a"} for i in range(200)), "row 99: column .x. is bytes, but was text in earlier rows"),
+        (({"x": 1 if i < 128 else "a"} for i in range(200)), 'row 128: column "x" is text, but was int64 in earlier rows'),
+        ([{"x": 1}, {}], "row 1: The row has no columns"),
+        ([(1, 2)] * 64 + [(1,)], "row 64 has columns"),
         ([(1, 2), (1,)], "row 1: "),
-        ([np.zeros((2, 3)), np.zeros((2, 3, 1))], "row 1: column .0. has the shape"),
-        ([{"x": {"y": 1j}}], "row 0: column 'x': it has a complex"),
-        ({"x": [1, 2], "y": [1]}, "differ in length"),
+        ([np.zeros((2, 3)), np.zeros((2, 3, 1))], "row 1: column .0. has shape"),
+        ([{"x": {"y": 1j}}], "row 0: column 'x': Cannot store a value of type complex"),
+        ({"x": [1, 2], "y": [1]}, "must have the same length"),
     ],
 )
 def test_bad_rows(tmp_path, data, problem):
@@ -229,7 +229,7 @@ def test_bad_rows(tmp_path, data, problem):
 def test_existing_folder(tmp_path):
     (tmp_path / "a").mkdir()
     shardfeed.write(tmp_path / "a", [1])
-    with pytest.raises(FileExistsError, match="name another folder"):
+    with pytest.raises(FileExistsError, match="choose a different directory"):
         shardfeed.write(tmp_path / "a", [1])
     (tmp_path / "file").write_text("")
     with pytest.raises(OSError, match="file"):  # from the Go program

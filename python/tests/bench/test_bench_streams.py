@@ -45,8 +45,8 @@ def test_other_work_is_rejected(rows, monkeypatch):
     for why, documents in {
         "not filtered": [row["text"] for row in reversed(rows)],
         "not shuffled": good(rows)[::-1],
-        "come twice": good(rows)[:50] * 4,
-        "damaged": [text.replace(" the ", " eht ") for text in good(rows)],
+        "duplicated": good(rows)[:50] * 4,
+        "corrupt": [text.replace(" the ", " eht ") for text in good(rows)],
     }.items():
         with pytest.raises(ValueError, match=why):
             texts.check(FREE, [batch_of(documents)])
@@ -64,7 +64,7 @@ def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
 
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
-    with pytest.raises(ValueError, match="the tokenizer made"):
+    with pytest.raises(ValueError, match="the tokenizer produced"):
         next(streams.speed(wasteful, FREE, job))
 
 
@@ -79,7 +79,8 @@ def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
         pytest.skip(result["missing"]["shardfeed"])
     assert result["missing"] == {}
     figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
-    # A bookmark lists the undelivered rows of its window, so the state's limit is the 64 KB of docs/concepts/streams.md.
+    # A bookmark lists the undelivered rows of its window,
+    # so the state's limit is the 64 KB of docs/concepts/streams.md.
     limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 64)}
     name, most = {**limits, "pack-images": ("padding", 15)}[recipe.name]
     assert 0 < figures[name] < most

@@ -137,7 +137,8 @@ def test_a_loader_sets_its_pace(job, name):
 
 
 @pytest.mark.parametrize(
-    ("cuda", "reason"), [(None, "needs a PyTorch for CUDA 13"), ("13.0", "can't build the stand-in")]
+    ("cuda", "reason"),
+    [(None, "requires PyTorch built for CUDA 13"), ("13.0", "failed to build the simulated accelerator")],
 )
 def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
     monkeypatch.setattr("torch.accelerator", SimpleNamespace(is_available=lambda: False), raising=False)

@@ -41,8 +41,8 @@ def advice_on_a_mount(job, folder, batch_size, options):
 @pytest.mark.parametrize(
     "batch_size, options, fix",
     [
-        (16, {}, "the mount or disk is the limit"),
-        (16, {"transform": dict}, "the mount or disk is the limit"),
+        (16, {}, "copy the data to a faster disk or file system"),
+        (16, {"transform": dict}, "copy the data to a faster disk or file system"),
         (2, {}, 'num_workers="auto"'),
     ],
 )

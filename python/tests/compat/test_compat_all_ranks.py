@@ -1,6 +1,7 @@
 """What AllRanks has saved on two ranks, as JSON or with torch.distributed.checkpoint, goes on with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 from __future__ import annotations
@@ -111,7 +112,8 @@ def run_rank(rank: int, store: str, work: Work, release: str, folder: pathlib.Pa
 
 
 def on_two_ranks(work: Work, release: str, folder: pathlib.Path) -> None:
-    # A fork needn't import PyTorch again. But forks aren't safe on macOS, and can't start threads in the emulator for arm64.
+    # A fork needn't import PyTorch again.
+    # But forks aren't safe on macOS, and can't start threads in the emulator for arm64.
     method = "fork" if (sys.platform, platform.machine()) == ("linux", "x86_64") else "spawn"
     with tempfile.TemporaryDirectory() as temporary:
         torch.multiprocessing.start_processes(

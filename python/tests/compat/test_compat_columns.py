@@ -1,6 +1,7 @@
 """Shards with exact columns of each kind give the same rows and batches.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ pytestmark = [
 ]
 
 NOON = datetime(2020, 7, 1, 12, 0, 1, 5)
-# The keys of tagged JSON, and the fields of the metadata shardfeed:kind. These lack $$bad, which needs a source that can't be
-# read, and "json", which write turns into an exact column.
+# The keys of tagged JSON, and the fields of the metadata shardfeed:kind. These lack $$bad, which needs a source
+# that can't be read, and "json", which write turns into an exact column.
 TAGS = "bytes image decimal date time duration timestamp tuple dict tensor field".split()
 MEANINGS = (
     '"bool": "list": "tagged": "unit": "key": "columns": "exact": "member": "nulls":"none" "nulls":"list"'.split()

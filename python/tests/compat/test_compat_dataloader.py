@@ -1,6 +1,7 @@
 """DataLoader's default seeds and native pixels stay the same, and its states go on with the same batches.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import itertools

@@ -1,6 +1,7 @@
 """States of Datasets, and indexes, go on with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import contextlib

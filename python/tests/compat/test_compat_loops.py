@@ -1,6 +1,7 @@
 """States of samplers that learn, of iterators, and of runs that change their accumulation resume with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import itertools
@@ -205,7 +206,7 @@ def resume_iterator(name, path, state, iterator_exists=False):
 
 
 def record_iterator(name, path):
-    """Return the state after five batches of an iterator, the next batches of that iterator, and the keys in a resume."""
+    """Return the state after five batches of an iterator, its next batches, and the keys in a resume."""
     make, disturb = ITERATORS[name]
     torch.manual_seed(3)
     with make(path) as loader:

@@ -1,6 +1,7 @@
 """What a release has pickled still loads, and gives the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import functools
@@ -26,7 +27,9 @@ from shardfeed import Dataset, Images, Loader
 MEDIA = RELEASES["462510b"] / "data/images"
 # By the first release that has pickled them.
 NAMES = {
-    "462510b": "dataset images started transform sampler packed buckets list single skipped batch with-jax others".split(),
+    "462510b": (
+        "dataset images started transform sampler packed buckets list single skipped batch with-jax others"
+    ).split(),
     "332288a": "stream stream-mixture named-mixture dataloader".split(),
     "39bebf54": "accumulating after-skip changed-stream origins with-consumed resumed-dataloader".split(),
     "0c057455": "kept kept-stream with-all-ranks".split(),

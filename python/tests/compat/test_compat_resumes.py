@@ -1,6 +1,7 @@
 """States of tokens in place, of StatefulDataLoader and of samplers go on with the same rows, also on other ranks.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import importlib

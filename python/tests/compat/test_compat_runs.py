@@ -1,6 +1,7 @@
 """States of runs with accumulation, skipped batches or a changed Stream go on with the same rows and counts.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """States of Streams, of streaming:auto and of changed mixtures go on with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import itertools
@@ -113,7 +114,7 @@ def take(loader, steps):
 
 
 def next_rows(name, folder, states, workers=0):
-    """Return what follows the states of two ranks on one rank, and what follows the first state alone on the other rank."""
+    """Return the batches after resuming both ranks' states on one rank, and rank 0's state on rank 1."""
     stages, options = CASES[name](folder)
     rows = []
     for rank, world, state in (0, 1, states if "bookmarks" in states[0] else states[1]), (1, 2, states[0]):

@@ -1,6 +1,7 @@
 """A write that a release has left unfinished, in a folder or in a bucket, goes on with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 from __future__ import annotations
@@ -193,7 +194,7 @@ def rows_of(path):
 
 
 def types_of(shards: Iterable[bytes]) -> list[list[str]]:
-    """Return the different lists of columns that pyarrow finds in some shards. The last item is the table's metadata."""
+    """Return the distinct column lists that pyarrow finds in some shards. The last item is the table's metadata."""
     ipc = pytest.importorskip("pyarrow.ipc")
     schemas = [ipc.open_file(shard).schema for shard in shards]
     return distinct(

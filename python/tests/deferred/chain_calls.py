@@ -20,13 +20,15 @@ FILE_SOURCES = [
     "torchvision.datasets.folder.pil_loader(path({file}))",
     *2 * ["torchvision.io.read_image(str(path({file})), torchvision.io.ImageReadMode.{read_mode})"],
     "torchvision.io.decode_image(path({file}), mode='{read_mode}', apply_exif_orientation={flag})",
-    "data = torchvision.io.read_file(str(path({file})))\ntensor = torchvision.io.decode_{decoder}(data)\ndata.zero_()\ntensor",
+    "data = torchvision.io.read_file(str(path({file})))\n"
+    "tensor = torchvision.io.decode_{decoder}(data)\ndata.zero_()\ntensor",
 ]
 
 MEMORY_SOURCES = [
     "array = np.array(picture({seed}, {source_size}, {plain_mode}))\nImage.fromarray(array)",
     "array = np.array(picture({seed}, {source_size}, {plain_mode}))\nImage.fromarray(array[::-1, ::2])",
-    "array = np.array(picture({seed}, {source_size}, 'L'))\nImage.frombuffer('L', array.shape[::-1], array, 'raw', 'L', 0, 1)",
+    "array = np.array(picture({seed}, {source_size}, 'L'))\n"
+    "Image.frombuffer('L', array.shape[::-1], array, 'raw', 'L', 0, 1)",
     "array = np.array(picture({seed}, {source_size}, {plain_mode}))\nF.to_pil_image(array)",
     "picture({seed}, {source_size}, {any_mode})",
     "Image.new({plain_mode}, {source_size}, {byte})",
@@ -212,7 +214,8 @@ BY_TYPE = [
 IN_POOL = [
     "in_pool(F.to_tensor, [{x}.crop({box}), {x}.resize({size}), {x}.resize({size}).transpose(0)])",
     "image = {x}.copy()\nin_pool(lambda side: image.resize((side, side)), [{side}, {side}])",
-    "image = {x}.resize({size})\nin_pool(lambda tensor: tensor.mul_(2), [F.to_tensor(image), F.to_tensor(image.transpose(1))])",
+    "image = {x}.resize({size})\n"
+    "in_pool(lambda tensor: tensor.mul_(2), [F.to_tensor(image), F.to_tensor(image.transpose(1))])",
     "in_pool(np.array, [{x}.rotate({angle}), {other}.copy()])",
 ]
 
@@ -351,7 +354,8 @@ WRONG = ["None", "'1'", "-1", "0", "-7.5", "2.5", "True", "()", "(1, 2, 3)", "30
 class Arguments:
     """Random arguments for one call, as source text.
 
-    x and other are names of values. size and bands describe x, and oddity is the chance that an argument is unusual or wrong.
+    x and other are names of values. size and bands describe x, and oddity is the chance that an argument is
+    unusual or wrong.
     """
 
     def __init__(self, rng, files, oddity, x="", other="", size=(1, 1), bands=3):

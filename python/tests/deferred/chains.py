@@ -1,7 +1,8 @@
 """Random chains of Pillow's and torchvision's calls.
 
-A chain writes a small program from a seed, and runs each call as soon as it is written. Its trace has the source of each call
-and what came of it. The trace tells an image's size and mode but not its pixels, since looking at them would compute them.
+A chain writes a small program from a seed, and runs each call as soon as it is written. Its trace has the source
+of each call and its outcome. The trace includes an image's size and mode but not its pixels, since reading them
+would compute them.
 """
 
 import copy
@@ -55,7 +56,8 @@ def outline(value):
     if isinstance(value, torch.Tensor):
         return f"tensor({tuple(value.shape)}, {value.dtype}, strides={value.stride()}, {CLASSES.get(type(value))})"
     if isinstance(value, np.ndarray):
-        return f"array({value.shape}, {value.dtype}, {value.strides}, writeable={value.flags.writeable}, {digest(value.tobytes())})"
+        layout = f"{value.shape}, {value.dtype}, {value.strides}"
+        return f"array({layout}, writeable={value.flags.writeable}, {digest(value.tobytes())})"
     if isinstance(value, bytes):
         return f"bytes({len(value)}, {digest(value)})"
     if isinstance(value, dict):
@@ -267,7 +269,7 @@ class Chain:
             self.forget(x)
 
     def results(self):
-        """Return the newest value and some others, by their names. Images among them are loaded, so that they can be pickled."""
+        """Return the newest value and some others, by name. Images are loaded, so that they can be pickled."""
         chosen = [name for name in self.names if name == self.names[-1] or self.rng.random() < 0.4]
         if self.rng.random() < self.curiosity:
             for name in chosen:

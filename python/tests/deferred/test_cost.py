@@ -22,7 +22,10 @@ from shardfeed._imaging.interception import thread  # noqa: E402
 
 
 def simulate(ratio, batches, rows=32, spread=0.0, seed=0):
-    """Return the time that Trials takes over that of the faster way. Recording multiplies the time of batch k by ratio(k)."""
+    """Return the time that Trials takes over that of the faster way.
+
+    Recording multiplies the time of batch k by ratio(k).
+    """
     trials = Trials()
     generator = random.Random(seed)
     taken = best = 0.0
@@ -61,7 +64,10 @@ def test_the_choice_follows_rows_that_change(first, then):
 
 
 def read_with_clock(monkeypatch, read, recorded_seconds):
-    """Read 12 batches, in which a row takes 0.1 seconds without recording. Return the numbers of the recorded ones, and the statistics."""
+    """Read 12 batches, in which a row takes 0.1 seconds without recording.
+
+    Return the numbers of the recorded batches, and the statistics.
+    """
     recorded = set()
     times = []
 

@@ -1,4 +1,7 @@
-"""The decoders of torchvision and torchcodec return pending tensors. The oracle is the library itself, under PyTorch's DataLoader."""
+"""The decoders of torchvision and torchcodec return pending tensors.
+
+The oracle is the library itself, under PyTorch's DataLoader.
+"""
 
 import functools
 import random

@@ -1,4 +1,7 @@
-"""Deferred images don't change a program. The oracle is PyTorch's DataLoader, and each test checks that images were deferred."""
+"""Deferred images don't change a program.
+
+The oracle is PyTorch's DataLoader, and each test checks that images were deferred.
+"""
 
 import dataclasses
 import functools
@@ -22,7 +25,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
-from chains import (
+from chains import (  # noqa: E402, F401
     add_axis,
     always_recording,
     failure,
@@ -33,7 +36,7 @@ from chains import (
     read_memory,
     repickle,
     scripted,
-)  # noqa: E402, F401
+)
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
 from image_folders import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
@@ -630,7 +633,7 @@ def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
     stats = compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
     if tensors._CAN_DEFER or convert is not functional.to_tensor:
         assert calls == ["decode", "resize"]
-        assert "in another thread, 1 times" in stats["reason"]
+        assert "in another thread (1 times)" in stats["reason"]
 
 
 def test_replayed_copies_share_no_pixels():
@@ -830,7 +833,7 @@ def test_a_failed_self_check(monkeypatch):
     monkeypatch.setattr(
         check, "_pillow_calls", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)}
     )
-    with pytest.warns(UserWarning, match="Go's results differ from theirs.*a trial") as caught:
+    with pytest.warns(UserWarning, match="the native results do not match.*a trial") as caught:
         assert_python_runs("a trial")
     assert len(caught) == 1
 
@@ -874,20 +877,20 @@ def test_the_statistics_have_the_share(workers):
     ],
 )
 def test_the_statistics_name_the_forcing_call(read, call, workers):
-    assert f"{call}, {ROWS} times" in compare_rows(read, workers)["reason"]
+    assert f"{call} ({ROWS} times)" in compare_rows(read, workers)["reason"]
 
 
 def test_the_statistics_of_a_dataset_without_images():
     stats = compare_rows(str)
     assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
-    assert "no function of Pillow" in stats["reason"]
+    assert "does not call any Pillow" in stats["reason"]
 
 
 @pytest.mark.parametrize("format, mode", [("PNG", "RGB"), ("WEBP", "RGB"), ("JPEG", "CMYK")])
 def test_the_statistics_say_that_pillow_has_decoded_a_file(format, mode):
     file = encode(photo(0).convert(mode), format)
     stats = compare_rows(lambda row: Image.open(io.BytesIO(file)).convert("RGB").resize(SIZE), collate_fn=list)
-    assert "Pillow has decoded it" in stats["refused"]
+    assert "Pillow decoded it" in stats["refused"]
 
 
 def test_the_statistics_of_cheap_calls():
@@ -904,7 +907,7 @@ class Batches(data.IterableDataset):
 def test_the_end_of_a_stream_starts_no_pause(workers):
     stats = compare(Batches, workers, passes=3, batch_size=None, persistent_workers=workers > 0)
     assert (stats["samples"], stats["python_samples"]) == (9, 0)
-    assert "no function of Pillow" not in stats["reason"]
+    assert "does not call any Pillow" not in stats["reason"]
 
 
 def test_the_statistics_of_a_cached_dataset_are_true():
@@ -924,7 +927,7 @@ def test_the_statistics_are_printed(monkeypatch, capfd):
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     compare_rows(lambda row: numpy.array(thumbnail(row)))
     printed = capfd.readouterr().err
-    assert f"{ROWS} samples were made natively" in printed
+    assert f"{ROWS} samples were processed natively" in printed
     assert "numpy.asarray" in printed
 
 

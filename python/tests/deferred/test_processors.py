@@ -1,4 +1,7 @@
-"""The image processors of transformers keep an image deferred. The oracle is the library itself, under PyTorch's DataLoader."""
+"""The image processors of transformers keep an image deferred.
+
+The oracle is the library itself, under PyTorch's DataLoader.
+"""
 
 import functools
 import sys
@@ -53,7 +56,10 @@ def described(value):
 
 
 def run(process, rows=2):
-    """Compare the results of process(row) under both loaders. Return for each row whether its pixels were left to Go until the end."""
+    """Compare the results of process(row) under both loaders.
+
+    Return for each row whether its pixels were left to Go until the end.
+    """
     deferred = []
 
     def read(row):
@@ -236,7 +242,7 @@ def test_the_self_check_notices_another_crop(monkeypatch):
     usual = handlers.diversion_to
     monkeypatch.setattr(handlers, "diversion_to", lambda *key: diversion if key[0] is handler else usual(*key))
     processor = clip()
-    with pytest.warns(UserWarning, match="the steps of transformers"):
+    with pytest.warns(UserWarning, match="the transformers image processor"):
         assert run(lambda row: processor(photo(row), return_tensors="pt")) == [False, False]
 
 

@@ -1,4 +1,6 @@
-"""Calls on pending tensors give torch's own values, strides, errors and sharing of memory. The oracle is the same code without a recording.
+"""Calls on pending tensors give torch's own values, strides, errors and sharing of memory.
+
+The oracle is the same code without a recording.
 
 SHARDFEED_TENSOR_PROGRAMS=20000 runs more random programs.
 """

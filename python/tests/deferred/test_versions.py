@@ -73,8 +73,8 @@ def test_an_unknown_pillow_is_named_once(version, options, monkeypatch):
     monkeypatch.setattr(PIL, "__version__", version)
     stats, (warning,) = read_twice(Rows(tensor), **options)
     assert stats["samples"] == 0
-    assert f"version {version} of Pillow" in warning
-    assert f"version {version} of Pillow" in stats["reason"]
+    assert f"Pillow version {version}" in warning
+    assert f"Pillow version {version}" in stats["reason"]
 
 
 def test_a_dataset_without_images_gets_no_warning(monkeypatch):
@@ -118,4 +118,4 @@ def test_a_decorator_of_a_new_torchvision_is_named_once(dataset, name, monkeypat
 def test_only_a_librarys_patch_gets_a_warning(owner, name, make, file, culprits, folder, monkeypatch):
     monkeypatch.setattr(owner, name, wrapped_in(file, getattr(owner, name)))
     _, warned = read_twice(make(folder))
-    assert ["with helpers on Python" in warning and "is patched" in warning for warning in warned] == [True] * culprits
+    assert ["With helpers on Python" in warning and "is patched" in warning for warning in warned] == [True] * culprits

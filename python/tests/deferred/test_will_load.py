@@ -50,7 +50,7 @@ def places_of(data, markers):
 
 
 def damage_structure(content, rng):
-    """Return the content with a fault in the fields of a segment, in the order of the segments, or in a restart marker."""
+    """Return the content with a fault in a segment's fields, in the segment order, or in a restart marker."""
     data = bytearray(content)
     segments = places_of(data, [0xC0, 0xC4, 0xDA, 0xDB, 0xDD, 0xE0, 0xEE])
     restarts = places_of(data, range(0xD0, 0xD8))

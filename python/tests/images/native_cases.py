@@ -1,4 +1,4 @@
-"""Image files of many kinds, and seeded random recipes of torchvision's transforms, for the tests of the native path."""
+"""Image files of many kinds, and seeded random recipes of torchvision's transforms, for testing the native path."""
 
 import io
 import random

@@ -24,7 +24,7 @@ from torchvision import transforms as v1  # noqa: E402
 from torchvision.datasets import ImageFolder  # noqa: E402
 from torchvision.transforms import v2  # noqa: E402
 
-from image_folders import (
+from image_folders import (  # noqa: E402
     NORMALIZE,
     ROWS,
     engines,
@@ -35,7 +35,7 @@ from image_folders import (
     same_as_python,
     training,
     write_folder,
-)  # noqa: E402
+)
 from image_folders import no_warnings  # noqa: E402, F401
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._imaging import NativeRunner, Settings, stock  # noqa: E402
@@ -105,7 +105,9 @@ def test_python_goes_on_after_noise(root):
 
 def test_go_names_what_it_cant_run(root):
     stats = same_as_python(ImageFolder(root, training(v1.Resize(20))))
-    assert stats["samples"] == ROWS and stats["reason"].startswith("Resize: it doesn't run on floats")
+    assert stats["samples"] == ROWS and stats["reason"].startswith(
+        "Resize: this operation does not support floating-point images"
+    )
 
 
 def test_sizes_differ_before_the_rest(root):
@@ -276,10 +278,10 @@ def one_more_draw(flip):
 @pytest.mark.parametrize(
     "change, why, workers",
     [
-        (lambda flip: lambda image: image, "pixels differ", 0),
-        (lambda flip: lambda image: flip(image).point(lambda value: value + 3), "pixels differ", 2),
-        (one_more_draw, "other random numbers", 0),
-        (lambda flip: lambda image: [random.random(), flip(image)][1], "other random numbers", 1),
+        (lambda flip: lambda image: image, "pixel values differ", 0),
+        (lambda flip: lambda image: flip(image).point(lambda value: value + 3), "pixel values differ", 2),
+        (one_more_draw, "different random numbers", 0),
+        (lambda flip: lambda image: [random.random(), flip(image)][1], "different random numbers", 1),
     ],
 )
 def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, workers):
@@ -295,7 +297,7 @@ def test_a_recipe_that_cant_be_compared_runs_in_python_without_a_warning(root):
     loader = make(ImageFolder(root, v1.Compose([v1.Resize(20), v1.RandomCrop(64)])))
     with pytest.raises(ValueError, match="crop size"):
         next(iter(loader))
-    assert "comparison" in loader.stats()["native"]["reason"]
+    assert "failed on every test image" in loader.stats()["native"]["reason"]
 
 
 def test_later_workers_dont_check_again(root, monkeypatch):
@@ -315,12 +317,12 @@ def test_the_loops_generators_are_left_alone(root):
 
 def test_without_the_command(root, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", str(root / "missing"))
-    assert "is missing" in same_as_python(ImageFolder(root, training()))["reason"]
+    assert "was not found" in same_as_python(ImageFolder(root, training()))["reason"]
 
 
 def test_a_command_that_does_not_fit(root, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", "/bin/false")
-    with pytest.warns(UserWarning, match="run in Python.*/bin/false is damaged or isn't shardfeed"):
+    with pytest.warns(UserWarning, match="run in Python.*/bin/false. The executable is corrupt or is not shardfeed"):
         assert same_as_python(ImageFolder(root, training()))["samples"] == 0
 
 
@@ -329,7 +331,7 @@ def test_a_command_that_always_ends(root, monkeypatch, command, tmp_path):
     script.write_text(f'#!/bin/sh\n[ "$1" = --version ] && exec "{command}" --version\n')
     script.chmod(0o755)
     monkeypatch.setenv("SHARDFEED_COMMAND", str(script))
-    with pytest.warns(UserWarning, match="has ended twice"):
+    with pytest.warns(UserWarning, match="exited twice"):
         assert same_as_python(ImageFolder(root, training()))["samples"] == 0
 
 
@@ -407,7 +409,7 @@ def test_a_fork_goes_on_by_itself(root):
 def test_stats_of_a_tensor_dataset():
     loader = DataLoader(TensorDataset(torch.arange(10)), 4)
     list(loader)
-    assert loader.stats()["native"]["samples"] == 10 and "10 samples were made natively" in str(loader.stats())
+    assert loader.stats()["native"]["samples"] == 10 and "10 samples were processed natively" in str(loader.stats())
     assert loader.stats()["gather"] > loader.stats()["user_code"] == 0
     assert DataLoader(range(3)).stats()["native"] is None
 
@@ -418,7 +420,8 @@ from torchvision import datasets, transforms as v1
 from shardfeed import DataLoader
 
 def loader(**options):
-    steps = [v1.RandomResizedCrop(40), v1.RandAugment(), v1.ColorJitter(0.4, 0.4, 0.4, 0.1), v1.ToTensor(), v1.RandomErasing(0.5)]
+    steps = [v1.RandomResizedCrop(40), v1.RandAugment(), v1.ColorJitter(0.4, 0.4, 0.4, 0.1)]
+    steps += [v1.ToTensor(), v1.RandomErasing(0.5)]
     dataset = datasets.ImageFolder(sys.argv[1], v1.Compose(steps))
     return DataLoader(dataset, 2, shuffle=True, generator=torch.Generator().manual_seed(1), **options)
 
@@ -504,7 +507,7 @@ def test_the_preset_of_pretrained_weights(root, weights):
 
 def test_autocast_is_followed(root):
     with torch.autocast("cpu"):
-        assert same_as_python(ImageFolder(root, training()))["reason"] == "autocast is on"
+        assert same_as_python(ImageFolder(root, training()))["reason"] == "CPU autocast is enabled"
 
 
 def test_other_arguments_are_compared_again(root, monkeypatch):
@@ -528,8 +531,8 @@ def test_a_turned_size_does_not_fit_the_rows_of_the_last_batch(tmp_path):
 
 def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
     monkeypatch.delattr(torch._C, "_len_torch_dispatch_stack")
-    with pytest.warns(UserWarning, match="with Pillow .*, torch .*can't be checked"):
-        assert "can't be checked" in same_as_python(ImageFolder(root, training()))["reason"]
+    with pytest.warns(UserWarning, match="With Pillow .*, torch .*cannot check"):
+        assert "cannot check" in same_as_python(ImageFolder(root, training()))["reason"]
 
 
 class Lazy:

@@ -74,12 +74,12 @@ def test_pytorch_seeds(workers, monkeypatch):
 
 def test_python_that_draws_between_samples():
     for data in build("CIFAR10", augment(), with_draw), build("CIFAR10", augment(lambda image: image + torch.rand(()))):
-        assert "between the samples" in same_as_python(data)["reason"]
+        assert "between samples" in same_as_python(data)["reason"]
     assert same_as_python(build("CIFAR10", augment(lambda image: image + numpy.random.rand())))["samples"] == ROWS
 
 
 def test_another_thread_draws_in_python():
-    warnings.filterwarnings("ignore", "a thread other than the main one")
+    warnings.filterwarnings("ignore", ".*iterated outside the main thread")
     loader = DataLoader(build("MNIST", augment()), 4)
     with ThreadPoolExecutor(1) as pool:
         assert len(pool.submit(list, loader).result()) == 3
@@ -144,8 +144,11 @@ def test_a_subclass_that_keeps_the_way_to_read_is_native(name):
 @pytest.mark.parametrize(
     "members, reason",
     [
-        ({"__getitem__": lambda self, row: (*datasets.CIFAR10.__getitem__(self, row), row)}, "own way"),
-        ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "own way"),
+        (
+            {"__getitem__": lambda self, row: (*datasets.CIFAR10.__getitem__(self, row), row)},
+            "defines a custom __getitem__",
+        ),
+        ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "defines a custom __getitem__"),
         (
             {"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)},
             "defines targets",

@@ -125,7 +125,7 @@ def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
         return "resize"
 
     monkeypatch.setattr(check, "difference", difference)
-    with pytest.warns(UserWarning, match="differ from theirs.*resize"):
+    with pytest.warns(UserWarning, match="native results do not match.*resize"):
         assert same_as_torch(DataLoader(Photos(), 2, num_workers=3))["samples"] == 0
     assert (tmp_path / "log").read_text() == "x"
 

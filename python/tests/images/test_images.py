@@ -167,7 +167,7 @@ def test_dataset(tmp_path):
 @pytest.mark.parametrize("transform", [None, dict])
 def test_mask_of_another_size(tmp_path, transform):
     path = table(tmp_path, image=[encoded(noise(8, 9, 3))] * 2, mask=[encoded(noise(8, 9)), encoded(noise(9, 8))])
-    with pytest.raises(OSError, match='column "mask".* 8×9 pixels.* "image" has 9×8') as raised:
+    with pytest.raises(OSError, match=r'column "mask".* size 8×9 .* "image" \(9×8\)') as raised:
         first(path, {"mask": LABELS}, image_size=4, transform=transform)
     raised.match("(sample|row) 1")
 
@@ -176,14 +176,14 @@ def test_mask_of_another_size(tmp_path, transform):
     "images, options, message",
     [
         (dict(dtype="float32", mean=(1, 2)), {}, " mean has 2 values"),
-        (dict(dtype="float32", std=(1, 0, 1)), {}, " std is"),
+        (dict(dtype="float32", std=(1, 0, 1)), {}, "invalid std "),
         (NORM, {}, "set dtype to float32"),
-        (dict(dtype="float32", **NORM), dict(transform=dict), "before the transform"),
-        (dict(mean=float("nan")), {}, "mean is nan"),
-        (dict(layout="nchw"), {}, "layout is"),
-        (dict(dtype="float64"), {}, "dtype is"),
-        (dict(flip=0.3), {}, "flip is"),
-        ({}, dict(image_size=3), "both set"),
+        (dict(dtype="float32", **NORM), dict(transform=dict), "normalization would run first"),
+        (dict(mean=float("nan")), {}, "mean must contain only finite numbers, but got nan"),
+        (dict(layout="nchw"), {}, "layout must be"),
+        (dict(dtype="float64"), {}, "dtype must be"),
+        (dict(flip=0.3), {}, "flip must be"),
+        ({}, dict(image_size=3), "cannot be combined with image_size"),
     ],
 )
 def test_bad_options(tmp_path, images, options, message):
@@ -270,9 +270,13 @@ def test_two_resolutions_in_a_list(tmp_path):
 @pytest.mark.parametrize(
     "size, depth, message",
     [
-        ((32, 24), dict(), 'column "depth" doesn\'t follow the crop and flip of column "image"'),
-        ((32, 24), dict(crop="random"), 'column "depth" doesn\'t follow'),
-        ((20, 20), dict(crop="random", flip=True), 'column "depth" has an image of 20×20 pixels beside one of 32×24'),
+        ((32, 24), dict(), 'column "depth" is not cropped and flipped in the same way as column "image"'),
+        ((32, 24), dict(crop="random"), 'column "depth" is not cropped and flipped'),
+        (
+            (20, 20),
+            dict(crop="random", flip=True),
+            'column "depth" (20×20 pixels) has a different aspect ratio than the 32×24 image',
+        ),
         ((16, 12), dict(crop="random", flip=True), None),
     ],
 )
@@ -323,7 +327,7 @@ def test_coordinates_warn(tmp_path, fields, name, options):
             }
         )
     said = warned(path, TRAINING, **options)[1]
-    assert [f'"{name}" looks like masks or coordinates' in message for message in said] == [True] * bool(name)
+    assert [f'"{name}" appears to contain masks or coordinates' in message for message in said] == [True] * bool(name)
     assert warned(path, None, **options)[1] == []
 
 
@@ -348,5 +352,5 @@ def test_tiff_of_32_bits(tmp_path, dtype, options):
 
 def test_mean_of_255(tmp_path):
     path = table(tmp_path, image=[ramp(8, 6)])
-    with pytest.warns(UserWarning, match=r"mean is \[124 116 104\] and std is \[58 57 57\].* divide both by 255"):
+    with pytest.warns(UserWarning, match=r"mean \[124 116 104\] and std \[58 57 57\].* divide both by 255"):
         first(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))

@@ -53,7 +53,7 @@ def test_a_rare_jpeg_file_is_never_skipped(photos, has_turbo, kind, reader):
     if has_turbo:
         assert [np.any(image) for image in READERS[reader](photos, image_size=128, skip_bad=5)] == [False, True]
         return
-    with pytest.raises(OSError, match=r"1\.jpg.*needs libjpeg-turbo.*install") as caught:
+    with pytest.raises(OSError, match=r"1\.jpg.*requires libjpeg-turbo.*install") as caught:
         READERS[reader](photos, image_size=128, skip_bad=5)
     assert "skip_bad" not in str(caught.value)
 

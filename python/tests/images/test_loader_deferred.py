@@ -131,7 +131,7 @@ def test_write_stores_the_same_rows(folder, tmp_path, monkeypatch):
 
     def stored(name):
         with warnings.catch_warnings():
-            warnings.filterwarnings("error", ".*remembers")
+            warnings.filterwarnings("error", ".*is stateful")
             write(str(tmp_path / name), Dataset(str(folder)), transform=transform, num_workers=0, seed=1)
         return described(list(Dataset(str(tmp_path / name))))
 
@@ -145,5 +145,5 @@ def test_printed_stats_name_the_call_that_needs_pixels(folder, monkeypatch, caps
     with Loader(Photos(folder, lambda image, _: numpy.asarray(CROP(image))), 8, num_workers=0) as loader:
         list(loader)
     first, whole = capsys.readouterr().err.split("shardfeed: the Loader of Photos, after ")[1:]
-    assert "8 samples were made natively" in first
-    assert "3 batches" in whole and "needs the pixels is numpy.asarray" in whole
+    assert "8 samples were processed natively" in first
+    assert "3 batches" in whole and "most often accessed by numpy.asarray" in whole

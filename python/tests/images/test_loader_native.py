@@ -135,8 +135,8 @@ def test_v2(photos):
     [
         ({"jpg": TRAIN, "png": EVALUATE, "cls": draws}, 2 * ROWS, ""),
         ({"png": EVALUATE, "cls": float, "jpg": TRAIN}, 2 * ROWS, ""),
-        ({"png": TRAIN, "jpg": TRAIN}, ROWS, "column 'jpg' draws its random numbers after column 'png'"),
-        ({"cls": draws, "jpg": TRAIN, "png": EVALUATE}, ROWS, "before column 'jpg'"),
+        ({"png": TRAIN, "jpg": TRAIN}, ROWS, "columns 'png' and 'jpg' both have random transforms"),
+        ({"cls": draws, "jpg": TRAIN, "png": EVALUATE}, ROWS, "a column before 'jpg'"),
     ],
 )
 def test_several_columns(pairs, transform, samples, reason):
@@ -227,7 +227,7 @@ def test_bad_files(tmp_path):
     files = [encoded(n) for n in range(ROWS)]
     files[0], files[3], files[4] = b"no image", files[3][:700], b""
     data = write_folder(tmp_path, files)
-    with pytest.warns(UserWarning, match="skipping"):
+    with pytest.warns(UserWarning, match="(?i)skipping"):
         assert compare(data, {"image": TRAIN}, skip_bad=3, shuffle=False)["samples"] == ROWS - 3
     for row in 0, 2, 7:
         errors = []
@@ -287,12 +287,12 @@ def test_the_switch(photos, monkeypatch):
     "options, message",
     [
         ({"data": range(4)}, "use shardfeed.DataLoader"),
-        ({"transform": None}, "needs transforms by column"),
-        ({"transform": dict}, "needs transforms by column"),
-        ({"transform": {"label": float}}, r"the columns with images are \['image'\]"),
-        ({"images": Images(mode="gray")}, "another mode, layout or dtype"),
-        ({"images": Images(layout="chw")}, "another mode, layout or dtype"),
-        ({"native": "yes"}, "use True or False"),
+        ({"transform": None}, "a dict that maps column names to transforms"),
+        ({"transform": dict}, "a dict that maps column names to transforms"),
+        ({"transform": {"label": float}}, r"the image columns are \['image'\]"),
+        ({"images": Images(mode="gray")}, "a different mode, layout or dtype"),
+        ({"images": Images(layout="chw")}, "a different mode, layout or dtype"),
+        ({"native": "yes"}, "must be True or False"),
     ],
 )
 def test_wrong_uses(photos, options, message):
@@ -326,5 +326,5 @@ def test_a_later_function_gets_the_metadata(tmp_path):
 
 
 def test_a_transform_that_changes_nothing_runs_in_python(photos):
-    with pytest.warns(UserWarning, match="the transform changes nothing"):
+    with pytest.warns(UserWarning, match="the transform is a no-op"):
         list(Loader(photos, 4, transform={"image": torch.nn.Identity()}, native=True, num_workers=0, collate_rows=len))

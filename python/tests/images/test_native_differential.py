@@ -19,7 +19,7 @@ import shardfeed
 torchvision = pytest.importorskip("torchvision")
 
 import torch  # noqa: E402
-from native_cases import (
+from native_cases import (  # noqa: E402
     FILTERS,
     Recipes,
     Witness,
@@ -29,7 +29,7 @@ from native_cases import (
     ordinary_files,
     unusual_files,
     write_folder,
-)  # noqa: E402
+)
 from PIL import Image, ImageFile  # noqa: E402
 from torch.utils.data import ConcatDataset, Subset  # noqa: E402
 from torchvision import transforms as v1  # noqa: E402
@@ -51,7 +51,7 @@ def roots(tmp_path_factory):
 
 
 class Label:
-    """A target_transform that returns, as text, what a Witness has seen and where the transforms have left the generator."""
+    """A target_transform that returns, as text, what a Witness has seen and the next random numbers."""
 
     def __init__(self, witness):
         self.witness = witness
@@ -86,7 +86,7 @@ def one_pass(dataset, native, seed=0, **options):
 
 
 def tolerance_of(transform):
-    """Return by how much the values of a sample may differ on average. It is 0, and the bits are equal, with one exception."""
+    """Return the allowed mean difference between two samples, which is 0 unless the transform blurs."""
     text = str(translate(transform).ops)
     if "GaussianBlur" in text:  # the order of PyTorch's sums depends on the processor
         scale = min(min(op["Std"]) for op in [{"Std": [1]}, *translate(transform).ops] if "Std" in op)
@@ -95,7 +95,7 @@ def tolerance_of(transform):
 
 
 def compare(dataset, tolerance=0, **options):
-    """Check that both ways give the same batches and errors. Return the batches, and the statistics of the native pass."""
+    """Check that both ways give the same batches and errors. Return the batches and the native statistics."""
     ours, stats = one_pass(dataset, True, **options)
     theirs, python_stats = one_pass(dataset, False, **options)
     assert python_stats["samples"] == 0
@@ -107,7 +107,8 @@ def compare(dataset, tolerance=0, **options):
         for (got_kind, got_pixels, got_label), (kind, pixels, label) in zip(got, want):
             assert (got_kind, got_label) == (kind, label), f"batch {number}"
             distance = abs(got_pixels.astype("f8") - pixels)
-            summary = f"batch {number}: {numpy.count_nonzero(distance)} of {distance.size} values differ, by up to {distance.max()}"
+            differing = numpy.count_nonzero(distance)
+            summary = f"batch {number}: {differing} of {distance.size} values differ, by up to {distance.max()}"
             if tolerance:
                 assert distance.mean() <= tolerance * (255 if pixels.dtype == "u1" else 1), summary
             else:
@@ -148,10 +149,10 @@ def test_random_recipes(roots, seed):
     if all(op["Op"] == "Identity" for op in translated.ops):
         assert stats["transforms"] == []
         return
-    if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
+    if "cannot follow RandomErasing" in stats["reason"]:  # Go flips floats only before it
         assert 0 < len(stats["transforms"]) < expected
     elif (
-        made == 0 or "comparison" in stats["reason"]
+        made == 0 or "failed on every test image" in stats["reason"]
     ):  # the recipe raises errors, also for the pictures of the comparison
         assert made < len(ordinary)
         return
@@ -205,7 +206,9 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
             step.value in ("random", None) for step in getattr(transform, "transforms", []) if hasattr(step, "value")
         )
         reason = (
-            "RandomErasing: Go's noise has torch's last bits only with AVX2" if is_noise and not has_same_noise else ""
+            "RandomErasing: native noise generation requires AVX2 to match PyTorch exactly"
+            if is_noise and not has_same_noise
+            else ""
         )
         parts.setdefault((tolerance_of(folder.transform), reason), []).append(
             Subset(folder, [row % len(folder) for row in range(count)])
@@ -216,7 +219,7 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
         assert not any(isinstance(batch, str) for batch in batches)
         assert stats["reason"] == reason
         assert stats["python_samples"] <= 3 * (
-            "normal value" in stats["refused"]
+            "normal sample" in stats["refused"]
         )  # for noise in a box of under 16 values
 
 

@@ -102,7 +102,7 @@ def test_timm_stops_at_its_own_classes():
     timm = pytest.importorskip("timm")
     evaluation, training = (translate(timm.data.create_transform(224, is_training=each)) for each in (False, True))
     assert names(evaluation) == ["Resize", "CenterCrop"]
-    assert evaluation.reason == "timm.data.transforms.MaybeToTensor: it is a subclass of ToTensor"
+    assert evaluation.reason == "timm.data.transforms.MaybeToTensor: the transform is a subclass of ToTensor"
     assert training.ops == []
     assert "RandomResizedCropAndInterpolation" in training.reason
 
@@ -113,7 +113,7 @@ def test_a_function_in_the_middle_is_named():
 
     steps = translate(v1.Compose([v1.Resize(224, 3), v1.CenterCrop(224), to_rgb, v1.ToTensor()]))
     assert names(steps) == ["Resize", "CenterCrop"]
-    assert "to_rgb: it is not one of torchvision's transforms" in steps.reason
+    assert "to_rgb: the transform is not from torchvision" in steps.reason
     assert len(steps.transforms) == 4
 
 
@@ -145,7 +145,7 @@ def test_attributes_are_read_anew(module):
     if module is v1:
         assert translate(recipe).ops[0]["Ratio"] == [1, 1]
     else:
-        assert "ratio was changed" in translate(recipe).reason
+        assert "ratio attribute was modified" in translate(recipe).reason
 
 
 @pytest.mark.parametrize(
@@ -171,15 +171,24 @@ def test_means_come_in_many_types(mean):
         ([v1.RandAugment(magnitude=31)], "RandAugment: magnitude=31"),
         ([v1.RandomHorizontalFlip(float("nan"))], "RandomHorizontalFlip: p=nan"),
         ([v1.RandomResizedCrop(8, ratio=(numpy.float64(0.5), 2))], "RandomResizedCrop: ratio="),
-        ([v1.Normalize(MEAN, STD)], "Normalize: its input is a Pillow image"),
+        ([v1.Normalize(MEAN, STD)], "Normalize: the native transform does not support a Pillow image as input"),
         ([v1.ToTensor(), v1.Normalize(MEAN, (1, 0, 1))], "Normalize: std="),
         ([v1.Grayscale(), v1.ToTensor(), v2.Normalize(MEAN, STD)], "Normalize: mean="),
         ([v2.ToImage(), v2.ToDtype(torch.float16, scale=True)], "ToDtype: dtype=torch.float16"),
         ([v2.ToImage(), v2.ToDtype(torch.float32)], "ToDtype: scale=False"),
-        ([v2.ToImage(), v1.RandomHorizontalFlip()], "RandomHorizontalFlip: its input is a tv_tensors.Image"),
-        ([v1.RandomApply([v1.Grayscale()])], "RandomApply: the type of its result depends on the draws"),
-        ([v1.RandomApply([v1.RandomRotation(5)])], "RandomApply: RandomRotation: it has no native version"),
-        ([v1.Lambda(abs)], "Lambda: it has no native version"),
+        (
+            [v2.ToImage(), v1.RandomHorizontalFlip()],
+            "RandomHorizontalFlip: the transform's output type varies randomly when the input is a tv_tensors.Image",
+        ),
+        (
+            [v1.RandomApply([v1.Grayscale()])],
+            "RandomApply: the transform's output type varies randomly between samples",
+        ),
+        (
+            [v1.RandomApply([v1.RandomRotation(5)])],
+            "RandomApply: RandomRotation: the transform has no native implementation",
+        ),
+        ([v1.Lambda(abs)], "Lambda: the transform has no native implementation"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -324,7 +333,7 @@ def test_replaced_code_is_seen_in_the_next_pass(monkeypatch):
 def test_a_patched_instance_is_not_bypassed(module):
     crop = module.Resize(8)
     crop.forward = types.MethodType(wrapping(module.Resize.forward), crop)
-    assert translate(crop).reason == "Resize: its forward is patched"
+    assert translate(crop).reason == "Resize: attribute forward is patched"
     assert translate(module.Resize(8)).reason == ""
 
 
@@ -454,13 +463,16 @@ def test_other_replacements_are_named():
         ),
         (mock.patch.object(ImageEnhance, "Brightness", Brightness), "Brightness is patched"),
         (mock.patch.object(folder, "open", wrapping(open), create=True), "folder.open is patched"),
-        (mock.patch.dict(kernels, {Image.Image: wrapping(kernels[Image.Image])}), "a kernel is registered for resize"),
-        (mock.patch.dict(Image.OPEN, JPEG=(lambda file, name: None, JpegImagePlugin._accept)), "plug-in JPEG"),
+        (
+            mock.patch.dict(kernels, {Image.Image: wrapping(kernels[Image.Image])}),
+            "a custom kernel is registered for resize",
+        ),
+        (mock.patch.dict(Image.OPEN, JPEG=(lambda file, name: None, JpegImagePlugin._accept)), "plugin JPEG"),
         (
             mock.patch.dict(Image.OPEN, FAST=(lambda file, name: None, lambda prefix: prefix.startswith(b"\x89PNG"))),
-            "plug-in FAST",
+            "plugin FAST",
         ),
-        (mock.patch.dict(Image.OPEN, ANY=(lambda file, name: None, None)), "plug-in ANY"),
+        (mock.patch.dict(Image.OPEN, ANY=(lambda file, name: None, None)), "plugin ANY"),
         (mock.patch.dict(Image.DECODERS, jpeg=ImageFile.PyDecoder), "decoder jpeg"),
         (mock.patch.object(torchvision, "_image_backend", "accimage"), "backend is accimage"),
         (torch.device("meta"), "default device is meta"),
@@ -502,11 +514,12 @@ original = Image.open
 Image.open = functools.wraps(original)(lambda *arguments: original(*arguments))
 from shardfeed._imaging import stock
 from shardfeed._native import folders, transforms
-print(stock.changed(), transforms.translate(abs).reason, folders.refusal([1]), folders.locate([1], 0), "torch" in sys.modules, sep="\\n")
+print(stock.changed(), transforms.translate(abs).reason, folders.refusal([1]), folders.locate([1], 0), sep="\\n")
+print("torch" in sys.modules)
 """
     assert subprocess.check_output([sys.executable, "-c", program], text=True).splitlines() == [
         "PIL.Image.open is patched",
-        "builtins.abs: it is not one of torchvision's transforms",
+        "builtins.abs: the transform is not from torchvision",
         "builtins.list is not an ImageFolder",
         "None",
         "False",
@@ -571,9 +584,9 @@ def test_other_datasets_are_left_to_python(root):
     together.__getitems__ = lambda rows: rows
     for dataset, reason in (
         (Mine(root), "Mine is a subclass of ImageFolder"),
-        (ImageFolder(root, loader=Image.open), "has its own loader"),
+        (ImageFolder(root, loader=Image.open), "uses a custom loader"),
         (DatasetFolder(root, folder.default_loader, (".jpg",)), "is not an ImageFolder"),
-        (Subset(ImageFolder(root), Indices([0])), "the indices of a Subset are a Indices"),
+        (Subset(ImageFolder(root), Indices([0])), "Subset.indices has unsupported type Indices"),
         (Subset(together, [0]), "ImageFolder is patched"),
     ):
         assert folders.locate(dataset, 0) is None

@@ -49,7 +49,7 @@ def test_go_decodes_and_resizes_tensors_as_the_wheels(root, mode):  # noqa: F811
 
 @pytest.fixture
 def other_command(monkeypatch):
-    """Use the command for x86-64, which rounds differently than this Pillow. No process of another test is taken over."""
+    """Use the command for x86-64, which rounds differently than this Pillow. No other test's process is reused."""
     monkeypatch.setenv("SHARDFEED_COMMAND", COMMANDS["amd64"])
     monkeypatch.setattr(engine, "_idle", type(engine._idle)())
 
@@ -77,7 +77,8 @@ from shardfeed import Dataset, Loader
 warnings.simplefilter("error")
 rows = []
 for source in sys.argv[1:]:
-    for data, options in (Dataset(source), {"pad": {"input_ids": 0}}), (Dataset(source, columns=["input_ids"]).pack(32), {}):
+    packed = Dataset(source, columns=["input_ids"]).pack(32)
+    for data, options in (Dataset(source), {"pad": {"input_ids": 0}}), (packed, {}):
         loader = Loader(data, 7, seed=3, as_="numpy", num_workers=0, **options)
         rows.append([{name: numpy.asarray(column).tolist() for name, column in batch.items()} for batch in loader])
 print(json.dumps(rows))

@@ -1,4 +1,7 @@
-"""An operation in which a library rounds differently than Go runs in that library. All others stay native, and nothing warns."""
+"""An operation in which a library rounds differently than Go runs in that library.
+
+All other operations stay native, and there is no warning.
+"""
 
 import os
 import subprocess
@@ -162,7 +165,7 @@ from test_rounding import *
 warnings.simplefilter("error", UserWarning)
 for last in v1.ColorJitter(0.4), v1.RandomResizedCrop(40), v1.RandAugment():
     stats = same_as_python(ImageFolder(sys.argv[1], v1.Compose([v1.Resize(50), last, v1.ToTensor()])))
-    assert stats["transforms"] == ["Resize"] and "PyTorch rounds" in stats["reason"], stats
+    assert stats["transforms"] == ["Resize"] and "PyTorch and the native implementation round" in stats["reason"], stats
 """
 
 

@@ -164,7 +164,7 @@ def test_counted_rows_have_the_same_images_and_bad_rows(photos, monkeypatch, ima
             with Loader(
                 photos, 50, transform=use_some, images=images, skip_bad=200, num_workers=workers, as_="numpy"
             ) as loader:
-                return list(loader), [str(each.message) for each in caught if "skipping" in str(each.message)]
+                return list(loader), [str(each.message) for each in caught if "skipping" in str(each.message).lower()]
 
     got, skipped = read()
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")

@@ -1,4 +1,6 @@
-"""Programs that import only shardfeed. test_fresh_interpreter.py makes their files, and runs each in an interpreter of its own.
+"""Programs that import only shardfeed.
+
+test_fresh_interpreter.py makes their files, and runs each in an interpreter of its own.
 
 A program is a function whose name begins with check_. All data has 8 rows. In row k, the red of an image is 30 * k.
 """

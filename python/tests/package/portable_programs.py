@@ -1,4 +1,7 @@
-"""The programs of test_portable.py. Each prints its result as JSON. Their code can be imported, as spawned processes need."""
+"""The programs of test_portable.py. Each prints its result as JSON.
+
+Their code is importable, which spawned processes require.
+"""
 
 import ctypes
 import importlib

@@ -1,4 +1,7 @@
-"""Each entry point works in an interpreter that has imported nothing else. Other tests can't tell, since they share their imports."""
+"""Each entry point works in an interpreter that has imported nothing else.
+
+Other tests cannot check this, since they share their imports.
+"""
 
 import datetime
 import io

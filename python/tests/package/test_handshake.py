@@ -32,7 +32,7 @@ def refusal(monkeypatch, path, use=_command.path):
     with pytest.raises(OSError) as error:
         use()
     message = str(error.value)
-    assert f"shardfeed v{VERSION}" in message and str(path) in message and "unset SHARDFEED_COMMAND" in message
+    assert f"shardfeed v{VERSION}" in message and str(path) in message and "Unset SHARDFEED_COMMAND" in message
     return message
 
 
@@ -78,7 +78,7 @@ USES = {
 def test_each_use_refuses_an_older_command(use, table, tmp_path, monkeypatch):
     path = table(10)
     old = script(tmp_path / "old", "echo 'shardfeed v0.1.0 (go1.26.0 linux/amd64)'")
-    assert "is v0.1.0" in refusal(monkeypatch, old, lambda: USES[use](path, tmp_path / "out"))
+    assert "a different version, v0.1.0" in refusal(monkeypatch, old, lambda: USES[use](path, tmp_path / "out"))
     assert not (tmp_path / "out").exists()
 
 
@@ -90,12 +90,12 @@ def test_other_builds(command, tmp_path, monkeypatch):
 
     newer = re.sub(r"\d", "9", VERSION)
     program(copy, content.replace(f'__version__ = "{VERSION}"'.encode(), f'__version__ = "{newer}"'.encode()))
-    assert f"is v{newer}" in refusal(monkeypatch, copy)
+    assert f"a different version, v{newer}" in refusal(monkeypatch, copy)
 
     vax = program(
         tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:]
     )  # a CPU that no emulator claims
-    assert "for another kind of machine" in refusal(monkeypatch, vax)
+    assert "built for a different platform" in refusal(monkeypatch, vax)
 
     refusal(monkeypatch, program(tmp_path / "short", content[:30]))
     program(copy, content).chmod(0o644)
@@ -104,9 +104,9 @@ def test_other_builds(command, tmp_path, monkeypatch):
 
 def test_other_files(tmp_path, monkeypatch):
     for path in "/bin/true", sys.executable, script(tmp_path / "fails", "exit 3"):
-        assert "isn't shardfeed" in refusal(monkeypatch, path)
+        assert "is not shardfeed" in refusal(monkeypatch, path)
     for path in tmp_path, program(tmp_path / "empty", b""):
-        assert "can't start" in refusal(monkeypatch, path)
+        assert "failed to start" in refusal(monkeypatch, path)
 
 
 def test_a_script_may_start_the_command(command, table, tmp_path, monkeypatch):
@@ -118,4 +118,4 @@ def test_a_script_may_start_the_command(command, table, tmp_path, monkeypatch):
 def test_the_installed_script_prints_the_error():
     main = [sys.executable, "-c", "from shardfeed._command import main; main()"]
     done = subprocess.run(main, env={**os.environ, "SHARDFEED_COMMAND": "/bin/true"}, capture_output=True, text=True)
-    assert done.returncode == 1 and done.stderr.startswith(f"shardfeed: the Python package is shardfeed v{VERSION}")
+    assert done.returncode == 1 and done.stderr.startswith(f"shardfeed: The shardfeed v{VERSION} Python package")

@@ -89,11 +89,11 @@ def test_signals_reach_the_program():
 @pytest.mark.parametrize(
     "arguments, message",
     [
-        (LAUNCHER, "name a script or a module"),
-        ([*LAUNCHER, "-m"], "-m needs an argument"),
-        ([*LAUNCHER, "-u", "train.py"], "unknown option '-u'"),
-        ([*LAUNCHER, "convert"], "can't find the script 'convert'"),
-        (["-E", *LAUNCHER, "-c", "pass"], "-E, -I and -S turn python -m shardfeed off"),
+        (LAUNCHER, "No script or module was specified"),
+        ([*LAUNCHER, "-m"], "-m requires an argument"),
+        ([*LAUNCHER, "-u", "train.py"], "Unknown option '-u'"),
+        ([*LAUNCHER, "convert"], "Cannot find the script 'convert'"),
+        (["-E", *LAUNCHER, "-c", "pass"], "-E, -I and -S are not supported"),
     ],
 )
 def test_errors(arguments, message):
@@ -137,10 +137,14 @@ def test_child_without_shardfeed_keeps_its_iterator():
         "child.py",
         "from torch.utils.data.dataloader import DataLoader as D; print(D()._get_iterator(), D()._get_iterator())",
     )
-    program = f"import os, subprocess; os.environ['PYTHONPATH'] = {STARTUP!r}; subprocess.run(['other/bin/python', 'child.py'], check=True)"
+    program = (
+        f"import os, subprocess; os.environ['PYTHONPATH'] = {STARTUP!r}; "
+        "subprocess.run(['other/bin/python', 'child.py'], check=True)"
+    )
     done = python(*LAUNCHER, "-c", program)
     assert (done.returncode, done.stdout) == (0, "stock stock\n")
-    assert done.stderr.count("keeps PyTorch's iterator: No module named 'shardfeed'") == 1
+    assert done.stderr.count("Falling back to PyTorch's iterator") == 1
+    assert done.stderr.count("an import failed: No module named 'shardfeed'") == 1
 
 
 @pytest.mark.parametrize(
@@ -155,4 +159,4 @@ def test_seeds_reach_the_program_and_its_own_option_stays(options):
 @pytest.mark.parametrize("options", [["--seeds=torch", "-c", "pass"], ["--seeds"]])
 def test_unknown_seeds(options):
     done = python(*LAUNCHER, *options)
-    assert done.returncode == 2 and "use pytorch or shardfeed" in done.stderr
+    assert done.returncode == 2 and "expected pytorch or shardfeed" in done.stderr

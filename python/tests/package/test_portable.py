@@ -79,11 +79,11 @@ def test_a_spawned_process_finds_the_columns(folder, tmp_path, how):
     pytest.importorskip("cloudpickle")
     got = run(variables(tmp_path), "remembered", folder, how)
     assert sorted(got["firsts"]) == list(range(31, 53))  # the first window
-    assert "remembers" in got["warnings"] and "first rows twice" not in got["warnings"]
+    assert "is stateful" in got["warnings"] and "twice on the first rows" not in got["warnings"]
 
 
 def test_a_transform_that_cannot_be_spawned_and_remembers_rows_gets_a_warning(folder, tmp_path):
-    assert "gets the first rows twice" in run(variables(tmp_path), "remembered", folder, "lock")["warnings"]
+    assert "called twice on the first rows" in run(variables(tmp_path), "remembered", folder, "lock")["warnings"]
 
 
 def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
@@ -95,7 +95,8 @@ def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
         "def unseen(row):\n"
         "    return None if row['id'] in seen else seen.add(row['id']) or {'input_ids': [row['id']] * 4}\n"
         "data = shardfeed.Stream(sys.argv[1], unseen, window=22).pack(4)\n"
-        "print(sorted(next(iter(shardfeed.Loader(data, 22, shuffle=False, num_workers=0, as_='numpy')))['input_ids'][:, 0].tolist()))\n"
+        "batch = next(iter(shardfeed.Loader(data, 22, shuffle=False, num_workers=0, as_='numpy')))\n"
+        "print(sorted(batch['input_ids'][:, 0].tolist()))\n"
     )
     command = [sys.executable, tmp_path / "script.py", f"{folder}/part-1.jsonl.gz", tmp_path / "runs"]
     assert json.loads(subprocess.check_output(command, env=variables(tmp_path))) == list(range(31, 53))
@@ -109,7 +110,7 @@ def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_p
     done = subprocess.run(
         [sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True
     )
-    assert done.stdout == "once\n" and 'need a loop that starts under if __name__ == "__main__"' in done.stderr
+    assert done.stdout == "once\n" and 'require an `if __name__ == "__main__":` guard' in done.stderr
 
 
 def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):
@@ -132,7 +133,8 @@ def transform(row):
 if __name__ == "__main__":
     WEIGHT, settings.MASKS = 0.5, True
     logging.root.setLevel(int(sys.argv[3]))
-    batch = next(iter(shardfeed.Loader(shardfeed.Stream(sys.argv[1], transform).pack(4), 1, num_workers=0, as_="numpy")))
+    stream = shardfeed.Stream(sys.argv[1], transform).pack(4)
+    batch = next(iter(shardfeed.Loader(stream, 1, num_workers=0, as_="numpy")))
     multiprocessing.set_start_method("spawn")
     print(json.dumps([batch["weight"].tolist(), batch["labels"].tolist()]))
 """
@@ -152,7 +154,7 @@ def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path
     )  # a library's setting doesn't travel
     assert (
         done.returncode == 1
-        and "have the keys ['extra', 'input_ids', 'labels', 'weight'], but had ['input_ids'" in done.stderr
+        and "with keys ['extra', 'input_ids', 'labels', 'weight'], but it returned keys ['input_ids'" in done.stderr
     )
 
 
@@ -174,7 +176,7 @@ def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
         [*small, *PROGRAMS, "large_batches", how], env=environment, capture_output=True, text=True, timeout=300
     )
     assert done.returncode == 1 and re.search(
-        "OSError: .*o space left on device.*set TMPDIR to another folder", done.stderr
+        "OSError: .*o space left on device.*set TMPDIR to a different directory", done.stderr
     ), done.stderr
 
 
@@ -333,6 +335,6 @@ def test_on_windows_the_error_names_wsl(folder, tmp_path, monkeypatch):
         lambda: next(iter(shardfeed.Stream(folder))),
         lambda: shardfeed.write(tmp_path / "out", folder),
     ):
-        with pytest.raises(NotImplementedError, match="need Linux or macOS: on Windows, install shardfeed in WSL"):
+        with pytest.raises(NotImplementedError, match="require Linux or macOS.* On Windows, install shardfeed in WSL"):
             use()
     assert not (tmp_path / "out").exists()

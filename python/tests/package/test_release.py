@@ -21,12 +21,12 @@ TAG = f"v{shardfeed.__version__}"
 @pytest.mark.parametrize(
     "change, message",
     [
-        ("echo >>CHANGELOG.md", "has changes"),
-        ("touch new.go", "has changes"),
+        ("echo >>CHANGELOG.md", "has uncommitted changes"),
+        ("touch new.go", "has uncommitted changes"),
         (f"echo '## Unreleased\n## {TAG}' >CHANGELOG.md && {GIT} commit -qam next", f"must be {TAG}"),
         ("git tag v99.0.0", "has the tag v99.0.0"),
-        (f"git tag {TAG} && {GIT} commit -q --allow-empty -m next", "belongs to another commit"),
-        ("mkdir dist && touch dist/mine", "dist isn't empty"),
+        (f"git tag {TAG} && {GIT} commit -q --allow-empty -m next", "points to a different commit"),
+        ("mkdir dist && touch dist/mine", "dist exists and is not an empty directory"),
         (f"git tag {TAG}", "micromamba create"),  # which is its first work
     ],
     ids=["changed", "untracked", "changelog", "other tag", "tag elsewhere", "dist", "failed step"],
@@ -67,12 +67,12 @@ def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), 
     "binary, problem",
     [
         (mach_o(needs=["@rpath/other.dylib"], macos=(12, 0)), None),
-        (mach_o(cpu=0x1000007), "another CPU"),
+        (mach_o(cpu=0x1000007), "a different CPU"),
         (mach_o(macos=(12, 3)), "needs macOS 12.3"),
-        (mach_o(needs=["/opt/homebrew/lib/libz.dylib"]), "needs /opt/homebrew"),
-        (mach_o(needs=["@rpath/other.dylib"], rpath="/build/lib"), "needs @rpath/other"),
+        (mach_o(needs=["/opt/homebrew/lib/libz.dylib"]), "requires /opt/homebrew"),
+        (mach_o(needs=["@rpath/other.dylib"], rpath="/build/lib"), "requires @rpath/other"),
         (mach_o(signed=False), "no signature"),
-        (b"\x7fELF" + bytes(60), "no binary for macOS"),
+        (b"\x7fELF" + bytes(60), "not a 64-bit Mach-O binary"),
     ],
     ids=["fits", "cpu", "version", "library", "rpath", "signature", "linux"],
 )

@@ -53,7 +53,7 @@ def test_each_option_has_a_type():
 
 def test_orients_are_those_of_go(tmp_path):
     (tmp_path / "a.json").write_text('[{"a": 1}]')
-    with pytest.raises(ValueError, match=f"use one of {', '.join(words(declared()['orient']))}$"):
+    with pytest.raises(ValueError, match=f"must be one of {', '.join(words(declared()['orient']))}$"):
         Dataset(tmp_path / "a.json", orient="other")
 
 

@@ -80,7 +80,7 @@ def test_folders_with_other_lengths(tmp_path):
     pattern = str(tmp_path / "out/*/*.arrow")
     for data in pattern, Stream(pattern), concat([Dataset(part) for part in parts]):
         assert sorted(batch(data, 2, pad={"ids": 0})["ids"][1]) == want["ids"][1]
-    with pytest.raises(Exception, match="may differ in length"):
+    with pytest.raises(Exception, match="has a variable-length list type"):
         batch(concat([Dataset(part, max_length=2) for part in parts]), 2)
 
 
@@ -105,7 +105,7 @@ def test_a_list_of_uint8_is_a_list(tmp_path):
     )
     for data in path, Stream(path):
         assert batch(data, 2, pad={"mask": 7}) == {"mask": ("uint8", [[1, 7], [0, 1]]), "raw": [b"a", b"bc"]}
-        with pytest.warns(UserWarning, match="lists of uint8, which come as bytes"):
+        with pytest.warns(UserWarning, match="lists of uint8, which are returned as bytes"):
             assert batch(data, 2)["mask"] == [b"\1", b"\0\1"]
 
 

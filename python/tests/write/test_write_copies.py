@@ -1,6 +1,7 @@
 """A value that no transform has changed is copied: the output has the source's rows and batches, for any schema.
 
-The source itself is the oracle, as shardfeed, pyarrow and datasets read it. SHARDFEED_TEST_COPIES=FIRST:END runs other seeds.
+The source itself is the oracle, as shardfeed, pyarrow and datasets read it.
+SHARDFEED_TEST_COPIES=FIRST:END runs other seeds.
 """
 
 import copy
@@ -23,7 +24,7 @@ Image = pytest.importorskip("PIL.Image")
 
 from random_schemas import draw_kind  # noqa: E402
 
-pytestmark = pytest.mark.filterwarnings("ignore:rows truncate nanoseconds", "ignore:.*decimals are rounded")
+pytestmark = pytest.mark.filterwarnings("ignore:Nanoseconds are truncated", "ignore:.*decimals are rounded")
 
 ROWS = 150
 FORMATS = ["parquet", "arrow", "jsonl", "table", "datasets"]

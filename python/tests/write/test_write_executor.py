@@ -282,7 +282,7 @@ def test_a_later_type_is_an_error_unless_a_dataset_knows_it(kind):
         assert written(data, transform=shown, executor=Serial(), tasks=1) == written(data, transform=shown)
 
 
-@pytest.mark.filterwarnings("ignore:.*only text holds")
+@pytest.mark.filterwarnings("ignore:.*read as text to preserve the values")
 def test_options_of_datasets_and_streams():
     path = files("c,n,other\nb,1,1\n", "c,n,other\na,,x\n", suffix="csv")
     options = {"columns": ["n", "c"], "fill": {"n": 7}}
@@ -291,7 +291,7 @@ def test_options_of_datasets_and_streams():
     assert written(shardfeed.Dataset(path, types={"c": "category"}, **options), executor=Serial()) == expected
     assert written(shardfeed.Stream(path, types={"c": ["a", "b"]}, **options), executor=Serial()) == expected
     assert written(shardfeed.Stream(parquet()))[2] == [{"n": n} for n in range(150)]
-    with pytest.raises(TypeError, match="this Stream has a length"):
+    with pytest.raises(TypeError, match="a Stream with a fixed length"):
         written(shardfeed.Stream(path, shown, length=5), executor=Serial())
 
 
@@ -304,7 +304,7 @@ def test_a_list_of_paths():
     assert written(paths, executor=executor) == written(paths)
     assert executor.written == [0, 1, 2, 3]
     assert len({row["seed"] for row in written(shardfeed.concat(paths), transform=seeded, executor=Serial())[2]}) == 4
-    with pytest.raises(ValueError, match=r"'a' is float64 in the first rows of .*2\.jsonl, and int64"):
+    with pytest.raises(ValueError, match=r"'a' is float64 in the first rows of .*2\.jsonl, but int64"):
         written([*paths, f"{others}/2.jsonl"], executor=Serial())
 
 
@@ -345,7 +345,7 @@ def test_skip_bad_is_for_all_tasks_together():
     with pytest.warns(UserWarning, match="skipping"):
         data = shardfeed.Dataset(path, skip_bad=3)
         assert written(data, transform=failing, executor=Serial()) == written(data, transform=failing)
-    with pytest.warns(UserWarning, match="skipping"), pytest.raises(OSError, match="more than 2 rows"):
+    with pytest.warns(UserWarning, match="skipping"), pytest.raises(OSError, match="exceeds skip_bad=2"):
         written(shardfeed.Stream(path, skip_bad=2), executor=Serial())
 
 
@@ -364,7 +364,7 @@ def test_files_that_change_meanwhile():
 @pytest.mark.parametrize("counted", [False, True])
 def test_resume(counted, monkeypatch):
     data = [{"n": n} for n in range(280)] if counted else corpus()
-    with pytest.raises(RuntimeError, match="lost task 2.*the worker is gone.*resume=True"):
+    with pytest.raises(RuntimeError, match="failed to complete task 2.*the worker is gone.*resume=True"):
         shardfeed.write("out", data, transform=scaled, executor=Serial(dies_at=2), tasks=4)
     executor = Serial()
     for source, options in (
@@ -372,9 +372,10 @@ def test_resume(counted, monkeypatch):
         (data, {"seed": 1}),
         (data, {"transform": changed_late}),
     ):
-        with pytest.raises(ValueError, match="a different write"):
+        message = "a different write" if "transform" in options else "written with different settings"
+        with pytest.raises(ValueError, match=message):
             shardfeed.write("out", source, **{"transform": scaled, **options}, executor=executor, resume=True)
-    with monkeypatch.context() as patch, pytest.raises(ValueError, match="give other values"):
+    with monkeypatch.context() as patch, pytest.raises(ValueError, match="have different values"):
         patch.setenv("SCALE", "2")
         shardfeed.write("out", data, transform=scaled, executor=executor, resume=True)
     for _ in range(2):
@@ -390,9 +391,9 @@ def test_workers_with_different_settings(monkeypatch):
 
     path = corpus(3)
     for executor in Serial(before=move_to_worker), Serial():
-        with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+        with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
             shardfeed.write("out", path, transform=multiplied, executor=executor, resume=True)
-    with pytest.raises(ValueError, match="begun with an executor: give write an executor again"):
+    with pytest.raises(ValueError, match="started with an executor; pass any executor to write"):
         shardfeed.write("out", path, transform=multiplied, resume=True)
 
 
@@ -404,7 +405,7 @@ def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
 
     data = [{"n": n} for n in range(140)]
     for _ in "the write", "its resume":
-        with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+        with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
             shardfeed.write(
                 "out", data, transform=multiplied_late, executor=Serial(before=move_to_worker), tasks=2, resume=True
             )
@@ -419,7 +420,7 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
         monkeypatch.setitem(globals(), "CACHE", cache)
         monkeypatch.setitem(globals(), "FACTOR", factor)
 
-    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+    with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
         written(corpus(2), transform=multiplied_lazily, executor=Serial(before=move_to_worker))
 
 
@@ -446,12 +447,12 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
     with pytest.raises(KeyError):
         write(Serial())
     monkeypatch.setitem(globals(), "BAD_ROW", None)
-    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+    with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
         write(Serial(before=move_to_worker))
 
 
 class Retrying(Serial):
-    """Runs each task on one new worker after another. An attempt is a worker's FACTOR, and the row at which it fails."""
+    """Runs each task on a series of new workers. An attempt is a worker's FACTOR, and the row at which it fails."""
 
     def __init__(self, monkeypatch, *attempts):
         super().__init__()
@@ -480,7 +481,7 @@ def test_other_workers_resume_a_part(monkeypatch, factor):
     if factor == 1:
         assert write((factor, None)) == 280
     else:
-        with pytest.raises(ValueError, match="the workers differ.*give other values"):
+        with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
             write((factor, None))
 
 
@@ -495,7 +496,10 @@ def test_other_workers_resume_a_part(monkeypatch, factor):
 def test_other_workers_retry_a_part(monkeypatch, attempts):
     monkeypatch.setattr(probes, "_MOST", 2)  # as in a large part, most rows are in no probe
     rows = [{"n": n} for n in range(700)]
-    with pytest.raises((ValueError, UserWarning), match="the workers differ"), warnings.catch_warnings():
+    with (
+        pytest.raises((ValueError, UserWarning), match="workers do not all have the same code"),
+        warnings.catch_warnings(),
+    ):
         warnings.simplefilter("error")
         shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1)
 
@@ -511,7 +515,7 @@ def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
     path = corpus(2)
     written(path, transform=multiplied, executor=Serial(before=move_to_worker))
     factors[1] = 2
-    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+    with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
         written(path, transform=multiplied, executor=Serial(before=move_to_worker))
 
 
@@ -526,7 +530,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
             resume=True,
         )
 
-    with pytest.raises(RuntimeError, match="lost task 1"):
+    with pytest.raises(RuntimeError, match="failed to complete task 1"):
         write(Serial(dies_at=1))
     monkeypatch.setattr(tasks, "_code_hashes", {})
     monkeypatch.setitem(globals(), "FACTOR", 2)
@@ -535,7 +539,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
         write(Serial())
 
 
-@pytest.mark.filterwarnings("ignore:the transform remembers")
+@pytest.mark.filterwarnings("ignore:The transform is stateful")
 @pytest.mark.parametrize("transform", [unseen, unique])
 def test_workers_that_remember_other_rows(monkeypatch, transform):
     def move_to_worker(task):  # each part has a new one, which knows the rows before
@@ -543,7 +547,9 @@ def test_workers_that_remember_other_rows(monkeypatch, transform):
             monkeypatch.setattr(tasks, "_code_hashes", {})
 
     monkeypatch.setitem(globals(), "SEEN", set())
-    with pytest.warns(UserWarning, match="the workers differ.*what it remembers. Their rows couldn't be compared"):
+    with pytest.warns(
+        UserWarning, match="workers do not all have the same code.*transform state. The rows .* could not be compared"
+    ):
         assert len(written(corpus(2), transform=transform, executor=Serial(before=move_to_worker))[2]) == 140
 
 
@@ -557,14 +563,14 @@ def test_a_task_of_the_earlier_driver_has_other_code():
         if type(task) is tasks.WriteTask and task.number == 1:
             assert tasks.run(old[-1]).failure is None
 
-    with pytest.raises(ValueError, match="give other values"):
+    with pytest.raises(ValueError, match="have different values"):
         shardfeed.write("out", data, transform=scaled, executor=Serial(before=finish_old), resume=True)
 
 
 def test_a_dataset_with_other_rows_than_its_files(monkeypatch):
     data = shardfeed.Dataset(corpus(2))
     monkeypatch.setitem(data._table, "rows", 139)
-    with pytest.raises(ValueError, match="the Dataset has 139 rows, and its files have 140"):
+    with pytest.raises(ValueError, match="The Dataset has 139 rows, but reading its files separately produced 140"):
         written(data, executor=Serial())
 
 
@@ -576,7 +582,7 @@ def test_a_task_of_an_abandoned_write_stores_nothing():
     shardfeed.write(
         "out", path, transform=scaled, executor=Serial(before=lambda task: outcomes.append(tasks.run(old[-1])))
     )
-    assert all("another call of write, which has begun meanwhile" in str(outcome.failure) for outcome in outcomes)
+    assert all("in use by a more recent call to write()" in str(outcome.failure) for outcome in outcomes)
     assert content("out")[2] == [{"n": n} for n in range(140)]
 
 
@@ -594,7 +600,7 @@ def test_errors_and_warnings_of_other_processes():
     with pool() as workers:
         with pytest.raises(ZeroDivisionError, match=r"(?s)row 5 of \S*1\.jsonl.*in failing"):
             written(path, transform=failing, executor=workers)
-        with pytest.raises(TypeError, match="can't pickle the transform .*<lambda>.*top level"):
+        with pytest.raises(TypeError, match="failed to pickle or unpickle the transform .*<lambda>.*top level"):
             shardfeed.write("lambda", path, transform=lambda row: row, executor=workers)
         assert not list(Path().glob("*lambda*"))
         for _ in range(2):
@@ -606,7 +612,8 @@ def test_errors_and_warnings_of_other_processes():
 def test_the_cause_in_a_quoted_traceback_is_named():
     def refuse(task):
         raise RuntimeError(
-            "the job has failed:\nTraceback:\n  pickle.load(file)\nAttributeError: Can't get attribute 'load'\nSee its log."
+            "the job has failed:\nTraceback:\n  pickle.load(file)\n"
+            "AttributeError: Can't get attribute 'load'\nSee its log."
         )
 
     with pytest.raises(TypeError, match="Can't get attribute 'load'.*functools.cache"):
@@ -649,7 +656,7 @@ def test_an_executor_with_nothing_but_results_shows_progress(capsys, monkeypatch
 @pytest.mark.parametrize(
     "change, message",
     [
-        ({"path": "/nowhere/out"}, "doesn't see the write.*all machines share"),
+        ({"path": "/nowhere/out"}, "cannot find the output.*shared by all machines"),
         ({"version": "0.0.1"}, "the driver has 0.0.1"),
     ],
 )
@@ -665,14 +672,14 @@ def test_a_worker_that_does_not_fit(change, message):
 def test_bad_arguments():
     rows = iter(range(3))
     for data, options, kind, message in [
-        (rows, {"executor": Serial()}, TypeError, "only in turn"),
-        ({1, 2}, {"executor": Serial()}, TypeError, "only in turn"),
-        ([], {"executor": Serial()}, ValueError, "no rows"),
-        ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "leave out part"),
+        (rows, {"executor": Serial()}, TypeError, "can only be read sequentially"),
+        ({1, 2}, {"executor": Serial()}, TypeError, "can only be read sequentially"),
+        ([], {"executor": Serial()}, ValueError, "empty dataset"),
+        ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "Omit part"),
         ([1], {"executor": Serial(), "tasks": 0}, ValueError, "tasks"),
-        ([1], {"executor": ThreadPoolExecutor}, TypeError, "method submit"),
-        ([1], {"tasks": 2}, ValueError, "there is none"),
-        ([threading.Lock()], {"executor": Serial()}, TypeError, "can't pickle the rows of the list"),
+        ([1], {"executor": ThreadPoolExecutor}, TypeError, r"submit\(\) method"),
+        ([1], {"tasks": 2}, ValueError, "requires an executor"),
+        ([threading.Lock()], {"executor": Serial()}, TypeError, "failed to pickle or unpickle the rows of the list"),
     ]:
         with pytest.raises(kind, match=message):
             shardfeed.write("out", data, **options)
@@ -690,7 +697,8 @@ def double(row):
 if __name__ == "__main__":
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), os.chdir, ["/"]) as pool:
         shardfeed.write("spawn", sys.argv[1], transform=double, executor=pool)
-    shardfeed.write("submitit", sys.argv[1], transform=lambda row: double(row), executor=submitit.LocalExecutor("logs"), tasks=1)
+    executor = submitit.LocalExecutor("logs")
+    shardfeed.write("submitit", sys.argv[1], transform=lambda row: double(row), executor=executor, tasks=1)
 """
 
 

@@ -1,4 +1,7 @@
-"""The rows of files stay in the Go process. Neither the size of a block nor an image's late fetch changes what is stored."""
+"""The rows of files stay in the Go process.
+
+Neither the size of a block nor an image's late fetch changes what is stored.
+"""
 
 import io
 import json
@@ -13,7 +16,7 @@ from shardfeed._writing import pace
 pa = pytest.importorskip("pyarrow")
 pq = pytest.importorskip("pyarrow.parquet")
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*(remember|may have changed)")
+pytestmark = pytest.mark.filterwarnings("ignore:.*(is stateful|may have changed)")
 
 SIZES = [2100, 30, 1500]  # of the files
 
@@ -110,7 +113,7 @@ def test_a_resume_checks_large_blocks(tmp_path, source, block_rows, open_, trans
     block_rows([1024, 192, 448])
     with pytest.raises(KeyError, match="late"):
         run(tmp_path / "out", fails_at=3300)
-    with pytest.raises(ValueError, match="rows of a different write"):
+    with pytest.raises(ValueError, match="rows from a different write"):
         run(tmp_path / "out", changes=1501)
     run(tmp_path / "out")
     assert files_of(tmp_path / "out") == files_of(tmp_path / "whole")
@@ -122,7 +125,7 @@ def test_errors_name_the_rows_of_their_call(tmp_path, source, block_rows):
     def bad_value(rows):
         return [{"n": object() if row["n"] == 700 else 1} for row in rows]
 
-    with pytest.raises(ValueError, match="rows 640 to 703, item 60 of the transform's result"):
+    with pytest.raises(ValueError, match="rows 640 to 703: item 60 of the transform's result"):
         write(tmp_path / "out", source, transform=bad_value, batched=True, num_workers=0)
     with pytest.raises(ValueError, match="row 700: column"):
         write(

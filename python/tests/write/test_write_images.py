@@ -317,13 +317,15 @@ def test_a_lossy_format_spares_masks_and_warns_once(tmp_path, where):
             where, {"executor": pool, "tasks": 2}
         )
         _, masks = stored(tmp_path, rows, "mask", image_format="jpeg", **options)
-    assert [str(each.message)[:13] for each in caught if "few values" in str(each.message)] == ["column 'mask'"]
+    assert [str(each.message)[:13] for each in caught if "few distinct values" in str(each.message)] == [
+        "Column 'mask'"
+    ]
     assert pixels(masks[-1]) == pixels(rows[-1]["mask"])
 
 
 def test_formats_by_column(tmp_path):
     row = {"image": noise(), "fine": noise(), "other": noise()}
-    with pytest.warns(UserWarning, match="names the column 'photo'"):
+    with pytest.warns(UserWarning, match="Column 'photo' is specified in image_format"):
         write(
             tmp_path / "out",
             [row],

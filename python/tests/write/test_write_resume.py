@@ -14,7 +14,7 @@ import shardfeed
 pa = pytest.importorskip("pyarrow")
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
-CHANGED = "the transform or the source has changed"
+CHANGED = "The transform or the source has changed"
 
 
 def read(path):
@@ -116,7 +116,7 @@ def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
     monkeypatch.delenv("FAIL_AT")
     change()
     for name, options in ("finished", {}), ("failed", {}), ("parts", {"part": (1, 2)}):
-        with pytest.raises(ValueError, match=f"{CHANGED}, and rows 128 to 191"):
+        with pytest.raises(ValueError, match=f"{CHANGED}: rows 128 to 191"):
             write(name, **options)
 
 
@@ -151,7 +151,7 @@ def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warn
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always", UserWarning)
         write()
-    assert [w.filename for w in said if "write keeps the 320 rows" in str(w.message)] == [__file__] * warns
+    assert [w.filename for w in said if "write() keeps the 320 rows" in str(w.message)] == [__file__] * warns
     assert read(tmp_path / "a") == {"0": list(range(400))}
 
 
@@ -161,7 +161,7 @@ def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
     for _ in range(2):
         generator = np.random.default_rng()
         noise = lambda n: generator.random()  # noqa: B023, E731
-        with pytest.warns(UserWarning, match="generator of its own"):
+        with pytest.warns(UserWarning, match="its own random number generator"):
             assert (
                 shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True)
                 == 100
@@ -197,7 +197,10 @@ def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
 
 def test_parts_that_begin_together(tmp_path):
     """Part 0 runs while part 1 computes its first row, so neither finds rows of the other at its start."""
-    first = "import shardfeed, sys; shardfeed.write(sys.argv[1], range(2), transform=lambda n: 1, part=(0, 2), num_workers=0)"
+    first = (
+        "import shardfeed, sys; "
+        "shardfeed.write(sys.argv[1], range(2), transform=lambda n: 1, part=(0, 2), num_workers=0)"
+    )
 
     def transform(n):
         if n == 1:
@@ -244,7 +247,8 @@ def transform(n):
         raise OSError
     log.debug("row")
     word = f"w{n % 50}"
-    return [tokenizer.token_to_id(word), vocabulary[word], word in STOP, len(PATTERN.findall(word)), Config.end, random.randrange(99)]
+    ids = [tokenizer.token_to_id(word), vocabulary[word]]
+    return [*ids, word in STOP, len(PATTERN.findall(word)), Config.end, random.randrange(99)]
 
 shardfeed._writing.probes._MOST = 2  # so a changed fingerprint gives a warning
 shardfeed.write(sys.argv[1], range(1000), transform=transform, num_workers=2, resume=True)

@@ -48,7 +48,8 @@ def test_urls_are_refused(tmp_path, monkeypatch, path):
     for options in {}, {"resume": True}:
         with pytest.raises(
             ValueError,
-            match="^can't write to the URL .*://.*: (name a local path|give the path|it has lost a slash|write gs://)",
+            match="^cannot write to URL .*://.*; "
+            "(specify a local path|specify the path|the URL is missing a slash|use gs://)",
         ):
             shardfeed.write(path, rows, **options)
     assert next(rows) == {"n": 1}
@@ -58,7 +59,7 @@ def test_urls_are_refused(tmp_path, monkeypatch, path):
 def test_a_colon_makes_no_url(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert shardfeed.write("-run:1/out", [1, 2]) == 2
-    with pytest.raises(ValueError, match="the URL s3://bucket"):
+    with pytest.raises(ValueError, match="to URL s3://bucket"):
         shardfeed.write(Path("s3://bucket").resolve(), [1, 2])
 
 
@@ -87,7 +88,7 @@ def test_paths_are_read(tmp_path, monkeypatch, mode):
         write(tmp_path / "out", "missing.csv", mode)
     with pytest.raises((OSError, ValueError), match="missing.csv"):
         write(tmp_path / "out", ["a.csv", "missing.csv"], mode)
-    with pytest.raises(TypeError, match="column 'train' is a str"):
+    with pytest.raises(TypeError, match="Column 'train' must be a list or an array, but got str"):
         write(tmp_path / "out", {"train": "a.csv"}, mode)
     assert not list(tmp_path.glob("*out*"))
 
@@ -154,11 +155,11 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
     [
         (
             [np.array([2**64 - 1], np.uint64), [0.5]],
-            "row 1.*the integer 18446744073709551615, which float64 would round",
+            "row 1.*the integer 18446744073709551615, which float64 cannot represent exactly",
         ),
-        ([np.uint64(1), -1], "int64, and uint64 before"),
-        ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
-        ([[], 1], "row 1: column .x. is int64, and a list before"),
+        ([np.uint64(1), -1], "int64, but was uint64 in earlier rows"),
+        ([np.uint64(1)] * 64 + [-1], "int64, but was uint64 in earlier rows"),
+        ([[], 1], "row 1: column .x. is int64, but was a list in earlier rows"),
     ],
 )
 def test_values_without_a_common_type(tmp_path, values, problem):
@@ -254,7 +255,7 @@ def test_iterables_that_end_early(tmp_path):
         def __iter__(self):
             return iter(ByRow(self.error))
 
-    with pytest.warns(UserWarning, match=r"after 150 rows, and its len\(\) is 200"):
+    with pytest.warns(UserWarning, match=r"only 150 rows, but len\(\) reports 200"):
         shardfeed.write(tmp_path / "a", Rows(IndexError))
     assert shardfeed.write(tmp_path / "b", map(Failing(StopIteration).row, range(100))) == 100
 
@@ -279,7 +280,7 @@ class Reusing:
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_reused_objects(tmp_path, workers):
-    warnings.filterwarnings("ignore", "the transform remembers.*Reusing")
+    warnings.filterwarnings("ignore", "The transform is stateful.*Reusing")
     source = Reusing()
     calls = [(source, {}), (range(100), {"transform": source.__getitem__})]
     calls += [((source[n] for n in range(100)), options) for options in ({}, {"resume": True}, {"transform": dict})]
@@ -324,7 +325,7 @@ def test_a_failure_ends_the_iterator(tmp_path):
             finally:
                 ended.append(True)
 
-    with pytest.raises(ValueError, match="row 0: column '0': it is a set"):
+    with pytest.raises(ValueError, match="row 0: column '0': Cannot store a value of type set"):
         shardfeed.write(tmp_path / "a", Rows())
     assert ended
 

@@ -176,7 +176,7 @@ def test_a_resume_refuses_an_input_that_gives_fewer_rows(monkeypatch):
     Path(".out.writing/0/1/saved").unlink()
     monkeypatch.setenv("COUNT", "5")
     monkeypatch.setenv("FAILS_AT", "-1")
-    with pytest.raises(ValueError, match="row 100 gave more than 10 rows before"):
+    with pytest.raises(ValueError, match="row 100 produced more than 10 output rows in the previous run"):
         shardfeed.write("out", range(200), transform=cut, rows_per_shard=110, num_workers=0, resume=True)
 
 
@@ -188,7 +188,7 @@ def test_errors_name_the_row_of_the_source(monkeypatch):
         written(ROWS, transform=unfit)
     with pytest.raises(ValueError, match=r"row 67 of .*1\.jsonl: .*'n'"):
         written(shardfeed.Stream(corpus(), unfit))
-    with pytest.raises(ValueError, match="rows 128 to 191, item 19 of the transform's result: .*'n'"):
+    with pytest.raises(ValueError, match="rows 128 to 191: item 19 of the transform's result: .*'n'"):
         written(ROWS, transform=lambda rows: [made for row in rows for made in unfit(row)], batched=True)
     with pytest.raises(ValueError, match="row 128: "):
         written(ROWS, transform=lambda row: [{"n": np.zeros((1, 2) if row["n"] < 128 else (1, 2, 3))}] * 3)
@@ -201,7 +201,7 @@ def test_errors_name_the_row_of_the_source(monkeypatch):
 @pytest.mark.parametrize("form", FORMS)
 def test_skip_bad_leaves_out_all_rows_of_an_input(form, monkeypatch):
     monkeypatch.setenv("FAILS_AT", "137")
-    with pytest.warns(UserWarning, match="skipping row 67 of"):
+    with pytest.warns(UserWarning, match="Skipping row 67 of"):
         assert rows_of(shardfeed.Stream(corpus(), skip_bad=1, **FORMS[form])) == [row for row in CUT if row["n"] != 137]
 
 
@@ -213,20 +213,20 @@ def test_a_transform_that_remembers_rows_gets_its_warning(batched):
         return [] if row["n"] % 15 in seen else seen.add(row["n"] % 15) or [row]
 
     transform = (lambda rows: [row for row in rows if new(row)]) if batched else new
-    with pytest.warns(UserWarning, match="remembers earlier rows"):
+    with pytest.warns(UserWarning, match="is stateful"):
         written(shardfeed.Stream(corpus(), transform, batched=batched), num_workers=2)
 
 
 def test_mistakes():
     path = corpus(1)
     for data, options, kind, message in [
-        (ROWS, {"batched": True}, ValueError, "give one, or leave out batched"),
-        (ROWS, {"batched": True, "transform": {"n": str}}, ValueError, "give one, or leave out batched"),
+        (ROWS, {"batched": True}, ValueError, "Pass one, or omit batched"),
+        (ROWS, {"batched": True, "transform": {"n": str}}, ValueError, "Pass one, or omit batched"),
         (ROWS, {"batched": 8, "transform": as_batch}, TypeError, "True or False"),
-        (ROWS, {"batched": True, "transform": lambda rows: {"n": [1]}}, TypeError, "one dict for each row"),
-        (ROWS, {"batched": True, "transform": lambda rows: None}, TypeError, "returns a list of rows"),
+        (ROWS, {"batched": True, "transform": lambda rows: {"n": [1]}}, TypeError, "one dict per row"),
+        (ROWS, {"batched": True, "transform": lambda rows: None}, TypeError, "must return a list of rows"),
         (shardfeed.Stream(path, lambda row: [1, 2]), {}, TypeError, "a list of integers"),
-        (shardfeed.Stream(path, as_list, max_length=4), {}, ValueError, "give it to the Loader"),
+        (shardfeed.Stream(path, as_list, max_length=4), {}, ValueError, "Pass max_length to the Loader"),
     ]:
         with pytest.raises(kind, match=message):
             written(data, **options)

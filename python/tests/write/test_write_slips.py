@@ -82,7 +82,7 @@ def test_a_converted_label_keeps_its_names_and_its_new_type(tmp_path, pets, kind
 
 @pytest.mark.parametrize("value", [["a"], [{"a": 1}]])
 def test_lists_beside_text(tmp_path, value):
-    with pytest.raises(ValueError, match="row 1: column .v. is a list, and text before"):
+    with pytest.raises(ValueError, match="row 1: column .v. is a list, but was text in earlier rows"):
         shardfeed.write(tmp_path / "out", [{"v": "a"}, {"v": value}])
-    with pytest.raises(ValueError, match="row 1: column .v. is text, and a list before"):
+    with pytest.raises(ValueError, match="row 1: column .v. is text, but was a list in earlier rows"):
         shardfeed.write(tmp_path / "out", [{"v": value}, {"v": "a"}])

@@ -124,7 +124,7 @@ def test_parts(tmp_path, s3):
         assert write(url, part) == write(tmp_path / "out", part)
         if part == 2:
             with pytest.raises(
-                ValueError, match=f"{url} has rows of a different write: the transform or the source has changed"
+                ValueError, match=f"{url} contains rows from a different write. The transform or the source has changed"
             ):
                 write(url, 0, lambda n: late(n + 1))
             with pytest.raises(Exception, match="unfinished"):
@@ -142,7 +142,8 @@ def transform(n):
     return [n] * (n % 5)
 
 part = (0, 2) if sys.argv[2:] else None
-print(shardfeed.write(sys.argv[1], range(1000), transform=transform, rows_per_shard=100, num_workers=0, part=part, resume="RESUME" in os.environ))
+options = dict(rows_per_shard=100, num_workers=0, part=part, resume="RESUME" in os.environ)
+print(shardfeed.write(sys.argv[1], range(1000), transform=transform, **options))
 """
 
 
@@ -221,7 +222,7 @@ def test_a_doubled_attempt_in_a_store(s3, monkeypatch, kind, parts, random):
 def test_a_doubled_part_waits_in_a_folder(tmp_path):
     first = start(tmp_path / "out", "part", PAUSE_AT="300")
     second = start(tmp_path / "out", "part")
-    assert "waiting, since" in second.stderr.readline()
+    assert "waiting because" in second.stderr.readline()
     assert finish(first)[1] == finish(second)[1] == 500
 
 
@@ -251,8 +252,8 @@ def test_bad_targets(s3, monkeypatch):
     shardfeed.write(f"{s3.url}/done", [1, 2])
     before = s3.objects()
     for options in {}, {"resume": True}:
-        fails(f"{s3.url}/taken", FileExistsError, "name another prefix", **options)
-        fails(f"{s3.url}/done", FileExistsError, "name another prefix", **options)
+        fails(f"{s3.url}/taken", FileExistsError, "choose a different prefix", **options)
+        fails(f"{s3.url}/done", FileExistsError, "choose a different prefix", **options)
     with pytest.raises((OSError, ValueError)) as caught:
         shardfeed.write(s3.url.replace("//", f"//key:{SECRET}@"), [1, 2])
     assert SECRET not in str(caught.value)
@@ -272,7 +273,7 @@ def test_a_new_worker_that_cannot_reach_the_store_fails_soon(s3, monkeypatch):
     def write(executor):
         shardfeed.write(f"{s3.url}/out", list(range(140)), transform=seeded, executor=executor, tasks=2, resume=True)
 
-    with pytest.raises(RuntimeError, match="the executor has lost"):
+    with pytest.raises(RuntimeError, match="The executor failed to complete"):
         write(Serial(dies_at=1))
     monkeypatch.setattr(tasks, "_code_hashes", {})
     with socket.socket() as deaf:
@@ -280,7 +281,7 @@ def test_a_new_worker_that_cannot_reach_the_store_fails_soon(s3, monkeypatch):
         endpoint = "http://{}:{}".format(*deaf.getsockname())
         with pytest.raises(OSError, match=f"{s3.url}.*refused") as raised:
             write(Serial(before=lambda task: monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)))
-    assert "waiting ends" not in str(raised.value)
+    assert "gave up at the timeout" not in str(raised.value)
 
 
 @pytest.mark.parametrize("name", ["/data", "a/../b", "part-*", "data?X-Amz-Signature=secret"])
@@ -292,7 +293,7 @@ def test_a_malformed_url_is_a_wrong_value(s3, name):
 
 def test_a_url_without_a_bucket(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(ValueError, match="s3://: name a bucket"):
+    with pytest.raises(ValueError, match="s3://; specify a bucket"):
         shardfeed.write("s3://", {"n": [1]})
     assert not (tmp_path / "s3:").exists()
 
@@ -301,7 +302,7 @@ def test_an_output_inside_its_source(s3):
     s3.put("raw/a.jsonl", b'{"n": 1}\n')
     raw = f"{s3.url}/raw"
     for source in raw, f"{raw}/*", f"{raw}/**/*", shardfeed.Stream(f"{raw}/"), shardfeed.Dataset(raw).select([0]):
-        with pytest.raises(ValueError, match="raw/out lies inside the source"):
+        with pytest.raises(ValueError, match="raw/out is inside source"):
             shardfeed.write(f"{raw}/out", source)
     assert list(s3.objects()) == ["raw/a.jsonl"]
     assert shardfeed.write(f"{raw}/out", f"{raw}/*.jsonl", num_workers=0) == 1

@@ -99,9 +99,10 @@ def test_the_text_and_categories_of_polars(tmp_path):
     ],
 )
 def test_the_advice_for_a_column_without_an_arrow_type_works(frame, tmp_path):
-    with pytest.raises(ValueError, match="column 'x'") as caught:
+    with pytest.raises(ValueError, match="[Cc]olumn 'x'") as caught:
         shardfeed.write(tmp_path / "out", frame)
-    shardfeed.write(tmp_path / "out", eval(str(caught.value).split("give write ")[1], {"frame": frame}))
+    suggestion = str(caught.value).split(", pass ")[1].removesuffix(" to write().")
+    shardfeed.write(tmp_path / "out", eval(suggestion, {"frame": frame}))
     shardfeed.write(tmp_path / "series", {"x": frame["x"]})
     np.testing.assert_equal(values_of(tmp_path / "out") + values_of(tmp_path / "series"), 2 * list(frame["x"]))
 

@@ -106,7 +106,7 @@ def test_untouched_columns_keep_their_types(tmp_path):
 
 def test_bad_rows_are_dropped_and_not_replaced(tmp_path):
     shardfeed.write(tmp_path / "raw", dicts(3))
-    with pytest.warns(UserWarning, match="skipping row 1"):
+    with pytest.warns(UserWarning, match="Skipping row 1"):
         shardfeed.write(
             tmp_path / "a",
             shardfeed.Dataset(tmp_path / "raw", skip_bad=1),
@@ -125,7 +125,8 @@ def transform(n):
     assert n > 500 or sys.argv[2] != "resume"
     return {"ids": [n] * random.randrange(9)} if n % 3 else None
 
-print(shardfeed.write(sys.argv[1], range(2000), transform=transform, rows_per_shard=450, num_workers=2, resume=sys.argv[2] == "resume"))
+resume = sys.argv[2] == "resume"
+print(shardfeed.write(sys.argv[1], range(2000), transform=transform, rows_per_shard=450, num_workers=2, resume=resume))
 """
 
 
@@ -153,11 +154,11 @@ def test_resume_says_what_has_changed(tmp_path, kind):
     with pytest.raises(KeyError, match="row 250"):
         write(transform=lambda row: tokenize({} if row["n"] == 250 else row))
     for change, said in [
-        ({"rows_per_shard": 5}, "rows_per_shard was None, and is 5 now"),
-        ({"data": dicts()[::-1]}, "the source's data was"),
-        ({"data": dicts(100)}, "rows was 300, and is 100 now|the source has 100 rows"),
-        ({"transform": dict}, "the transform or the source has changed"),
-        ({"part": (1, 2)}, "parts was 1, and is 2 now|part needs data with a len"),
+        ({"rows_per_shard": 5}, "rows_per_shard changed from None to 5"),
+        ({"data": dicts()[::-1]}, "the source's data changed from"),
+        ({"data": dicts(100)}, "rows changed from 300 to 100|source to have at least .* rows, but it has 100"),
+        ({"transform": dict}, "The transform or the source has changed"),
+        ({"part": (1, 2)}, "parts changed from 1 to 2|part argument requires data that supports len"),
     ]:
         with pytest.raises(ValueError, match=said):
             write(**change)
@@ -169,14 +170,17 @@ def test_resume_says_what_has_changed(tmp_path, kind):
 @pytest.mark.parametrize(
     "options, problem",
     [
-        ({"transform": lambda n: None}, "None for all"),
-        ({"transform": lambda n: {}}, "row 0: it has no columns"),
-        ({"transform": lambda n: {"x": {n} if n == 71 else n} if n % 2 else None}, "row 71: column 'x': it is a set"),
+        ({"transform": lambda n: None}, "None for every row"),
+        ({"transform": lambda n: {}}, "row 0: The row has no columns"),
+        (
+            {"transform": lambda n: {"x": {n} if n == 71 else n} if n % 2 else None},
+            "row 71: column 'x': Cannot store a value of type set",
+        ),
         (
             {"transform": lambda n: n if n < 64 else None if n < 70 else "a"},
-            'row 70: column "0" is text, and int64 before',
+            'row 70: column "0" is text, but was int64 in earlier rows',
         ),
-        ({"part": (2, 2)}, "the part is 2"),
+        ({"part": (2, 2)}, r"part\[0\] must be between 0 and 1, but got 2"),
     ],
 )
 def test_a_failure_leaves_nothing(tmp_path, options, problem):
@@ -188,7 +192,7 @@ def test_a_failure_leaves_nothing(tmp_path, options, problem):
 def test_parts_need_the_same_files(tmp_path):
     shardfeed.write(tmp_path / "a", shards_of(tmp_path), part=(0, 2), num_workers=0)
     os.utime(tmp_path / "raw/part-00003.arrow", (1, 1))
-    with pytest.raises(ValueError, match="the source's files and selection was"):
+    with pytest.raises(ValueError, match="the source's files and selection changed from"):
         shardfeed.write(tmp_path / "a", tmp_path / "raw", part=(1, 2), num_workers=0)
     assert os.listdir(tmp_path / ".a.writing") == ["0"]
 
@@ -198,7 +202,7 @@ def test_mixture(tmp_path):
     sets = [raw.select([7, 5, 6]), shardfeed.concat([raw.select(range(250, 300)), raw])]
     mixed = shardfeed.mix(sets, [0.3, 0.7], length=150)
     shardfeed.write(tmp_path / "a", mixed, part=(1, 2), num_workers=0)
-    with pytest.raises(ValueError, match="selection was"):
+    with pytest.raises(ValueError, match="selection changed from"):
         shardfeed.write(tmp_path / "a", shardfeed.mix(sets, [0.4, 0.6], length=150), part=(0, 2))
     shardfeed.write(tmp_path / "a", mixed, part=(0, 2), num_workers=0)
     assert read(tmp_path / "a")["n"].to_pylist() == [
@@ -208,11 +212,11 @@ def test_mixture(tmp_path):
 
 def test_buckets_are_refused(tmp_path):
     shardfeed.write(tmp_path / "raw", [[1], [2, 3]])
-    with pytest.raises(ValueError, match="before bucket"):
+    with pytest.raises(ValueError, match="before calling bucket"):
         shardfeed.write(tmp_path / "a", shardfeed.Dataset(tmp_path / "raw").bucket(4))
 
 
 def test_progress_in_a_log(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("shardfeed._writing.job.time", SimpleNamespace(monotonic=count(0, 8).__next__))
     shardfeed.write(tmp_path / "a", range(192), transform=lambda n: n or None, num_workers=0)
-    assert capsys.readouterr().err == "shardfeed.write: 128 / 192 rows, 1 dropped, 8 a second, 0:00:08 left\n"
+    assert capsys.readouterr().err == "shardfeed.write: 128 / 192 rows, 1 dropped, 8 rows/s, 0:00:08 left\n"

@@ -101,7 +101,7 @@ def test_fill_within_objects(tmp_path):
 
 
 def test_a_function_for_columns_gets_advice(tmp_path):
-    with pytest.raises(TypeError, match="gets a list of rows"):
+    with pytest.raises(TypeError, match="receives a list of rows"):
         written(
             tmp_path,
             lines(tmp_path, [{"text": "a"}]),
@@ -163,7 +163,7 @@ class Earlier:
         return {**row, "ids": before}
 
 
-@pytest.mark.filterwarnings("ignore:.*remember")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 @pytest.mark.parametrize("batched", [False, True])
 @pytest.mark.parametrize("kind", ["parquet", "stream", "table"])
 @pytest.mark.parametrize("change", [in_place, only_the_type, swapped, reversed_in_place, twice, Earlier])
@@ -205,7 +205,7 @@ def test_a_renamed_column_keeps_its_type(tmp_path):
 
 @pytest.mark.parametrize(
     ("bad", "message"),
-    [("text", r"row 200: column .n. .*(text|string).*: \w+"), (object(), r"row 200: column .n.: .*object.*: \w+")],
+    [("text", r"row 200: column .n. .*(text|string).*; \w+"), (object(), r"row 200: column .n.: .*object.*\. Convert")],
     ids=["clash", "object"],
 )
 def test_a_resume_goes_on_after_a_bad_value(tmp_path, bad, message):
@@ -338,7 +338,7 @@ def test_a_transform_gets_the_scalars_of_a_series(tmp_path):
     assert arrow_of(out)["n"].type == pa.int32()
 
 
-@pytest.mark.filterwarnings("ignore:rows truncate")
+@pytest.mark.filterwarnings("ignore:Nanoseconds are truncated")
 @pytest.mark.parametrize("open_", [Dataset, Stream])
 def test_moved_times_keep_their_units(tmp_path, open_):
     kinds = {"ns": pa.timestamp("ns"), "ms": pa.timestamp("ms", "UTC"), "s": pa.duration("s"), "clock": pa.time32("ms")}

@@ -228,10 +228,10 @@ def test_datasets_reads_the_shards(tmp_path):
 @pytest.mark.parametrize(
     ("good", "bad", "problem"),
     [
-        ({"a": 1}, {"a": {1}}, "it has a set, which no column holds: convert it"),
-        (["a"], [object()], "it has a object"),
-        (date(2020, 1, 1), datetime(2020, 1, 1), "is a datetime, and a date before: convert one"),
-        ("text", {"a": 1}, "is a dict, and .* before: convert one"),
+        ({"a": 1}, {"a": {1}}, "Cannot store a value of type set. Convert it"),
+        (["a"], [object()], "Cannot store a value of type object"),
+        (date(2020, 1, 1), datetime(2020, 1, 1), "is a datetime, but was a date in earlier rows; convert the values"),
+        ("text", {"a": 1}, "is a dict, but was .* in earlier rows; convert the values"),
     ],
 )
 @pytest.mark.parametrize("row", [128, 131])

@@ -1,4 +1,4 @@
-"""write keeps the types behind a Subset and a formatted stream, or warns."""
+"""write() keeps the types behind a Subset and a formatted stream, or warns."""
 
 import pytest
 
