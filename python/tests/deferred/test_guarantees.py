@@ -1021,7 +1021,7 @@ def test_patches_for_numpy_are_soon_left_to_pillow(monkeypatch):
         return numpy.stack([numpy.array(image.crop((left, 0, left + 8, 8))) for left in range(40)])
 
     reason = compare(lambda: Rows(read, 4), batch_size=4)["reason"]
-    assert 0 < int(reason.split()[-2]) < 10, reason
+    assert 0 < int(reason.split()[-2].removeprefix("(")) < 10, reason
 
 
 def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():

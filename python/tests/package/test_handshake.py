@@ -105,8 +105,8 @@ def test_other_builds(command, tmp_path, monkeypatch):
 def test_other_files(tmp_path, monkeypatch):
     for path in "/bin/true", sys.executable, script(tmp_path / "fails", "exit 3"):
         assert "is not shardfeed" in refusal(monkeypatch, path)
-    for path in tmp_path, program(tmp_path / "empty", b""):
-        assert "failed to start" in refusal(monkeypatch, path)
+    assert "failed to start" in refusal(monkeypatch, tmp_path)
+    assert "corrupt or was built for a different platform" in refusal(monkeypatch, program(tmp_path / "empty", b""))
 
 
 def test_a_script_may_start_the_command(command, table, tmp_path, monkeypatch):

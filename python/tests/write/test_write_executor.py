@@ -342,10 +342,10 @@ def test_the_heartbeats_of_dask_leave_the_draws_alone():
 
 def test_skip_bad_is_for_all_tasks_together():
     path = files(*(f'{{"n": {n}}}\n{{"n": \n{{"n": 75}}\n' for n in range(3)))
-    with pytest.warns(UserWarning, match="skipping"):
+    with pytest.warns(UserWarning, match="(?i)skipping"):
         data = shardfeed.Dataset(path, skip_bad=3)
         assert written(data, transform=failing, executor=Serial()) == written(data, transform=failing)
-    with pytest.warns(UserWarning, match="skipping"), pytest.raises(OSError, match="exceeds skip_bad=2"):
+    with pytest.warns(UserWarning, match="(?i)skipping"), pytest.raises(OSError, match="exceeds skip_bad=2"):
         written(shardfeed.Stream(path, skip_bad=2), executor=Serial())
 
 
