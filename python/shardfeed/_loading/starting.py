@@ -51,7 +51,7 @@ class Workers(NamedTuple):
         checks_main_module = method != "fork" and (has_fallback or may_expect_fork)
         try:
             if checks_main_module and (obstacle := main_module.obstacle()):
-                raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}")
+                raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
             return _start(spec, count, connect, method, new_pool())
         except TypeError as error:
             if may_fork:
