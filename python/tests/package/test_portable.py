@@ -110,7 +110,7 @@ def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_p
     done = subprocess.run(
         [sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True
     )
-    assert done.stdout == "once\n" and 'require an `if __name__ == "__main__":` guard' in done.stderr
+    assert done.stdout == "once\n" and 'requires an `if __name__ == "__main__":` guard' in done.stderr
 
 
 def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):

@@ -675,7 +675,7 @@ def test_bad_arguments():
         (rows, {"executor": Serial()}, TypeError, "can only be read sequentially"),
         ({1, 2}, {"executor": Serial()}, TypeError, "can only be read sequentially"),
         ([], {"executor": Serial()}, ValueError, "empty dataset"),
-        ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "Omit part"),
+        ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "Omit `part`"),
         ([1], {"executor": Serial(), "tasks": 0}, ValueError, "tasks"),
         ([1], {"executor": ThreadPoolExecutor}, TypeError, r"submit\(\) method"),
         ([1], {"tasks": 2}, ValueError, "requires an executor"),
