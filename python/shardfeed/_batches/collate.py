@@ -251,8 +251,10 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
         return None
     if numpy.ndim(marks) != 2:
         raise ValueError(
-            "Cannot find document boundaries because the transform changed the number of dimensions of position_ids. "
-            'For multi-dimensional positions, create them before packing and call pack(..., keep=["position_ids"]).'
+            "Cannot find document boundaries in the packed batch: expected "
+            f"{'seq_idx' if has_own_positions else 'position_ids'} to have 2 dimensions after the transform, but got "
+            f"{numpy.ndim(marks)}. To use multi-dimensional positions, create them before packing and call pack(..., "
+            'keep=["position_ids"]).'
         )
     step_within_document = 0 if has_own_positions else 1
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != step_within_document
@@ -264,9 +266,9 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     """Merge the rows of a packed batch into one row, and add seq_idx, the document index of each token."""
     if starts is None:
         raise ValueError(
-            "flatten=True requires position_ids to find document boundaries. Make the transform return that "
-            'column, with the same length in every row. If you packed with keep=["position_ids"], return the '
-            "seq_idx column instead."
+            "flatten=True requires position_ids to find document boundaries, but the column is missing or its rows "
+            'differ in length. Return it unchanged from the transform. With pack(keep=["position_ids"]), this '
+            "applies to the seq_idx column instead."
         )
     shape = starts.shape[:2]
     for name, value in batch.items():

@@ -455,8 +455,9 @@ class Dataset(_Base):
                 if number not in self._skipped:
                     self._skipped.add(number)
                     warn(
-                        f"Skipping row {number}: {error}. Row {other} is used instead. To keep held-out rows from "
-                        "being used as replacements, split the data with Dataset.select() or Dataset.split()."
+                        f"Skipping row {number}: {error}. Row {other} is used instead. Replacements can come from "
+                        "anywhere in this Dataset, so exclude any validation rows with Dataset.select() or "
+                        "Dataset.split()."
                     )
             number = other
             rows, k = self._fetch([number]), 0
@@ -676,7 +677,6 @@ def _check_no_missing_shards(calls: Caller, name: str) -> None:
     lost = calls.call({"Lost": True})
     if lost:
         raise FileNotFoundError(
-            f"Cannot read column {name!r} because {lost} rows are in missing shards. The skip_bad option does not "
-            "apply to whole columns. Restore the missing files, or pass a saved copy of the column to split(), "
-            "select() or weighted()."
+            f"Cannot read column {name!r} because {lost} rows are in missing shards. Reading a whole column requires "
+            "every shard, even with skip_bad. Restore the missing files, or use a saved copy of the column's values."
         )

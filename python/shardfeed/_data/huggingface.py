@@ -57,8 +57,8 @@ def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
     cure = "To get the same rows as dataset[i], use shardfeed.DataLoader, or pass torch.utils.data.Subset(dataset, range(len(dataset))) to the Loader"
     if dataset._format_type is not None:
         warn(
-            f'Loader ignores with_format("{dataset._format_type}"), so collate_rows receives plain Python values. '
-            f"{cure}. To silence this warning, use with_format(None)."
+            f"Loader ignores the Hugging Face dataset's with_format(\"{dataset._format_type}\"), so your collate_rows "
+            f"function receives plain Python values. {cure}. To silence this warning, use with_format(None)."
         )
     for name, feature in formatted(dataset).features.items():
         kind = _undecoded(feature)

@@ -160,9 +160,9 @@ class Source:
         for name in options.keys() - supported:
             if _is_list_of_paths(data):
                 raise ValueError(
-                    f"The {name} option only applies to files, but Loader treats a {type(data).__name__} of paths as a "
-                    'list of samples. To read several files, pass a glob pattern such as "data/*.parquet", or use '
-                    "shardfeed.concat(paths)."
+                    f"The {name} option cannot be used with a {type(data).__name__} of paths, because Loader treats "
+                    "each path as a sample and does not open it. To read the files, pass a glob pattern such as "
+                    '"data/*.parquet", or use shardfeed.concat(paths).'
                 )
             raise ValueError(
                 f"The {name} option only applies to files, but the dataset has type {type(data).__name__}. Implement "
@@ -175,7 +175,7 @@ class Source:
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
         if collate_fn is not None and self._collate_rows is not None:
             raise ValueError(
-                "collate_fn and collate_rows are equivalent for a map-style Dataset. Pass only one of them."
+                "collate_fn and collate_rows cannot be combined for a map-style Dataset. Pass only one of them."
             )
         collator = self._collate_rows if collate_fn is None else collate_fn
         return collator if self._batched else partial(_single, collator, self._tensors)
@@ -268,17 +268,18 @@ class Source:
         transformed = [name for name in self.transform if name in images]
         if not transformed:
             raise ValueError(
-                "native=True requires a transform for an image column, but the transformed columns are "
-                f"{list(self.transform)} and the image columns are {images}. Remove native=True, or declare the image "
-                "column with the images option."
+                "native=True requires a transform for an image column, but none of the transformed columns "
+                f"{list(self.transform)} contains images (image columns: {images}). Declare the image column with the "
+                "images option, or remove native=True."
             )
         self.native_columns = [
             name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))
         ]
         if not self.native_columns:
             raise ValueError(
-                "native=True requires RGB images, but the images option sets a different mode, layout or dtype for "
-                f"column {transformed[0]!r}. Convert the images in the transform instead, or remove native=True."
+                "native=True requires uint8 RGB images in HWC layout, but the images option sets a different mode, "
+                f"layout or dtype for column {transformed[0]!r}. Convert the images in the transform instead, or "
+                "remove native=True."
             )
 
 

@@ -74,10 +74,9 @@ class History:
         self._has_iterated = True
         if first_batch_checksum in self._must_not_repeat and self._iterations_since_load < _CHECKED_ITERATIONS:
             warn(
-                "After resuming, the sampler returned the same first batch as in an earlier epoch, so its next "
-                "epochs may repeat earlier ones. If the training loop calls set_epoch, save the epoch number with "
-                "the checkpoint and continue from it. Otherwise, the sampler's internal epoch counter was not "
-                f"restored. {EPOCH_ADVICE}"
+                "The resumed epochs may repeat earlier ones: the sampler returned the same first batch as in an "
+                "earlier epoch. If you call set_epoch, save the epoch number with the checkpoint and continue from "
+                f"it. Otherwise, make the sampler resumable. {EPOCH_ADVICE}"
             )
             self._must_not_repeat = ()
         self._iterations_since_load += 1

@@ -185,11 +185,10 @@ class IterableIteration:
 def _warn_of_replay(batches: int) -> None:
     """Warn that resuming is slow because batches must be read again."""
     warn(
-        "Resuming may be slow: the IterableDataset returned different rows after load_state_dict than in the saved "
-        f"run, so its first {batches} batches are read again. Make its state_dict save everything that determines "
-        "the next rows, such as the epoch and any buffers. When tracking the position, count each row before you "
-        "yield it. If it wraps a Hugging Face IterableDataset, call that dataset's set_epoch with the saved epoch "
-        "in load_state_dict."
+        "Resuming may be slow: the IterableDataset returned different rows after load_state_dict, so its first "
+        f"{batches} batches are read again. Save the epoch and any buffers in its state_dict, and count each row "
+        "before you yield it. If it wraps a Hugging Face IterableDataset, call that dataset's set_epoch with the "
+        "saved epoch in load_state_dict."
     )
 
 

@@ -61,10 +61,9 @@ from .sampler_stack import SamplerStack, Snapshot
 _STATE_BYTES = 1 << 16
 
 UNCHECKED = (
-    "The IterableDataset was restored from its state_dict, but the batch that was read to verify its position does "
-    "not match the saved run, so rows may be repeated or skipped. Keep the data unchanged, seed all random number "
-    "generators and save them in state_dict, and remove nondeterministic values, such as timestamps, from the "
-    "samples."
+    "The IterableDataset was restored from its state_dict, but rows may be repeated or skipped: a batch read to "
+    "verify its position does not match the saved run. Check for changed data, unsaved random number generators, and "
+    "nondeterministic values such as timestamps."
 )
 
 

@@ -95,10 +95,10 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     # So read no further ahead than the fixed settings would. Each worker needs a batch, so this limits the workers too.
     depth = fixed.sampler_ahead()
     position.warn_once(
-        f"With --workers=auto or SHARDFEED_WORKERS=auto, this DataLoader uses at most {depth} workers. Its sampler, "
-        f"{type(stateful_sampler).__name__}, is stateful, so prefetching more batches would cause them to be skipped "
-        'on resume. To remove the limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the '
-        "loader instead of the sampler."
+        f"With automatic worker scaling, this DataLoader uses at most {depth} workers, because its sampler, "
+        f"{type(stateful_sampler).__name__}, is stateful and would skip prefetched batches on resume. To remove the "
+        'limit, use shardfeed.DataLoader with num_workers="auto", and save the state of the loader instead of the '
+        "sampler."
     )
     return settings._replace(sampler_limit=depth)
 

@@ -136,8 +136,8 @@ class Position:
         is_abandoned = self.iterator() in (None, iterator)  # its iterator is gone, or is being reused
         if stopped_after_one_batch and is_abandoned:
             warn(
-                f"The position restored by load_state_dict (batch {given}) was consumed by an iterator that read only "
-                "one batch, so the epoch restarts from the beginning. If you call next(iter(loader)) to inspect a "
+                f"The epoch restarts from the beginning instead of resuming at batch {given}, because the loaded state "
+                "was consumed by an iterator that read only one batch. If you call next(iter(loader)) to inspect a "
                 "batch, move that call before load_state_dict."
             )
 

@@ -247,7 +247,7 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
         record = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
         is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
         if record is not None and not is_complete:
-            raise ValueError("the 'position' field does not contain a valid iteration record")
+            raise ValueError("the 'position' field is incomplete or has the wrong type")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
         raise ValueError(f"The saved state is corrupt ({error}). Load an earlier checkpoint.") from None
     return record

@@ -92,9 +92,9 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(
-            f"The state was saved by rank {saved.rank}, which uses a different seed, so rank {record.rank} may repeat "
-            f"the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size must change, use a sampler "
-            "with set_epoch, such as DistributedSampler."
+            f"The loaded state was saved by rank {saved.rank}, which uses a different seed. As a result, rank "
+            f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
+            "must change, use a sampler with set_epoch, such as DistributedSampler."
         )
     reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
     if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
@@ -125,8 +125,8 @@ def warn_of_lost_states(saved: Record, replayed: Record) -> None:
     else:
         advice = OWN_STATE_ADVICE
     warn(
-        f"The sampler's state_dict differs from the one that rank {saved.rank} saved, so changes that the training "
-        f"loop made to the sampler are lost. {advice}"
+        f"The sampler could not be fully restored: its state_dict differs from the one that rank {saved.rank} saved. "
+        f"Any changes that the training loop made to the sampler are lost. {advice}"
     )
 
 
@@ -241,11 +241,10 @@ def resharding_mismatch(
         )
     if is_resized:
         warn(
-            f"The state was saved with a world size of {old.ranks} and a global batch size of {old.global_batch}, "
-            f"but now these are {new.ranks} and {new.global_batch}. An epoch now has {replayed.length} steps instead "
-            f"of {saved.length}, and this one resumes after step {replayed.given}. To keep the steps unchanged, set "
-            f"batch_size so that the global batch size is {old.global_batch}. Otherwise, adjust gradient "
-            "accumulation and everything that counts steps, such as the learning rate schedule."
+            f"The state was saved with a global batch size of {old.global_batch} (world size {old.ranks}), but this "
+            f"run uses {new.global_batch} (world size {new.ranks}). An epoch now has {replayed.length} steps instead "
+            f"of {saved.length}, and training resumes after step {replayed.given}. Either set batch_size so that the "
+            f"global batch size is {old.global_batch}, or adjust gradient accumulation and the learning rate schedule."
         )
     return ""
 

@@ -37,9 +37,9 @@ _INFINITE_LENGTH = 1 << 24  # a sampler that reports at least this many batches 
 _EXTRA_BATCHES = 1000  # how many batches a trial may draw beyond the sampler's length
 
 UNCHECKED = (
-    "The sampler was restored from its state_dict, but its position could not be verified, so rows may be repeated "
-    "or skipped. Use the same sampler seed, and make state_dict and load_state_dict cover everything that determines "
-    "the next rows, including the position in the epoch and any random number generators."
+    "The sampler was restored from its state_dict, but its position could not be verified, so rows may be repeated or "
+    "skipped. Use the same seed, and make sure that state_dict and load_state_dict preserve all sampler state, "
+    "including the position in the epoch and any random number generators."
 )
 
 

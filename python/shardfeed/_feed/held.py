@@ -103,8 +103,8 @@ class HeldFiles:
                 self._files = fetch()
             if self._files is None:
                 raise OSError(
-                    "Cannot load the image file because an earlier error stopped shardfeed.write. The file is no "
-                    "longer available."
+                    "Cannot load the image data because the shardfeed.write call that was reading it has failed. See "
+                    "the earlier error."
                 )
             return self._files
 

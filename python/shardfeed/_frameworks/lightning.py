@@ -120,8 +120,8 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
     limits = loop._combined_loader.limits
     if len(limits) == 1 and 0 < state["batch"] < limits[0]:
         warn(
-            f"Lightning ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the Stream "
-            "skips the remaining batches. To resume exactly, use a checkpoint saved by "
+            f"The resumed Stream skips the rest of an epoch, because Lightning ended epoch {state['epoch']} after "
+            f"{state['batch']} of {limits[0]} batches. To resume exactly, use a checkpoint saved by "
             "ModelCheckpoint(every_n_train_steps=...), or create the Stream without a length."
         )
 

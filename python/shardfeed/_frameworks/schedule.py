@@ -37,10 +37,10 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
         return
     _longest[prepared] = (0, "")
     warn(
-        f"The learning rate schedule has {steps} steps. If that number was computed from len(loader), the schedule "
-        f"runs {processes} times too fast: a prepared scheduler steps once per process, but the Loader's length "
-        f"({batches} batches) is already per rank. Compute the number of steps from len(loader) * "
-        "accelerator.num_processes, or do not pass the scheduler to prepare."
+        f"The learning rate schedule has {steps} steps and may run {processes} times too fast. Accelerate steps the "
+        f"scheduler once per process, but the Loader's length ({batches} batches) is already per rank. Compute the "
+        "number of steps from len(loader) * accelerator.num_processes, or do not pass the scheduler to "
+        "accelerator.prepare()."
     )
 
 

@@ -46,9 +46,9 @@ def check_count(loaded: int, counted: int) -> None:
     """Warn if the batches that a program skips in an endless Stream (counted) differ from the loaded position."""
     if loaded != counted:
         warn(
-            f"The program asked to skip {counted} batches, but the Loader will resume from its saved state, after "
-            f"{loaded} batches. This is expected if the global batch size has changed since the run began, or if the "
-            "Loader skipped batches. To skip more batches, call loader.skip(n)."
+            f"The training loop asked to skip {counted} batches, but the Loader will resume from its saved state, "
+            f"after {loaded} batches. The counts can differ if the global batch size has changed or batches were "
+            "skipped earlier. To skip more batches, call loader.skip(n)."
         )
 
 
@@ -112,8 +112,8 @@ def check_distributed_save(reader: Reader) -> bool:
     if not reader.table.get("streams") or reader.place.world_size == 1:
         return False
     warn(
-        "torch.distributed.checkpoint keeps only one rank's state under each key, but a Stream has a different "
-        "state on each rank. Resuming from this checkpoint will be slower, and will not be exact if the Stream has "
-        "changed. Save shardfeed.AllRanks(loader) instead."
+        "torch.distributed.checkpoint will save only one rank's position in the Stream. Resuming will be slower, and "
+        "may repeat or skip rows if the data or transform has changed. Save shardfeed.AllRanks(loader) instead of the "
+        "loader."
     )
     return True

@@ -109,8 +109,8 @@ def check_drop_bad(source: Source, native: bool) -> None:
     """Raise ValueError if drop_bad=True doesn't work with the data or the other options."""
     if replaces_rows(source.data):
         raise ValueError(
-            "drop_bad=True cannot drop bad rows when your dataset wraps a shardfeed.Dataset with skip_bad, because "
-            "the inner Dataset replaces them itself. Remove skip_bad from the Dataset, and pass it to the Loader."
+            "drop_bad=True cannot drop bad rows, because the wrapped shardfeed.Dataset has skip_bad set and replaces "
+            "them itself. Set skip_bad on the Loader instead of the Dataset."
         )
     if not source.skip_bad:
         raise ValueError(

@@ -113,8 +113,8 @@ class Position:
         if back and self._history:
             if back > len(self._history):
                 raise ValueError(
-                    f"back={back} is out of range: the Loader can currently rewind at most {len(self._history)} calls "
-                    f"to next(). It keeps a history of up to {_HISTORY} calls, which load_state_dict() clears."
+                    f"back={back} is out of range: state_dict() can currently rewind at most {len(self._history)} "
+                    f"batches. The Loader remembers up to {_HISTORY} batches since the last load_state_dict()."
                 )
             step, state, settings, sampler_epoch, last_set_epoch = self._history[-back]
         if step is not None:  # the position is just after the last delivered batch

@@ -208,9 +208,7 @@ def _random_grayscale(transform: Transform, v2: bool, state: ImageState) -> Tran
 
 def _gaussian_blur(transform: Transform, v2: bool, state: ImageState) -> Translated:
     if state.exact:
-        raise Refusal(
-            "exact results are required, but pixel values from the native blur may differ from torchvision by 1"
-        )
+        raise Refusal("the native GaussianBlur is not bit-identical to torchvision (pixel values may differ by 1)")
     width, height = arguments.size("kernel_size", transform.kernel_size)
     op = {
         "Op": "GaussianBlur",

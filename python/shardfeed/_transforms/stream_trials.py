@@ -95,9 +95,8 @@ class StreamTrials:
         if tried is None or tried == keys:
             return None
         return ValueError(
-            f"The transform returned rows with keys {keys}, but it returned keys {tried} in a trial run in a "
-            "separate process. Make sure that the keys do not depend on library settings or on which process runs "
-            "the transform."
+            f"The transform returned rows with keys {keys}, but it returned keys {tried} when shardfeed first ran it "
+            "in a separate process to detect the columns. Make the transform return the same keys in every process."
         )
 
     def end(self) -> None:

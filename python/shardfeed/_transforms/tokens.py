@@ -136,9 +136,8 @@ class Tokens:
         if differing_keys.difference(self._optional):
             raise ValueError(
                 f"The transform returned rows with different keys: {sorted(self._keys, key=str)} and "
-                f"{sorted(row, key=str)}. Return the same keys for every row, or declare the optional ones: "
-                "per-document values such as images in the `keep` option of `pack`, and per-token values in the "
-                "Stream's `fill` option."
+                f"{sorted(row, key=str)}. Return the same keys for every row. To make a key optional, add it to the "
+                "Stream's `fill` option (per-token values) or to pack(keep=...) (per-document values)."
             )
         if self._names is not None:  # keys that the user did not list are not packed, so they may belong in left_out
             known = {*self._names, *self._undecided, *self.left_out}

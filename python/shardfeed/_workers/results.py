@@ -145,10 +145,12 @@ def _index(value: Sample, count: int) -> int:
     """Validate the __input__ value of an output row, for a call with count input rows."""
     advice = f"It must be the index of the source row in the list passed to the transform (0 to {count - 1})."
     if isinstance(value, bool) or not hasattr(value, "__index__"):
-        raise TypeError(f"Expected {_INPUT_KEY!r} to be an integer, but got {value!r:.60}. {advice}")
+        raise TypeError(
+            f"Expected {_INPUT_KEY!r} in the transform's output to be an integer, but got {value!r:.60}. {advice}"
+        )
     index = operator.index(value)
     if not 0 <= index < count:
-        raise ValueError(f"The {_INPUT_KEY!r} value {index} is out of range. {advice}")
+        raise ValueError(f"The {_INPUT_KEY!r} value {index} returned by the transform is out of range. {advice}")
     return index
 
 

@@ -187,9 +187,9 @@ class _Driver:
         used = sum(part.used for part in parts.values())
         if self._length is not None and used != self._length:
             raise ValueError(
-                f"The Dataset has {self._length} rows, but reading its files separately produced {used} rows. This "
-                "can happen when skip_bad drops rows with mismatched types. Run `shardfeed index` and pass the "
-                "index to write()."
+                f"The Dataset has {self._length} rows, but reading its files separately produced {used} rows in the "
+                "executor's workers. skip_bad may have dropped rows whose column types differ between files. Run "
+                "`shardfeed index` and pass the index to write()."
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:

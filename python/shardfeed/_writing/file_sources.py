@@ -112,7 +112,7 @@ class _HeldRows:
         return 1
 
     def __getitem__(self, index: object) -> object:
-        raise IndexError("This placeholder Dataset cannot be indexed. Rows must be fetched from the reader process.")
+        raise IndexError("Internal error: write() tried to index a Dataset that only supports sequential reads.")
 
 
 def _changes_images(files: Files) -> bool:

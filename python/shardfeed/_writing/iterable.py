@@ -73,7 +73,7 @@ class SequentialRows:
             yield copy_row(row)
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
             raise RuntimeError(
-                f"The iterator stopped after {count} rows but then yielded more, which means that your code raised "
+                f"The iterator passed to write() ended prematurely after {count} rows, because your code raised "
                 "StopIteration. If it calls next(), pass a default value."
             )
         if self._length is not None and count < self._length:

@@ -103,8 +103,8 @@ def _new_mark(method: object, threads: int) -> Mark:
     lazy_kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
     if any(is_lazy(method) for is_lazy in lazy_kinds):
         raise TypeError(
-            f"{name} is an async function or a generator, so calling it early would not read anything. "
-            "Use read_ahead on an ordinary method that returns the data."
+            f"Cannot apply @read_ahead to {name}, because it is an async function or a generator. Use an ordinary "
+            "method that returns the data."
         )
     signature = inspect.signature(method)
     try:
