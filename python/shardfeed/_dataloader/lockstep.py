@@ -29,9 +29,9 @@ from .sampler_stack import SamplerStack, remaining_items
 
 _REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
 _RELOADED = (
-    "Resuming on multiple ranks required rewinding the sampler with its load_state_dict method. Rows may be repeated "
-    "or skipped if that method does not restore the state exactly. To avoid this, store the sampler's state in its "
-    "instance attributes."
+    "To resume on multiple ranks, shardfeed had to rewind the sampler with its load_state_dict method. Rows may be "
+    "repeated or skipped if that method does not restore the state exactly. To avoid this, store the sampler's state "
+    "in its instance attributes."
 )
 
 

@@ -156,8 +156,8 @@ class TorchdataState:
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
                 warn(
                     f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so "
-                    "earlier shuffles may repeat. To avoid this, restore the random number generator used for "
-                    "shuffling, or set a new seed. Because the state is from the end of an epoch, you do not need to "
+                    "earlier shuffles may repeat. To avoid this, restore the random number generator that shuffles the "
+                    "rows, or set a new seed. Because the state is from the end of an epoch, you do not need to "
                     "load it."
                 )
         record.left = self.left

@@ -22,9 +22,9 @@ from .states import get_states, keep_states, seed_torch
 from .threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
-    "This loader has no workers and is being iterated outside the main thread, where seeding would affect other "
-    "threads. Random augmentation is therefore not reproducible, and a Stream with a random transform cannot resume. "
-    "Set num_workers to 1 or more."
+    "This loader has no workers and is being iterated outside the main thread, so shardfeed cannot seed it without "
+    "affecting other threads. Random augmentation is not reproducible after a restart, and a Stream with a random "
+    "transform cannot resume. Set num_workers to 1 or more."
 )
 _BORROWED = (
     "To resume the %s, shardfeed had to temporarily rewind the global random number generators from a background "
