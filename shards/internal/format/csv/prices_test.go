@@ -24,7 +24,7 @@ func TestSpellingsOfPrices(t *testing.T) {
 			t.Errorf("%s: got %q", price, said)
 		}
 	}
-	if said := warningOf(t, "free", "$12.5", "$17.25", "$0.75"); !strings.Contains(said, `line 3: column "price": "$12.5"`) {
+	if said := warningOf(t, "free", "$12.5", "$17.25", "$0.75"); !strings.Contains(said, `line 3: column "price": value "$12.5"`) {
 		t.Errorf("a word among prices: got %q", said)
 	}
 	for _, words := range [][]string{{"$5", "five", "six"}, {"2024-01-02", "2024-01-03"}, {"USD", "EUR"}, {"$", "$$"}, {"A-1", "B-2"}, {"18-24", "65+"}} {
