@@ -25,7 +25,7 @@ func TestPrepare(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(said) != 2 || !strings.Contains(said[0], "60000 train") || !strings.Contains(said[1], "10000 test") {
+	if len(said) != 2 || !strings.Contains(said[0], "60000 MNIST train") || !strings.Contains(said[1], "10000 MNIST test") {
 		t.Errorf("progress messages %q", said)
 	}
 	for name, labels := range map[string][]byte{"train": {5, 0, 4, 1, 9}, "test": {7, 2, 1, 0, 4}} {
