@@ -92,7 +92,7 @@ func (o *convertOptions) parse() (err error) {
 		}
 	}
 	if o.Size, err = disk.ParseSize(o.size); err != nil {
-		return fmt.Errorf("invalid --size: %w", err)
+		return fmt.Errorf("--size: %w", err)
 	}
 	if o.Part, o.Parts, err = parsePart(o.part); err != nil {
 		return err
