@@ -18,7 +18,7 @@ import numpy
 import torch
 
 from .._random.states import generator_state, set_generator_state
-from .._workers.generators import is_own as is_non_global_generator
+from .._workers.generators import is_non_global_generator
 from .._workers.reach import origin_of
 from .sampler_stack import SamplerStack
 

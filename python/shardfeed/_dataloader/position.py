@@ -29,7 +29,7 @@ from .._running.lifetime import Lifetime
 from .._running.stats import Times
 from . import sampler_states, typed_json
 from .dataset_state import SHUFFLE_BUFFER, DatasetState
-from .fingerprint import fingerprint, dataset_checksum
+from .fingerprint import dataset_checksum, fingerprint
 from .history import History
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state

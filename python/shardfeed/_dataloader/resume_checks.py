@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from .._base.hints import UserDataset
 from .._base.warning import warn
-from .._workers.generators import is_own as is_non_global_generator
+from .._workers.generators import is_non_global_generator
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint
 from .history import counts_epochs_internally

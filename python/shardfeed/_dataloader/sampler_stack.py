@@ -20,7 +20,7 @@ from .._base.hints import RandomGenerator, Sample, UserDataset
 from .._random.states import States, generator_state, get_states, set_generator_state, set_states
 from .._random.threads import settable_torch_generator
 from .._running.samplers import nested_samplers
-from .._workers.generators import is_own as is_own_generator
+from .._workers.generators import is_non_global_generator
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator
@@ -106,7 +106,7 @@ class SamplerStack:
     def generators(self) -> list[RandomGenerator]:
         """Return the generators of the loader and of the members, each once."""
         held = [self.generator, *self.attribute_values()]
-        by_id = {id(value): value for value in held if is_own_generator(value)}
+        by_id = {id(value): value for value in held if is_non_global_generator(value)}
         return list(by_id.values())
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:

@@ -35,7 +35,7 @@ from .._data.holdout import innermost
 from .._random.states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
-from .fingerprint import fingerprint, dataset_checksum
+from .fingerprint import dataset_checksum, fingerprint
 from .record import Record
 from .sampler_stack import SamplerStack, TorchLoader
 

@@ -23,7 +23,7 @@ from .._base.warning import warn
 from .._random.seeds import keeping_seeds
 from .._random.threads import settable_torch_generator
 from . import sampler_states, typed_json
-from .fingerprint import extend, fingerprint, dataset_checksum
+from .fingerprint import dataset_checksum, extend, fingerprint
 from .record import Progress, Record
 from .sampler_stack import SamplerStack
 from .shares import BATCHING, iterates_as

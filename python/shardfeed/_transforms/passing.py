@@ -54,8 +54,8 @@ def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
     """Call a transform on a list of rows, and restore the stored types in its result."""
-    has_stored_list = (StoredList in map(type, row.values()) for row in rows if type(row) is dict)
-    has_stored_types = known.types or known.classes or any(has_stored_list)
+    stored_list_checks = (StoredList in map(type, row.values()) for row in rows if type(row) is dict)
+    has_stored_types = known.types or known.classes or any(stored_list_checks)
     if not has_stored_types:
         return function(rows)
     inputs = _CallInputs(known, is_one_row=len(rows) == 1)

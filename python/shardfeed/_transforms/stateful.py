@@ -38,7 +38,7 @@ from zlib import crc32
 
 import numpy
 
-from .._workers.generators import is_own
+from .._workers.generators import is_non_global_generator
 from .._workers.reach import is_users, names_in, names_of, reachable
 
 _MAX_VALUES = 400  # the maximum number of objects that one scan visits
@@ -334,5 +334,5 @@ def _fingerprint(value: Any) -> object:
         return value
     if type(value) in _PLAIN or issubclass(type(value), numpy.number):
         return hash(value)
-    is_random_generator = type(value) not in _CONTAINERS and is_own(value)
+    is_random_generator = type(value) not in _CONTAINERS and is_non_global_generator(value)
     return None if is_random_generator else id(value)  # generators have their own warning

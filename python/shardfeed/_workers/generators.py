@@ -91,7 +91,11 @@ class GeneratorWatch:
 
     def _watch_new_generators(self) -> None:
         """Start watching the reachable generators that no earlier search has found."""
-        found = {id(each): each for each in reachable(self._code) if is_own(each) and id(each) not in self._known}
+        found = {
+            id(each): each
+            for each in reachable(self._code)
+            if is_non_global_generator(each) and id(each) not in self._known
+        }
         self._known.update(found)
         self._watched = self._watched + [(each, copy_of(each)) for each in found.values()]
 
@@ -112,7 +116,7 @@ def unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tu
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
-def is_own(value: Any) -> bool:
+def is_non_global_generator(value: Any) -> bool:
     """Report whether a value is a random generator, other than the global ones that we seed."""
     kind, torch = type(value), sys.modules.get("torch")
     if torch is not None and kind is torch.Generator:

@@ -20,7 +20,7 @@ import numpy
 
 from .._base.hints import RandomGenerator, WorkerInit
 from .._random.states import generator_state, set_generator_state
-from .generators import copy_of, has_advanced, is_own, unchanged
+from .generators import copy_of, has_advanced, is_non_global_generator, unchanged
 from .reach import reachable
 
 WARNING = (
@@ -101,7 +101,7 @@ class InitGenerators:
 
     def _reachable_generators(self) -> list[RandomGenerator]:
         """Return all generators that are reachable from the user's code, except the global ones."""
-        return list(filter(is_own, reachable(self._code, _MAX_OBJECTS)))
+        return list(filter(is_non_global_generator, reachable(self._code, _MAX_OBJECTS)))
 
     def _seed(self, key: str) -> None:
         """Give each recorded generator a different seed that is derived from key."""
