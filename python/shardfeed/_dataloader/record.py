@@ -244,7 +244,7 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
         )
     try:
         compressed = base64.b64decode(_of_rank(state["position"], rank))
-        record = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
+        record: Record | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
         is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
         if record is not None and not is_complete:
             raise ValueError("the 'position' field is incomplete or has the wrong type")
