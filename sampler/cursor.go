@@ -101,8 +101,9 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if n := d.Order.Len(); sameOrder && c.isPastEnd(n) {
 		return Cursor{}, fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
 			"but an epoch has only %d steps with global batch size %d; "+
-			"count steps from the start of each epoch and do not modify Plan.Size, "+
-			"or resume from Cursor(%d, 0) to start the next epoch", c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
+			"resume from Cursor(%d, 0) to start the next epoch "+
+			"(the step may have been counted across epochs, or with a modified Plan.Size)",
+			c.Step, c.Epoch, ceilDiv(n, c.Global), c.Global, c.Epoch+1)
 	}
 	end := min(d.totalPositions(), d.Order.Len()) // the length of the epoch without padding
 	if epochFinished := c.Step >= ceilDiv(end, c.Global); epochFinished {

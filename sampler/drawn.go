@@ -22,8 +22,9 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 		// mixture.n is the epoch length. Stages start and end at times, epoch*length + position,
 		// which must stay below maxTime to avoid overflow.
 		if given.Epoch < 0 || given.Epoch >= maxTime/mixture.n || given.Position < 0 {
-			return nil, fmt.Errorf("sampler: the start of mixture stage %d is out of range (position %d of epoch %d)",
-				i, given.Position, given.Epoch)
+			return nil, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
+				"the position must not be negative, and the epoch must be between 0 and %d",
+				i, given.Position, given.Epoch, maxTime/mixture.n-1)
 		}
 		// A stage ends where the next one starts. The last one ends at the requested position.
 		s := stage{mixture: mixture, start: given.Epoch*mixture.n + min(given.Position, mixture.n)}

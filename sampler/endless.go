@@ -400,13 +400,13 @@ func (d *EndlessRank) Taken(epoch, step int) []int {
 // Validate returns an error if the fields are inconsistent, as they may be if they come from a corrupt cursor.
 func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().supports(o.Global, o.Slots) {
-		return fmt.Errorf("sampler: invalid stream configuration: Endless.Slots (%d) and the number of stages (%d) "+
-			"must be positive and compatible with global batch size %d", o.Slots, len(o.Stages), o.Global)
+		return fmt.Errorf("sampler: invalid Endless order: Slots=%d and len(Stages)=%d cannot be used with "+
+			"global batch size %d; the saved state may be corrupt", o.Slots, len(o.Stages), o.Global)
 	}
 	slots := o.Slots
 	for i, s := range slices.Backward(o.Stages) {
 		if !s.valid(slots, len(o.Sources)) {
-			return fmt.Errorf("sampler: mixture stage %d is invalid: %+v", i, s)
+			return fmt.Errorf("sampler: Endless.Stages[%d] has an invalid field value: %+v; the saved state may be corrupt", i, s)
 		}
 		slots /= max(1, s.Split)
 	}

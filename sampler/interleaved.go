@@ -30,7 +30,7 @@ import (
 // number is negative.
 func Interleaved(rows []int, lanes int) Order {
 	if lanes < 0 {
-		panic(fmt.Sprintf("sampler: invalid number of lanes %d: must not be negative", lanes))
+		panic(fmt.Sprintf("sampler: the lanes argument of Interleaved must not be negative, but got %d", lanes))
 	}
 	o := &interleaved{shardList: newShardList(rows)}
 	if lanes == 0 {

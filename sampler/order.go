@@ -60,9 +60,11 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	n := 0
 	for shard, r := range rows {
 		n += r
-		if r < 0 || n < 0 {
-			return nil, fmt.Errorf("sampler: shard %d has an invalid row count %d: must not be negative, "+
-				"and the total must not overflow int", shard, r)
+		if r < 0 {
+			return nil, fmt.Errorf("sampler: shard %d has a negative row count %d", shard, r)
+		}
+		if n < 0 {
+			return nil, fmt.Errorf("sampler: the total row count overflows int at shard %d, which has %d rows", shard, r)
 		}
 	}
 	// Two orders have two names each. Continue with the one that Order.String uses.

@@ -87,8 +87,8 @@ func TestByName(t *testing.T) {
 		want  string
 	}{
 		{"random", rows, 0, `sampler: unknown order "random"; use shuffled, interleaved, torch or sequential`},
-		{"torch", []int{-1}, 0, "sampler: shard 0 has an invalid row count -1: must not be negative, and the total must not overflow int"},
-		{"keyed", []int{1, math.MaxInt}, 0, "sampler: shard 1 has an invalid row count 9223372036854775807: must not be negative, and the total must not overflow int"},
+		{"torch", []int{-1}, 0, "sampler: shard 0 has a negative row count -1"},
+		{"keyed", []int{1, math.MaxInt}, 0, "sampler: the total row count overflows int at shard 1, which has 9223372036854775807 rows"},
 		{"lanes", rows, -1, "sampler: invalid number of lanes -1: must be positive, or 0 for the default"},
 		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes; use \"interleaved\", or omit the number of lanes"},
 	} {
@@ -105,7 +105,7 @@ func TestOrderPanics(t *testing.T) {
 		"sampler: invalid number of samples -3: must not be negative":                   func() { sampler.Torch(-3) },
 		"sampler: position 10 is out of range for 10 samples":                           func() { sampler.Shuffled(10).Epoch(0, 0)(10) },
 		"sampler: position -1 is out of range for 10 samples":                           func() { sampler.Shuffled(10).Epoch(0, 0)(-1) },
-		"sampler: invalid number of lanes -1: must not be negative":                     func() { sampler.Interleaved(nil, -1) },
+		"sampler: the lanes argument of Interleaved must not be negative, but got -1":   func() { sampler.Interleaved(nil, -1) },
 		"sampler: shard 1 has a negative row count -3":                                  func() { sampler.Interleaved([]int{4, -3}, 1) },
 		"sampler: position 0 is out of range for 0 samples":                             func() { sampler.Interleaved([]int{0}, 1).Epoch(0, 0)(0) },
 		"sampler: sample 4 is out of range for 4 samples":                               func() { sampler.Interleaved([]int{4}, 1).(sampler.Invertible).Inverse(0, 0)(4) },

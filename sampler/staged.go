@@ -152,7 +152,8 @@ func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
 			next.start = given.Epoch*next.n + min(given.Position, next.n)
 		}
 		if given.Epoch >= maxTime/next.n {
-			return fmt.Errorf("sampler: the start of mixture stage %d is out of range (epoch %d)", i, given.Epoch)
+			return fmt.Errorf("sampler: mixture stage %d cannot start at epoch %d: "+
+				"the epoch must be less than %d", i, given.Epoch, maxTime/next.n)
 		}
 		o.stages = append(o.stages, next)
 	}
@@ -183,8 +184,8 @@ func (s *stage) endAt(next Stage) error {
 	validEpoch := next.Epoch >= 0 && next.Epoch < maxTime/s.n
 	validPosition := next.Position >= 0 && next.Position <= s.n
 	if !validEpoch || !validPosition || s.end < s.start {
-		return fmt.Errorf("sampler: a mixture stage starts at position %d of epoch %d, "+
-			"which is outside the range of the previous stage", next.Position, next.Epoch)
+		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: stages must be in order, "+
+			"with positions from 0 to %d and epochs from 0 to %d", next.Position, next.Epoch, s.n, maxTime/s.n-1)
 	}
 	return nil
 }

@@ -50,8 +50,8 @@ func StreamingEvenly(rows []int, global, lanes int) Order {
 // checkLanes panics if the global batch size or the number of lanes is invalid.
 func checkLanes(global, lanes int) {
 	if global < 1 || lanes < 0 {
-		panic(fmt.Sprintf("sampler: invalid global batch size %d or number of lanes %d: "+
-			"the batch size must be at least 1, and lanes must not be negative", global, lanes))
+		panic(fmt.Sprintf("sampler: a streaming order requires a positive global batch size "+
+			"and a non-negative lanes argument, but got %d and %d", global, lanes))
 	}
 }
 

@@ -17,8 +17,8 @@ func Subset(order Order, samples []int) (Order, error) {
 		return nil, err
 	}
 	if order.Len() != len(samples) {
-		return nil, fmt.Errorf("sampler: the subset has %d samples, but sampling order %v has a different length; "+
-			"use an order of length %d", len(samples), order, len(samples))
+		return nil, fmt.Errorf("sampler: the subset has %d samples, but sampling order %v has %d; "+
+			"their lengths must match", len(samples), order, order.Len())
 	}
 	for i, sample := range samples {
 		if sample < 0 {
@@ -108,7 +108,7 @@ func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
 // checkUngrouped returns an error if the order yields groups instead of samples, as Bucketed and Packed do.
 func checkUngrouped(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: bucketed or packed order %v cannot be nested in another order; "+
+		return fmt.Errorf("sampler: order %v yields groups of samples, so it cannot be nested in another order; "+
 			"to skip samples, set their length to -1; to mix packed data, use pipeline.Mix", order)
 	}
 	return nil

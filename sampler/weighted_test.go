@@ -116,8 +116,8 @@ func TestExclude(t *testing.T) {
 
 func TestSubsetErrors(t *testing.T) {
 	for want, f := range map[string]func() (sampler.Order, error){
-		"sampler: the subset has 2 samples, but sampling order keyed/1(3) has a different length; use an order of length 2": func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(3), []int{4, 5}) },
-		"sampler: element 1 of the subset is -5, but sample indices must not be negative":                                   func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(2), []int{4, -5}) },
+		"sampler: the subset has 2 samples, but sampling order keyed/1(3) has 3; their lengths must match": func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(3), []int{4, 5}) },
+		"sampler: element 1 of the subset is -5, but sample indices must not be negative":                  func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(2), []int{4, -5}) },
 		"sampler: excluded sample indices range from 3 to 10, but valid indices for order keyed/1(10) are 0 to 9": func() (sampler.Order, error) {
 			return sampler.Exclude(sampler.Shuffled(10), []int{10, 3})
 		},

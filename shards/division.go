@@ -57,7 +57,7 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 	cfg := scan.Config{Exact: true}
 	if known != nil {
 		if err := json.Unmarshal(known, &cfg.Known); err != nil {
-			return nil, fault.Optionf("shards: failed to parse the saved column description: %w", err)
+			return nil, fault.Optionf("shards: failed to parse the saved schema passed to OpenExact: %w", err)
 		}
 	}
 	opts.Whole = true

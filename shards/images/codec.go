@@ -37,7 +37,7 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 		return nil
 	}
 	if s.warn != nil && clipped(m) {
-		s.warn("16-bit images have values above 255, which are clipped to 255")
+		s.warn("16-bit pixel values above 255 are clipped to 255 when the image is converted to 8 bits")
 	}
 	if to.mode == Gray {
 		read = inGray(read)

@@ -52,7 +52,8 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
 		if frames != nil && len(frames) != len(in.Samples) {
-			return nil, fmt.Errorf("images: got %d frame sizes for %d rows, expected one per row", len(frames), len(in.Samples))
+			return nil, fmt.Errorf("images: FramedBatches got %d frame sizes for %d rows, expected one per row",
+				len(frames), len(in.Samples))
 		}
 		out, err := d.newBatch(in)
 		if err != nil {
@@ -87,7 +88,7 @@ type job struct {
 	errs    []error       // by row
 }
 
-var errExit = errors.New("Crop called runtime.Goexit")
+var errExit = errors.New("Crop called runtime.Goexit instead of returning, so the image was not decoded")
 
 // taken reports whether no row is left to take.
 func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }

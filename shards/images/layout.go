@@ -58,7 +58,7 @@ func (d Decoder) field(f batch.Field) (batch.Field, error) {
 	case d.hasArrays(f):
 		return d.arrayField(f)
 	case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
-		return f, fmt.Errorf("images: column %v does not contain image files: expected a binary column (%s uint8[-1])", f, f.Name)
+		return f, fmt.Errorf("images: column %v does not contain image files: expected a variable-length binary column", f)
 	case d.keepsSize():
 	case d.Mode == Labels:
 		f.Shape = []int{d.Height, d.Width}

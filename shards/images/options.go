@@ -75,7 +75,8 @@ func (d Decoder) validate() error {
 	case !slices.Contains(types, d.valueType()):
 		return fmt.Errorf("images: invalid Decoder.Type %v for mode %s: must be one of %v", d.Type, cmp.Or(d.Mode, RGB), types)
 	case d.Resize != 0 && (d.Crop != nil || d.Height < 1):
-		return errors.New("images: Decoder.Resize requires an output size and cannot be combined with Decoder.Crop")
+		return errors.New("images: Decoder.Resize requires an output size (height and width), " +
+			"and cannot be combined with Decoder.Crop")
 	case d.Resize != 0 && (d.Resize < max(d.Height, d.Width) || d.Resize > 1<<16):
 		return fmt.Errorf("images: invalid Decoder.Resize %d for a %d×%d crop: must be between %d and %d",
 			d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)

@@ -39,7 +39,7 @@ type Recipe struct {
 // Run is safe for concurrent use.
 func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	if n, err := r.Ops.Supported(); err != nil {
-		return augment.Result{}, fmt.Errorf("images: invalid operation %d in the recipe: %w", n, err)
+		return augment.Result{}, fmt.Errorf("images: cannot apply image operation %d in the recipe: %w", n, err)
 	}
 	s, err := Decoder{Upright: r.Upright, MaxPixels: r.MaxPixels}.open(file)
 	if err != nil {
@@ -76,7 +76,8 @@ func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (
 	shape := augment.Shape{Form: formOf(c), Channels: c.Channels, Height: m.Height, Width: m.Width}
 	dst := alloc(shape)
 	if len(dst) != shape.Len() {
-		return augment.Result{}, fmt.Errorf("images: alloc returned %d bytes, but the image requires %d", len(dst), shape.Len())
+		return augment.Result{}, fmt.Errorf("images: wrong output buffer size in Recipe.Run: "+
+			"alloc returned %d bytes, but the image requires %d", len(dst), shape.Len())
 	}
 	switch shape.Form {
 	case augment.Picture:

@@ -20,7 +20,7 @@ func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
 		return nil, err
 	}
 	if n, err := ops.Supported(); err != nil {
-		return nil, fmt.Errorf("images: invalid operation %d in the recipe: %w", n, err)
+		return nil, fmt.Errorf("images: cannot apply image operation %d in the recipe: %w", n, err)
 	}
 	expected := ops.Shape()
 	return func(dst, src []byte, l rawimage.Layout, rand *torchrand.MT19937) error {

@@ -277,8 +277,7 @@ type regionFinder struct {
 	pixels int // that all of them read together
 }
 
-var errRegionOnly = errors.New("images: internal error: regionFinder only computes crop regions and cannot decode " +
-	"pixels")
+var errRegionOnly = errors.New("images: internal error: attempted to decode pixels while computing the crop region")
 
 func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 	sources := sourcesOf(r)

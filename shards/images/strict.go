@@ -9,9 +9,9 @@ import (
 var ErrNotAsPillow = errors.New("cannot guarantee the same result as Pillow for this file")
 
 var (
-	errNotPlain = errors.New("the file is corrupt, contains multiple images or unusual metadata, or is not a JPEG, " +
-		"PNG, WebP or PPM file")
-	errNeedsLibrary = errors.New("the file is corrupt, or requires libjpeg-turbo or libwebp")
+	errNotPlain     = errors.New("expected a valid JPEG, PNG, WebP or PPM file with a single image and no unusual metadata")
+	errNeedsLibrary = errors.New("cannot decode the image with libjpeg-turbo or libwebp: " +
+		"the library is unavailable or rejected the file")
 )
 
 // pillowPixels is the default of Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.

@@ -190,7 +190,8 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		}
 		s.log.Put(keys[i], f)
 		if !recall(i) {
-			return fmt.Errorf("%s: failed to store the metadata of columns %v", s.files[i].Name, columns)
+			return fmt.Errorf("%s: internal error: the schema %v was written to the cache but cannot be read back",
+				s.files[i].Name, columns)
 		}
 		if len(missing) > parallel.Requests {
 			s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})

@@ -67,8 +67,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 		return fmt.Errorf("%w; %v", err, why)
 	}
 	if d.index == nil && d.opts.Counts == nil {
-		err = fmt.Errorf("%w (the dataset has no index, so a later run cannot resume within this epoch while the file "+
-			"is missing)", err)
+		err = fmt.Errorf("%w (restore the missing file before resuming from a checkpoint in this epoch: "+
+			"the dataset has no index that records its row count)", err)
 	}
 	lost := &LostError{File: missing.Name, First: -1, Err: err}
 	rows := 0

@@ -118,7 +118,7 @@ func skipping(opts Options) func(*format.RowError) error {
 			return nil
 		}
 		if len(seen) == opts.SkipBad {
-			return fmt.Errorf("more than %d rows cannot be read: %w", opts.SkipBad, bad)
+			return fmt.Errorf("too many bad rows to skip: more than %d rows cannot be read: %w", opts.SkipBad, bad)
 		}
 		seen[bad.Error()] = true
 		if opts.Skipped != nil {

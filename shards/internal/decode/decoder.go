@@ -18,7 +18,7 @@ import (
 )
 
 // errWider means that a row needs a wider type than the rows that were written.
-var errWider = errors.New("a column requires a wider type than the one used for earlier rows")
+var errWider = errors.New("a value cannot be represented in the column type inferred from earlier rows")
 
 // Decoder writes one chunk.
 type Decoder struct {

@@ -14,8 +14,8 @@ import (
 )
 
 // ErrEmpty is the error for a file that IsEmptied detects.
-var ErrEmpty = errors.New("file has 0 bytes, which is invalid for its format; copy it again, or remove it if it is " +
-	"meant to be empty")
+var ErrEmpty = errors.New("the file has 0 bytes and may be an incomplete copy; " +
+	"copy it again, or remove it if it is meant to be empty")
 
 // neverEmpty has the extensions of files that have a header or a footer, even without rows.
 var neverEmpty = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))

@@ -114,7 +114,7 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 			continue
 		}
 		err = fault.Optionf("%s: reading this %s table as plain Parquet files may return wrong rows: %w; export the table to "+
-			"Parquet with %s, or set Options.Split to %q to read every file, even if that includes deleted rows",
+			"Parquet with %s, or set Options.Split to %q to read every file anyway",
 			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
 		if byDirectory {
 			return fmt.Errorf("shards: %w", err)

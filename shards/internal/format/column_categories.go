@@ -55,7 +55,7 @@ func (c Column) Names() (names []string, null []bool, err error) {
 // nameOf returns text, bytes or JSON as the name of a category.
 func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
 	if !utf8.Valid(data) {
-		return "", errors.New("the value is not valid UTF-8")
+		return "", errors.New("a category name is not valid UTF-8")
 	}
 	if kind != ipcfile.JSON || len(data) == 0 || data[0] != '"' {
 		return string(data), nil

@@ -106,9 +106,9 @@ func unreadableFile(err error) error {
 
 var (
 	// ErrWholeRow marks an error that spoils its whole row, and not just one column: see [Faults].
-	ErrWholeRow = errors.New("the row cannot be read")
+	ErrWholeRow = errors.New("the row is corrupt, so none of its columns can be read")
 	// ErrUnstreamable marks the error for a good file that can't be read with Mode.Streamed.
-	ErrUnstreamable = errors.New("the file cannot be streamed")
+	ErrUnstreamable = errors.New("the file cannot be streamed because its data is not stored in row order")
 	// ErrRest marks an error that spoils the rest of its file, so that skipping a row doesn't help.
 	ErrRest = errors.New("the rest of the file cannot be read")
 )

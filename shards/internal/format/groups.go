@@ -83,12 +83,13 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 		return g, nil, err
 	case !f.OneGroup && set.partsPerFile != nil:
 		if parts = splitByCounts(all, set.partsPerFile); parts == nil {
-			return g, nil, fmt.Errorf("internal error: format %s changed the number of parts after calling EachFile", f.Name)
+			return g, nil, fmt.Errorf("internal error: the %s reader reported inconsistent partition counts for its files",
+				f.Name)
 		}
 	case f.Divide != nil:
 		g.Lists = f.Divide(set.Files)
 		if parts = splitAtStarts(all); len(parts) != len(g.Lists) {
-			return g, nil, fmt.Errorf("internal error: format %s returned parts for %d file groups, expected %d",
+			return g, nil, fmt.Errorf("internal error: the %s reader returned data for %d groups of files, expected %d",
 				f.Name, len(parts), len(g.Lists))
 		}
 	default:

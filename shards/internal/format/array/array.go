@@ -103,8 +103,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 	for _, a := range arrays {
 		if a.rows != first.rows {
 			return p, fmt.Errorf("array %s has %d rows, but array %s has %d; "+
-				"arrays that are read as columns must have the same length, "+
-				"so store unrelated arrays (such as a test split) in separate files", first.file, first.rows, a.file, a.rows)
+				"store arrays of a different length (such as a test split) in separate files", first.file, first.rows, a.file, a.rows)
 		}
 		if a.RowBytes() == 0 || a.RowBytes() > format.MaxBlockBytes {
 			return p, fmt.Errorf("%s: invalid row shape %v: the size of a row must be between 1 byte and 1 GiB", a.file, a.Shape)

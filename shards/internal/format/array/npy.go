@@ -97,7 +97,7 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 			firstIn[dir] = some[0]
 		} else if !shareColumn(first, some[0]) {
 			return nil, fmt.Errorf("cannot combine %s and %s: the files have different numbers in their names and no "+
-				"column in common; use the same number for files that belong together (image_0.npy and label_0.npy), "+
+				"column in common; rename them to match (image_0.npy, label_0.npy), "+
 				"or select files with a pattern such as image_*.npy", first.Name, some[0].Name)
 		}
 		parts = append(parts, some...)
@@ -121,8 +121,8 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 	var read []array
 	var faulty []format.Column
 	refuse := func(a array, column, why string) {
-		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: cannot read an array as a column: %s, or "+
-			"select other columns with Options.Columns",
+		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: cannot read a NumPy array as a dataset column: "+
+			"%s, or select other columns with Options.Columns",
 			a.file, why)))
 	}
 	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })

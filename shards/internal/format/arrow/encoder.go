@@ -153,7 +153,7 @@ func unitOf(t arrow.DataType) time.Duration {
 // add adds item i of an array. It panics if the array is malformed: see ipcfile.Guard.
 func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	if i < 0 || i >= a.Len() {
-		panic(fmt.Sprintf("index %d is out of range for an array of length %d", i, a.Len()))
+		panic(fmt.Sprintf("index %d is out of range for an Arrow array of length %d", i, a.Len()))
 	} else if len(*to) > format.MaxBlockBytes { // a small file can have lists of a billion nulls
 		panic(fmt.Sprintf("a block of rows exceeds the size limit of %d bytes", format.MaxBlockBytes))
 	}

@@ -175,7 +175,8 @@ func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
 	need := viewsIn(all)
 	if need.Records > m.views.Records {
-		return fmt.Errorf("malformed record batch: found buffer counts for %d view arrays, but the schema has %d",
+		return fmt.Errorf("malformed record batch: the Arrow metadata describes %d string or binary view arrays, "+
+			"but the schema has %d",
 			m.views.Records, need.Records)
 	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
 		return errors.New("a dictionary-encoded string or binary view column is missing buffers; " +

@@ -101,7 +101,7 @@ func (o *options) set(key, value string) (err error) {
 	case "skipinitialspace", "skip_blank_lines":
 		on, err := strconv.ParseBool(value)
 		if err != nil {
-			return errors.New("the value of this CSV setting must be true or false")
+			return errors.New("the option value must be true or false")
 		} else if key == "skipinitialspace" {
 			o.skipSpace = on
 		} else {
@@ -133,7 +133,7 @@ func (o *options) set(key, value string) (err error) {
 func countSetting(value string) (int, error) {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 0 {
-		return 0, errors.New("the number of rows must be a non-negative integer")
+		return 0, errors.New("a row number or row count must be a non-negative integer")
 	}
 	return n, nil
 }

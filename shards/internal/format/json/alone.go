@@ -28,7 +28,7 @@ func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Ro
 	return err
 }
 
-var errNeedsPlan = errors.New("cannot decode these JSON rows until their column types have been inferred")
+var errNeedsPlan = errors.New("cannot decode JSON rows with differing structures before the schema has been inferred")
 
 // decodeRegular decodes a passage, or fails with errNeedsPlan. Then no row counts as skipped, since the
 // plan may accept it.

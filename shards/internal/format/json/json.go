@@ -268,7 +268,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 // keysInFirstRow estimates the columns of a passage.
 func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
-var errMisfit = errors.New("the rows have incompatible columns")
+var errMisfit = errors.New("cannot combine JSON rows: their keys or value types differ too much")
 
 // read sets a row for each record.
 func (o *Objects) read(ctx context.Context, p *text.Passage) error {
