@@ -246,7 +246,8 @@ func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 			return row, err
 		}
 	}
-	return 0, fmt.Errorf("found conflicting column types in %d rows, but could not identify the row that caused the conflict", r.Len)
+	return 0, fmt.Errorf("internal error: a batch of %d rows has conflicting column types, "+
+		"but the writer could not identify the row that caused the conflict", r.Len)
 }
 
 func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {

@@ -123,8 +123,8 @@ func (a *Attempt) overtaken() error {
 	if a.cfg.Temporary {
 		return fmt.Errorf("cannot write to %s: %w: %w", a.out, errExists, ErrOvertaken)
 	}
-	return fmt.Errorf("%s: cannot continue uploading part %d, because the output was modified or removed: %w; wait for "+
-		"the other process to finish, then retry if the output is still incomplete", a.out, a.cfg.Part, ErrOvertaken)
+	return fmt.Errorf("%s: cannot continue uploading part %d because the output was modified or removed: %w; "+
+		"retry if the output is still incomplete after all other writers have finished", a.out, a.cfg.Part, ErrOvertaken)
 }
 
 // record makes r the next step of the part, or adopts an equal step of another attempt. file has its

@@ -21,9 +21,9 @@ type Plan struct {
 
 var (
 	// ErrIrregular marks the errors that a Plan avoids.
-	ErrIrregular = errors.New("the JSON rows have an irregular structure")
+	ErrIrregular = errors.New("cannot infer the columns in one pass because the JSON rows differ in keys or value types")
 	// ErrInColumn marks the errors that a Plan for other columns avoids.
-	ErrInColumn = errors.New("failed to read a column of the JSON rows")
+	ErrInColumn = errors.New("the JSON data contains an invalid or too deeply nested value, or has too many columns")
 )
 
 // Hides reports whether a column is in a member that stays JSON.

@@ -155,8 +155,8 @@ func (j *Job) allDone(ctx context.Context) (bool, error) {
 		}
 		for name := range shares {
 			if strings.HasPrefix(name, j.shareName(part, "")) {
-				j.Options.Warn(fmt.Sprintf("%s: part %d/%d was indexed with different files or options than part %d; "+
-					"run the outdated part again", j.Out, part, j.Parts, j.Part))
+				j.Options.Warn(fmt.Sprintf("%s: index part %d/%d was built with different files or options than part %d; "+
+					"use the same files and options for all parts, and run the outdated part again", j.Out, part, j.Parts, j.Part))
 				break
 			}
 		}

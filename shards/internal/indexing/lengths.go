@@ -107,7 +107,7 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns
 
 // errChanged returns the error for a part that has more or fewer rows than the scan has counted.
 func errChanged(part format.Part, moreOrFewer string) error {
-	return fmt.Errorf("file %s was changed after its rows were counted: found %s rows than expected", part.Name, moreOrFewer)
+	return fmt.Errorf("file %s was changed while it was being indexed: it now has %s rows than expected", part.Name, moreOrFewer)
 }
 
 // measure reads a part, and returns a histogram for each shard that has rows of it.

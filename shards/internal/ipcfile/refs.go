@@ -32,7 +32,7 @@ func (c Column) Refs() bool { return c.refs }
 // SetOriginal maps the file that references refer to. Call it before Values.
 func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
-		return s.Err(errors.New("cannot open this cache file directly because it refers to data in a different file; " +
+		return s.Err(errors.New("cannot open a shardfeed cache file as a dataset: it only refers to data in a different file; " +
 			"open the original dataset instead"))
 	}
 	s.from, s.Referred = &from, from.Size
@@ -57,7 +57,7 @@ func (s *File) CheckOriginal() error {
 		return nil
 	}
 	if err := source.Check(*s.from); err != nil {
-		return fmt.Errorf("shards: the cache depends on the original data file, which must not be modified or removed: %w", err)
+		return fmt.Errorf("shards: cannot use the cached dataset because its source file has changed or is unreadable: %w", err)
 	}
 	return nil
 }

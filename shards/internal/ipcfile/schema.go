@@ -165,15 +165,16 @@ func (s *schema) add(t table, p partialColumn) error {
 	p.extra = p.extra || meaning.Hidden
 	p.typed = p.typed || meaning.Typed
 	if meaning.AsJSON {
-		s.append(p, Column{}, fmt.Errorf("%w: the column must be converted to JSON and cannot be read directly from a "+
-			"memory-mapped file", ErrEncoding))
+		s.append(p, Column{}, fmt.Errorf("%w: cannot read the Arrow column from a memory-mapped file "+
+			"because its values must be converted to JSON first", ErrEncoding))
 		return s.skip(t, len(p.levels))
 	}
 	kind, before := t.byte(kindOf), s.counts
 	if err := s.count(t); err != nil {
 		s.append(p, Column{}, err)
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("cannot locate columns that follow column %q: %w", p.name, err)
+			s.unknown = fmt.Errorf("cannot locate columns that follow column %q: %w; "+
+				"rewrite the file without the column of unknown type", p.name, err)
 		}
 		return nil
 	}
@@ -615,7 +616,7 @@ func (s *schema) skip(f table, depth int) error {
 	}
 	if err := s.count(f); err != nil {
 		if s.unknown == nil {
-			s.unknown = fmt.Errorf("cannot locate columns that follow a column of unknown type: %w", err)
+			s.unknown = fmt.Errorf("cannot read columns stored after a column whose type is not recognized: %w", err)
 		}
 		return nil
 	}

@@ -49,7 +49,7 @@ const (
 	sealSize = sha256.Size + len(sealEnd)
 )
 
-var errCopyLost = errors.New("shards: the cached row-major copy of the data is corrupt or out of date")
+var errCopyLost = errors.New("shards: the cached copy of the dataset is corrupt or out of date")
 
 // newRowCopy plans a copy. It returns nil if one wouldn't pay.
 func newRowCopy(t *Table) *rowCopy {

@@ -83,7 +83,8 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 		if !m.timedOut && m.Account.Demand().Active > 0 {
 			return false
 		}
-		m.warnSmallCache("the cache is exceeding its size limit because the shards needed for one batch do not fit")
+		m.warnSmallCache("the cache is exceeding its size limit because there is not enough space " +
+			"for the shards that a single batch reads")
 		m.reserve(absent, cachedir.Forced, keepAll)
 	}
 	m.waitingSince = time.Time{}

@@ -53,7 +53,7 @@ type Store interface {
 }
 
 // ErrRoomLost means that another account had reserved the room of a chunk, and has given it up.
-var ErrRoomLost = errors.New("the cache space reserved for this chunk was released by another reader")
+var ErrRoomLost = errors.New("cannot cache the data: another reader released the disk space that was reserved for it")
 
 // Mapping is one chunk, or all of them, mapped into memory.
 type Mapping struct {

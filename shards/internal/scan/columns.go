@@ -135,7 +135,7 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 				advice = splitAdvice
 			}
 			h.warn(fmt.Sprintf("%s: column %q is ignored because it is missing from the first rows of the stream; "+
-				"to read it, %s; to read only some columns, list them in Options.Columns", b.path, c.Name, advice))
+				"to read it, %s; to silence this warning, list the other columns in Options.Columns", b.path, c.Name, advice))
 		})
 		return nil
 	}
@@ -207,7 +207,7 @@ func (h *columns) mismatch(c, to format.Column, b block) error {
 			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
 	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
 		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-			"specify a type that can represent all values in Options.Types", b.path, c.Name, c, to, h.first)
+			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
 		"exclude the column with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)

@@ -32,7 +32,7 @@ type survey struct {
 	bytes        int
 }
 
-var errEnough = errors.New("enough rows have been read to infer the column types")
+var errEnough = errors.New("reading stopped early because column type inference is complete")
 
 func (v *survey) add(b block) error {
 	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })

@@ -108,7 +108,7 @@ func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, ty
 		if h := s.columns; h.whole {
 			h.leftOut.Do(odd.Column, func() {
 				h.warn(fmt.Sprintf("%s: a value in column %q does not match the type inferred from the first rows of "+
-					"the stream, so the column is read as text for the rest of the file (as lists in a TFRecord file); "+
+					"the stream, so the column is read as text (or TFRecord lists) for the rest of the file; "+
 					"specify its type in Options.Types", r.path, odd.Column))
 			})
 		}

@@ -185,8 +185,8 @@ func (w *Window) explain(err error) error {
 		at.File, null.Row = w.locate(null.Row)
 	}
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		return fault.Optionf("%w; the column types were inferred from the stream's first rows, which have no nulls in "+
-			"these columns; set columns %q to float64 in Options.Types", err, need.Columns)
+		return fault.Optionf("%w; the types inferred from the stream's first rows cannot represent nulls; "+
+			"set columns %q to float64 in Options.Types", err, need.Columns)
 	}
 	if isNull {
 		return fault.Optionf("%w; to exclude a column, list only the columns you need in Options.Columns", err)

@@ -89,8 +89,8 @@ func (o Selection) Names(index []string, all func() ([]string, error)) (names []
 	}
 	for _, name := range sorted {
 		if isOpen(name) {
-			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q would be empty because all columns are "+
-				"already used elsewhere; list its columns explicitly", name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q would be empty because no columns remain "+
+				"after those selected individually or by other matrices; list its columns explicitly", name)
 		}
 		if !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
@@ -140,8 +140,8 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		some = some || o.Nested(c.Kind)
 	}
 	if o.MaxLength > 0 && !some && !o.partial {
-		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists; " +
-			"omit the option, select such a column, or store arrays so that only their first dimension varies")
+		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists, but none is selected; " +
+			"omit the option, or select a list column in which only the first dimension varies")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
 		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })

@@ -17,7 +17,7 @@ import (
 
 // ErrDecoded marks the error for a file that has its listed tag, but arrives with another size.
 // Read the result of Measure instead.
-var ErrDecoded = errors.New("the server may have decompressed the file, which changes its size")
+var ErrDecoded = errors.New("the downloaded file does not have the expected size; the server may have decompressed it")
 
 // acceptingGzip returns the file, for requests that ask for the stored bytes of a gzipped object.
 func (f File) acceptingGzip() File {

@@ -72,7 +72,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	for i, name := range v.Names {
 		v.Names[i] = strings.TrimPrefix(name, v.Base)
 		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), glob.IsUncleanElement) {
-			return v, fmt.Errorf("%s: cannot index a path that contains //, /./ or /../ below %s; "+
+			return v, fmt.Errorf("%s: cannot index a path that contains //, /./ or /../ after the base directory %s; "+
 				"rename the file, or create an index for each directory", name, v.Base)
 		}
 	}
@@ -113,9 +113,9 @@ func (v *Inventory) Check() error {
 	}
 	switch {
 	case v.Beside < 0 || v.Beside >= n:
-		return errors.New("the index lists no files")
+		return errors.New("the index lists no files, or its file count is invalid")
 	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
-		return errors.New("the lists of file names and file attributes differ in length")
+		return fmt.Errorf("the index lists %d files, but has the wrong number of sizes, checksums or other attributes", n)
 	case slices.Min(v.Sizes) < 0 || slices.Max(v.Sizes) > 1<<50:
 		return errors.New("a file size in the index is negative or too large")
 	}
@@ -128,7 +128,7 @@ func (v *Inventory) checkNames() error {
 	}
 	for i, name := range v.Names {
 		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {
-			return fmt.Errorf("file %q is outside the dataset directory", name)
+			return fmt.Errorf("file %q is outside the dataset directory, or its index entry is invalid", name)
 		}
 	}
 	return nil

@@ -82,15 +82,15 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 			return fmt.Errorf("another file of the dataset, %s, cannot be read either: %v", other.Name, err)
 		}
 		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the store may just have come back
-			return errors.New("the file was temporarily missing; try again")
+			return errors.New("the file was reported missing, but the storage may only have been offline briefly; try again")
 		}
 		return nil
 	}
 	return errNoneFound
 }
 
-var errNoneFound = errors.New("no other file of the dataset was found either; check that the bucket, server or mount " +
-	"is available")
+var errNoneFound = errors.New("the storage may be unavailable, because no other file of the dataset was found either; " +
+	"check the bucket, server or mount")
 
 // isEmpty reports whether a folder has no entries, or can't be read.
 func isEmpty(folder string) bool {

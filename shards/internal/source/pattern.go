@@ -81,7 +81,8 @@ func numbers(text string) (all []string, err error) {
 	a, errA := strconv.ParseUint(first, 10, 32)
 	b, errB := strconv.ParseUint(last, 10, 32)
 	if !ok || errA != nil || errB != nil || a > b || b-a >= maxNames {
-		return nil, fmt.Errorf("invalid brace expression {%s}: expected a form like {000..099} or {a,b}", text)
+		return nil, fmt.Errorf("invalid brace expression {%s}: expected a form like {000..099} or {a,b}; "+
+			"a range must be ascending and have at most %d values", text, maxNames)
 	}
 	width := 0
 	if len(first) > 1 && first[0] == '0' || len(last) > 1 && last[0] == '0' {

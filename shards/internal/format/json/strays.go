@@ -77,8 +77,8 @@ func (o *Objects) otherList(m *member, depth int) error {
 	}
 	around := bytes.Split(o.scratch, []byte(`"`))
 	if len(around) == 3 && !bytes.Contains(around[0], []byte("{")) {
-		o.warn(fmt.Sprintf("column %q: string %.40q in a list of numbers causes the column to be read as JSON; "+
-			"replace the string with an unquoted number, or remove it", m.column, around[1]))
+		o.warn(fmt.Sprintf("column %q: string %.40q in a list of numbers is not a number, so the whole column "+
+			"has to be read as JSON text; replace the string with a number, or remove it", m.column, around[1]))
 	}
 	return nil
 }

@@ -58,8 +58,8 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 					all[name] |= traitsOf(steps, inSequence)
 					n++
 					if widest = max(widest, n); len(all) > widest+format.MaxAbsent {
-						return fmt.Errorf("too many distinct feature names, such as %q: a record may omit at most %d "+
-							"of the file's features; store dynamic names as feature values instead",
+						return fmt.Errorf("the TFRecord file has too many distinct feature names, such as %q: each record "+
+							"is missing more than %d of them; use the same feature names in all records",
 							name, format.MaxAbsent)
 					}
 					return nil
