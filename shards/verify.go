@@ -120,7 +120,8 @@ func verifyFound(ctx context.Context, path string, found *discover.Found, opts f
 	for _, u := range found.Unlisted {
 		if filepath.Ext(u.File) == ".arrow" && filepath.Dir(u.File) == filepath.Dir(u.Index) {
 			v.Files++
-			bad(u.File, fmt.Errorf("file is not listed in %s, so its rows are not read; move the file, or remove the index", u.Index))
+			bad(u.File, fmt.Errorf("file is not listed in %s, so its rows are not part of the dataset; "+
+				"move the file to a different directory, or remove the index file", u.Index))
 		}
 	}
 	var first string       // the first good shard

@@ -211,7 +211,8 @@ func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 	}
 	switch {
 	case len(names) < len(d.params):
-		return 0, 0, 0, errors.New("trainer: a model parameter has an unknown Role; must be Trained, Frozen or Buffer")
+		return 0, 0, 0, fmt.Errorf("trainer: %d of the model's parameters have an unknown Role; "+
+			"set Param.Role to Trained, Frozen or Buffer", len(d.params)-len(names))
 	case trained == 0:
 		return 0, 0, 0, errors.New("trainer: the model has no trainable parameters; " +
 			"set the Role of at least one parameter to Trained")

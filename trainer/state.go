@@ -15,8 +15,8 @@ import (
 // Save warns if there are any. It doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	if d.pending > 0 {
-		d.cfg.Log.Warn("the checkpoint does not include the accumulated gradients of pending steps, "+
-			"so those gradients are lost on resume; "+
+		d.cfg.Log.Warn("saving a checkpoint in the middle of gradient accumulation, "+
+			"so the gradients of pending steps will be lost on resume; "+
 			"save when DDP.Pending returns 0, or call Flush on all ranks first", "steps", d.pending)
 	}
 	tensors, err := d.tensors("", d.value)
@@ -29,7 +29,8 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	state := d.opt.State()
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if n := state[name].Len(); n != d.grad.Len() {
-			return nil, fmt.Errorf("trainer: optimizer state %s has %d values, but the model has %d trainable values",
+			return nil, fmt.Errorf("trainer: cannot save the optimizer: state %s has %d values, "+
+				"but the model has %d trainable values",
 				name, n, d.grad.Len())
 		}
 		more, err := d.tensors(statePrefix+name+".", state[name])

@@ -209,7 +209,7 @@ func (d *DDP[B]) checkParams() error {
 		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
 		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
 			return fmt.Errorf("trainer: parameter %s no longer uses the memory allocated by this DDP; "+
-				"use only the DDP from the latest trainer.New call, and modify parameters with Value.Write or trainer.Load",
+				"update it in place with Value.Write or trainer.Load, and use only the DDP from the latest trainer.New call",
 				p.Name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -101,9 +102,9 @@ type log struct {
 func (l *log) apply(r record) error {
 	switch {
 	case r.After != l.last || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
-		return errors.New("upload log record is out of sequence")
+		return fmt.Errorf("the upload's progress record for step %d does not follow from the previous records", r.Step)
 	case r.Shard != nil && manifest.TokenOf(r.Shard.Name) == "":
-		return errors.New("upload log record has an invalid shard name")
+		return fmt.Errorf("the upload's progress record has an invalid shard name %q", r.Shard.Name)
 	}
 	r.number = l.count
 	l.steps = append(l.steps[:r.Step], r)
@@ -132,7 +133,7 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 		name := recordName(ids[i].part, ids[i].number)
 		err := o.getJSON(ctx, name, &records[i])
 		if errors.Is(err, fs.ErrNotExist) {
-			return o.damaged(name, errors.New("upload log record is missing"))
+			return o.damaged(name, errors.New("a file that records the upload's progress is missing from object storage"))
 		}
 		return err
 	})

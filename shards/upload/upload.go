@@ -21,7 +21,7 @@ import (
 
 // ErrOvertaken is wrapped by the error of an attempt that cannot continue because another attempt has
 // recorded different rows for the same part, or has finished the output.
-var ErrOvertaken = errors.New("another process has written to the same output")
+var ErrOvertaken = errors.New("another process has written to the same output dataset")
 
 // IsURL reports whether name is an object storage URL, which begins with s3://, gs:// or az://.
 func IsURL(name string) bool { return scheme.IsStore(name) }
@@ -98,7 +98,8 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	case cfg.Parts > manifest.MaxParts:
 		return nil, fmt.Errorf("%s: too many parts (%d): must be at most %d", out, cfg.Parts, manifest.MaxParts)
 	case cfg.Temporary && (cfg.Parts > 1 || cfg.Resume):
-		return nil, fmt.Errorf("%s: a temporary upload cannot have multiple parts or be resumed", out)
+		return nil, fmt.Errorf("%s: invalid upload configuration: Temporary cannot be combined with Resume "+
+			"or with Parts greater than 1", out)
 	}
 	for _, table := range cfg.Tables {
 		if !fs.ValidPath(table) || table[0] == '.' {

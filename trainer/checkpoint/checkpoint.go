@@ -223,7 +223,7 @@ func find(dir, name string) (step int, err error) {
 			"pass its parent directory, with %s as the checkpoint name", dir, filepath.Base(dir))
 	}
 	if err == nil && step == none {
-		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %d): %w", dir, name, steps, fs.ErrNotExist)
+		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %v): %w", dir, name, steps, fs.ErrNotExist)
 	}
 	return step, err
 }

@@ -233,7 +233,8 @@ func (e *entry) check(size int64) error {
 	case err != nil:
 		return fmt.Errorf("tensor %q: %w", e.name, err)
 	case e.Shape == nil || len(e.Offsets) != 2:
-		return fmt.Errorf("tensor %q has shape %v and offsets %v, but expected a list of dimensions and exactly two offsets",
+		return fmt.Errorf("malformed header entry: tensor %q has shape %v and offsets %v; "+
+			"expected a list of dimensions and two offsets (start and end)",
 			e.name, e.Shape, e.Offsets)
 	case !known:
 		return fmt.Errorf("tensor %q has unsupported type %q; save it as one of %s",
@@ -259,7 +260,8 @@ func trimModule(entries []entry) error {
 		e := &entries[i]
 		e.name = strings.TrimPrefix(e.name, prefix)
 		if seen[e.name] {
-			return fmt.Errorf("duplicate tensor name %q after removing the prefix from %q", e.name, prefix+e.name)
+			return fmt.Errorf("duplicate tensor name %q after removing the DistributedDataParallel prefix "+
+				"\"module.\" from %q", e.name, prefix+e.name)
 		}
 		seen[e.name] = true
 	}

@@ -154,7 +154,8 @@ func (s saver) do(op, path string, f func() error) error {
 
 func (s saver) save(dir string, c Checkpoint, keep int) error {
 	if c.Step < 0 || keep < 0 {
-		return fmt.Errorf("checkpoint: step (%d) and keep (%d) must not be negative", c.Step, keep)
+		return fmt.Errorf("checkpoint: the step (%d) and the number of checkpoints to keep (%d) "+
+			"must not be negative", c.Step, keep)
 	}
 	state, err := stateText(c)
 	if err != nil {

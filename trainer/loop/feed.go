@@ -74,7 +74,8 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
 		if !b.Place(asked) && !warned.Swap(true) {
-			t.Log.Warn("a batch has padding rows mixed in with its real rows, so the padding is treated as data; " +
+			t.Log.Warn("Data.Read returned a batch whose padding rows cannot be separated from its real rows, " +
+				"so the padding is treated as data; " +
 				"set Batch.Samples, and keep the padding rows at the end of the batch or drop them")
 		}
 		return b, nil

@@ -112,8 +112,8 @@ func (t *training) measure() (*float64, string) {
 		name = "-" + name
 	}
 	if before := t.ranking.metricBeforeResume; before != "" && before != name {
-		t.Log.Warn("the metric has changed since the run was saved, "+
-			"so only new checkpoints are considered for the best checkpoint; "+
+		t.Log.Warn("Run.Best uses a different metric than the run being resumed, "+
+			"so earlier checkpoints cannot be selected as the best one; "+
 			"restore the previous Run.Best to compare all checkpoints", "before", before, "now", name)
 	}
 	t.ranking.metricBeforeResume = ""

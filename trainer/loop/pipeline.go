@@ -93,10 +93,9 @@ func (r *Run) warnOfOtherClasses() {
 	for column, names := range test.Classes() {
 		for number, name := range names {
 			if other := slices.Index(known[column], name); other >= 0 && other != number {
-				r.Log.Warn("a class has different indices in Run.Data and Run.Test, "+
-					"so metrics based on this column will be wrong; "+
-					"use the same classes for both, "+
-					"for example by reading the train and val subdirectories of one directory",
+				r.Log.Warn("a class has different label indices in Run.Data and Run.Test, "+
+					"so evaluation metrics that use these labels will be wrong; "+
+					"use the same classes for both datasets, such as train and val subdirectories of one directory",
 					"column", column, "class", name, "Data", other, "Test", number)
 				return
 			}

@@ -75,8 +75,8 @@ func (r *Run) checkSteps() error {
 	case samples == 0 && r.Data.Len() == 0:
 		return errors.New("loop: Run.Data has no samples; check the data source")
 	case samples == 0:
-		return fmt.Errorf("loop: the sampling order is empty, although Run.Data has %d samples; "+
-			"check the order's length and any filters", r.Data.Len())
+		return fmt.Errorf("loop: the sampler selects none of the %d samples in Run.Data; "+
+			"check the sampler's length and any filters", r.Data.Len())
 	case r.Order.Steps() == 0:
 		return fmt.Errorf("loop: the epoch is empty because sampler.Drop discards all %d samples when they are "+
 			"split across %d ranks; use fewer ranks or a different Tail setting", samples, r.Order.World)

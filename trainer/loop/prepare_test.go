@@ -33,7 +33,7 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 		change func(rank int, r *loop.Run)
 	}{
 		{"Run.Data has no samples", func(_ int, r *loop.Run) { r.Data = points(0) }},
-		{"the sampling order is empty", func(_ int, r *loop.Run) { r.Order.Order = sampler.Sequential(0) }},
+		{"the sampler selects none of the", func(_ int, r *loop.Run) { r.Order.Order = sampler.Sequential(0) }},
 		{"sampler.Drop discards all", func(_ int, r *loop.Run) { r.Data, r.Order.Tail = points(1), sampler.Drop }},
 		{"DropLast discards all 7 samples", func(_ int, r *loop.Run) { r.Data, r.DropLast = points(7), true }},
 		{"DropLast discards all 9 samples", func(rank int, r *loop.Run) { r.Data = stream(rank, 9, true) }},

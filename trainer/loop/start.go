@@ -58,7 +58,8 @@ func (p plainOrder) Sampler() sampler.Distributed { return p.order }
 
 func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
 	if saved == (sampler.Cursor{}) {
-		return 0, 0, errors.New("the checkpoint has no data cursor, so it was not saved by Run.Train; " +
+		return 0, 0, errors.New("the checkpoint does not record a position in the dataset " +
+			"because it was not saved by Run.Train; " +
 			"use trainer.Load to start from its weights")
 	}
 	at, err := p.order.Resume(saved)

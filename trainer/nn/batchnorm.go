@@ -96,7 +96,8 @@ func (l *BatchNorm) name() string { return cmp.Or(l.Name, "BatchNorm") }
 
 func (l *BatchNorm) output(in shape) (shape, error) {
 	if l.Channels < 1 || in.known() && (in.values == 0 || in.values%l.Channels != 0) {
-		return shape{}, fmt.Errorf("layer %s expects %d channels of equal size, but got %d values per row",
+		return shape{}, fmt.Errorf("layer %s expects %d channels of equal size, but got %d values per row; "+
+			"the row length must be a positive multiple of Channels",
 			l.name(), l.Channels, in.values)
 	}
 	if !in.hasChannels(l.Channels) {
@@ -132,8 +133,8 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		}
 		if l.count == 1 {
 			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
-				"increase the batch size. If only the last batch is too small, set DropLast "+
-				"(or set Tail to sampler.Drop if the batch size per rank is 2)", l.Name)
+				"increase the batch size, or drop a short last batch with DropLast "+
+				"(Tail: sampler.Drop for a per-rank batch size of 2)", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

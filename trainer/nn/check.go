@@ -117,7 +117,7 @@ func warnOfZeros(l Layer) error {
 	}
 	if len(params) > 0 {
 		slog.Warn("nn: all parameters in a container layer are 0 after Init; "+
-			"if this is unintended, call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
+			"its Init method must call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
 	}
 	return nil
 }

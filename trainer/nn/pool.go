@@ -36,7 +36,7 @@ func (l *MaxPool2D) output(in shape) (shape, error) {
 	height, width := l.OutputSize()
 	if l.Size < 1 || height*width == 0 {
 		return shape{}, fmt.Errorf("layer: invalid MaxPool2D window %d×%d for input size %d×%d: "+
-			"Size must be at least 1 and no larger than the padded input", l.Size, l.Size, l.Height, l.Width)
+			"the window must be at least 1×1 and fit inside the padded input", l.Size, l.Size, l.Height, l.Width)
 	}
 	if l.Stride < 0 || l.Padding < 0 || l.Padding > l.Size/2 {
 		return shape{}, fmt.Errorf("layer: invalid MaxPool2D Stride %d or Padding %d: "+

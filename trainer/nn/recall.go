@@ -15,8 +15,8 @@ type prediction struct {
 	in    shape
 }
 
-var errOutputsGone = errors.New("nn: the activations required by Gradient and Backward are not kept during prediction; " +
-	"call Forward with a new Pass first")
+var errOutputsGone = errors.New("nn: cannot compute gradients because prediction does not keep activations; " +
+	"call Forward with a new Pass before Gradient or Backward")
 
 // repeat runs the prediction again, and lets each layer keep its output.
 func (p *prediction) repeat() error {

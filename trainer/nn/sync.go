@@ -75,7 +75,7 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 		})
 		if !synced {
 			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm cannot find the BatchNorm that owns buffer %s "+
-				"inside layer %T; add a Layers() []nn.Layer method that returns the nested nn.BatchNorm (see nn.Container)",
+				"inside layer %T; implement nn.Container on that type by adding a Layers() []nn.Layer method",
 				mean.Name, l.Layer)
 		}
 	}

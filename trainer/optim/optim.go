@@ -126,7 +126,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 	for _, name := range names {
 		values, ok := state[name]
 		if !ok {
-			return fmt.Errorf("optim: the saved state is missing %q; %s requires %q", name, optimizer, names)
+			return fmt.Errorf("optim: the saved optimizer state is missing %q; %s requires the entries %q", name, optimizer, names)
 		}
 		if first := state[names[0]]; len(values) != len(first) {
 			return fmt.Errorf("optim: the saved state is inconsistent: it has %d values for %q, but %d for %q",
@@ -232,7 +232,8 @@ func (m *memory) check(u trainer.Update) error {
 	end := 0
 	for _, p := range u.Params {
 		if p.From < end || p.To < p.From || p.To > n {
-			return fmt.Errorf("optim: parameter %s has invalid range [%d:%d]: must be within [%d:%d]",
+			return fmt.Errorf("optim: parameter %s has invalid range [%d:%d]: must be within [%d:%d] "+
+				"of the flattened parameter buffer",
 				p.Name, p.From, p.To, end, n)
 		}
 		end = p.To

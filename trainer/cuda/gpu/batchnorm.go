@@ -62,8 +62,8 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 		l.moments(n)
 		if l.count == 1 {
 			n.fail(errors.New("expected more than 1 value per channel when training, got 1; " +
-				"increase the batch size. If only the last batch is too small, set DropLast " +
-				"(or set Tail to sampler.Drop if the batch size per rank is 2)"))
+				"increase the batch size, or drop a short last batch with DropLast " +
+				"(Tail: sampler.Drop for a per-rank batch size of 2)"))
 		}
 		if l.count > 0 {
 			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)

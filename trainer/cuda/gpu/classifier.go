@@ -239,7 +239,7 @@ func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) erro
 func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
 	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
-		return errors.New("gpu: the parameters of Net changed after trainer.New or trainer.Load; " +
+		return errors.New("gpu: the model's parameter list changed after trainer.New or trainer.Load; " +
 			"call trainer.New again and use the DDP that it returns")
 	}
 	if err := checkAllocated(params); err != nil {

@@ -258,8 +258,8 @@ func (g *Group) await(f *pendingCall) error {
 			if _, err := g.comm.Busy(f.name); err != nil {
 				g.ranks.Tell(g.explain(err))
 			} else if f.limit > 0 && time.Since(begin) > f.limit {
-				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v although all ranks called it; "+
-					"a GPU or a link between GPUs may be hung (NCCL_P2P_DISABLE=1 disables peer-to-peer links): %w",
+				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v although all ranks called it: %w; "+
+					"a GPU or a link between GPUs may be hung, so try NCCL_P2P_DISABLE=1",
 					f.name, f.limit, context.DeadlineExceeded))
 			}
 		}

@@ -32,10 +32,10 @@ func (e *BrokenError) Error() string { return e.Reason }
 
 // ErrLost means that the connection to the hub has ended: rank 0 has died, or
 // has closed before the others had left.
-var ErrLost = errors.New("agreement: lost the connection to rank 0")
+var ErrLost = errors.New("agreement: lost the connection to rank 0, which coordinates collective operations")
 
 // errUnequal means that an all-gather was posted without its data, and that the hub needs it.
-var errUnequal = errors.New("agreement: all-gather input lengths differ between ranks")
+var errUnequal = errors.New("agreement: the ranks called all-gather with inputs of different lengths")
 
 // NewClient returns a client of the hub that serves the other end of c. The
 // client owns c.

@@ -294,7 +294,7 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 		missing = []int{0} // which has the hub
 	}
 	if err == late {
-		err = fmt.Errorf("%s: %v (call %d): %s not arrived %w; "+
+		err = fmt.Errorf("%s: timed out waiting for all ranks to call %v (call %d): %s not arrived %w; "+
 			"a rank may be suspended or hung, or the timeout may be too short",
 			g.name, c.Op, number, collective.RanksHave(missing), err)
 		if g.fail(err) {
@@ -386,8 +386,8 @@ func (g *Group) leave() error {
 		return nil
 	}
 	if here := g.hub.Left(ctx); here != nil && g.Intact() {
-		err := fmt.Errorf("%s: rank 0 timed out while closing the group: %s not left within %v",
-			g.name, collective.RanksHave(here), wait)
+		err := fmt.Errorf("%s: rank 0 timed out while closing the process group: %s did not call Close within %v",
+			g.name, collective.Ranks(here), wait)
 		g.store.FailRank(here[0], err)
 		return err
 	}

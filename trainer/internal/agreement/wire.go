@@ -58,7 +58,8 @@ func read(r io.Reader, limit int) (m message, err error) {
 	m.kind, m.number = kind(b[4]), binary.BigEndian.Uint64(b[5:])
 	m.post = collective.Op{Kind: collective.Kind(binary.BigEndian.Uint32(b[13:])), Root: binary.BigEndian.Uint32(b[17:]), Length: binary.BigEndian.Uint64(b[21:]), Offset: binary.BigEndian.Uint64(b[29:])}
 	if n < 0 || n > int64(limit) || m.kind == 0 || m.kind >= kinds {
-		return m, fmt.Errorf("agreement: invalid message header (kind %d, payload of %d bytes)", m.kind, n)
+		return m, fmt.Errorf("agreement: internal error: received an invalid message header from another rank "+
+			"(kind %d, payload of %d bytes)", m.kind, n)
 	}
 	// Memory grows with the data that arrives, not with the announced length.
 	for m.payload = []byte{}; int64(len(m.payload)) < n; {
@@ -86,14 +87,15 @@ func split(b []byte, ranks int) ([][]byte, error) {
 	all := make([][]byte, ranks)
 	for rank := range all {
 		if len(b) < 4 || int64(binary.BigEndian.Uint32(b)) > int64(len(b)-4) {
-			return nil, fmt.Errorf("agreement: the all-gather data for rank %d is truncated", rank)
+			return nil, fmt.Errorf("agreement: internal error: the all-gather data received for rank %d is truncated", rank)
 		}
 		n := int(binary.BigEndian.Uint32(b))
 		all[rank] = append([]byte{}, b[4:4+n]...)
 		b = b[4+n:]
 	}
 	if len(b) > 0 {
-		return nil, fmt.Errorf("agreement: found %d unexpected bytes after the all-gather data of %d ranks", len(b), ranks)
+		return nil, fmt.Errorf("agreement: internal error: received %d unexpected bytes "+
+			"after the all-gather data of %d ranks", len(b), ranks)
 	}
 	return all, nil
 }

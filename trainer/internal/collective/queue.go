@@ -7,7 +7,7 @@ import (
 )
 
 // ErrClosed is the error of Start after Close.
-var ErrClosed = errors.New("the group is closed")
+var ErrClosed = errors.New("the process group is closed")
 
 // Queue runs the operations of one rank one at a time, in the order in which
 // they were started. It has no goroutine of its own: the caller of Wait

@@ -38,9 +38,8 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 			missing := null.Row || i < len(null.Values) && null.Values[i]
 			if missing && v == 0 {
 				return fmt.Errorf("column %q is null in sample %d and would be treated as 0; "+
-					"exclude such samples (see sampler.Exclude), "+
-					"or set a fill value in Options.Fill and unset Options.Nulls; "+
-					"if a transform wrote the 0 on purpose, it must delete the column from Batch.Nulls",
+					"skip the sample with sampler.Exclude, set Options.Fill instead of Options.Nulls, "+
+					"or delete the column from Batch.Nulls to accept the 0",
 					name, b.Samples[row])
 			}
 		}

@@ -57,7 +57,7 @@ func Init() {
 func newKeeper() (*keeper, error) {
 	if !initialized {
 		return nil, errors.New("launch: launch.Init was not called; " +
-			"call it at the start of main (or TestMain in tests), because Run re-executes this program as a cleanup process")
+			"call it at the start of main (or TestMain in tests) before using launch.Run")
 	}
 	self, err := process.Executable()
 	if err != nil {

@@ -151,8 +151,9 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 	case <-g.queue.Failed():
 		return g.Err()
 	case <-time.After(timeout):
-		return fmt.Errorf("local: %v (call %d): rank %d aborted the group for an unknown reason; "+
-			"see that rank's output, and check whether rank 0 is suspended or hung", op, number, g.barrier.Breaker())
+		return fmt.Errorf("local: %v (call %d) failed because rank %d aborted the group; "+
+			"see that rank's output for the cause, which rank 0 did not relay (it may be suspended or hung)",
+			op, number, g.barrier.Breaker())
 	}
 }
 

@@ -114,9 +114,9 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 		return first, fmt.Errorf("rank 0 (%v) at %s: %w", n, n.Addr, retry), nil
 	}
 	if loopback(n.Addr) && n.Host != hostname() {
-		retry = fmt.Errorf("%w (this address is reachable only from rank 0's machine; "+
-			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE)", retry)
+		retry = fmt.Errorf("%w; rank 0 published a loopback address, which other machines cannot reach; "+
+			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE", retry)
 	}
-	return first, fmt.Errorf("the rendezvous file is stale: it was written by an earlier run (%v), "+
+	return first, fmt.Errorf("the rendezvous file may be stale: it was written by rank 0 (%v), "+
 		"and connecting to %s failed: %w", n, n.Addr, retry), nil
 }

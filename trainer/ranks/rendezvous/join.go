@@ -93,8 +93,8 @@ func Join(ctx context.Context, w World) (*Store, error) {
 			"the world size must be between 1 and %d, and the rank must be in [0, world size)", w.Rank, w.Size, maxRanks)
 	case w.Size > 1 && w.Addr+w.File+w.Agent == "":
 		return nil, fmt.Errorf("rendezvous: rank %d of %d has no address for rank 0; "+
-			"on all ranks, set MASTER_ADDR to rank 0's host and MASTER_PORT to a free port on that host "+
-			"(mpirun -x MASTER_ADDR=node0 -x MASTER_PORT=29500), or set World.Addr or World.File", w.Rank, w.Size)
+			"on all ranks, set MASTER_ADDR and MASTER_PORT (with mpirun -x, if you use MPI), "+
+			"or set World.Addr or World.File", w.Rank, w.Size)
 	}
 	timeout := joinTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -202,9 +202,9 @@ func (s *Store) listen(ctx context.Context, own addrfile.File) error {
 		return err
 	}
 	if own.Secret+s.world.Token == "" && !loopback(l.Addr().String()) {
-		slog.Warn("Anyone who can reach this port can join the run. "+
-			"Set SHARDFEED_TOKEN to the same long, random value on all ranks, "+
-			"or set SHARDFEED_RDZV_SECRET for shardfeed launch on all nodes.", "port", l.Addr().(*net.TCPAddr).Port)
+		slog.Warn("the rendezvous port is unauthenticated, so anyone who can reach it can join the run; "+
+			"set SHARDFEED_TOKEN (SHARDFEED_RDZV_SECRET for shardfeed launch) "+
+			"to the same long, random value on all nodes", "port", l.Addr().(*net.TCPAddr).Port)
 	}
 	if err := s.server.Listen(l); err != nil || own.Secret == "" {
 		return err
@@ -268,7 +268,9 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		wasDropped := droppedBy != "" && droppedBy == s.world.Addr
 		if wasDropped && errors.Is(retry, syscall.ECONNREFUSED) {
 			s.world.report("failed", 0)
-			return first, fmt.Errorf("rendezvous: rank 0 at %s closed its port before it replied to rank %d, so it has probably exited; see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
+			return first, fmt.Errorf("rendezvous: rank 0 at %s has probably exited: "+
+				"it closed its port before it replied to rank %d; "+
+				"see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
 		}
 		droppedBy = ""
 		if errors.Is(retry, wire.ErrSilent) || errors.Is(retry, syscall.ECONNRESET) {

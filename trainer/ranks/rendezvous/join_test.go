@@ -440,7 +440,7 @@ func TestOpenToAll(t *testing.T) {
 		reach(t, World{Addr: "127.0.0.1:" + port})
 		cancel()
 		<-ended
-		if warns := strings.Contains(said.String(), "Anyone who can reach this port can join the run") && strings.Contains(said.String(), port); warns != c.warns {
+		if warns := strings.Contains(said.String(), "anyone who can reach it can join the run") && strings.Contains(said.String(), port); warns != c.warns {
 			t.Errorf("%+v: %s", c, said.String())
 		}
 	}

@@ -344,7 +344,7 @@ func TestKilledRank0(t *testing.T) {
 		t.Fatal(left, err)
 	}
 	_, err := Join(brief(t), world[1])
-	for _, want := range []string{"the rendezvous file is stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "through the rendezvous file " + world[1].File + " within ", "check that rank 0 is running"} {
+	for _, want := range []string{"the rendezvous file may be stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "through the rendezvous file " + world[1].File + " within ", "check that rank 0 is running"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

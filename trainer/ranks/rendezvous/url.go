@@ -71,8 +71,8 @@ func parseURL(url string, getenv func(string) string, args []string) (World, err
 	}
 	if len(v.wrong) > 0 {
 		return World{}, fmt.Errorf("rendezvous: invalid URL %q: %s; "+
-			"use env://, tcp://host:port or file:///path, "+
-			"and append ?rank=R&world_size=W unless RANK and WORLD_SIZE are set", url, strings.Join(v.wrong, "; "))
+			"use env://, tcp://host:port or file:///path "+
+			"(with ?rank=R&world_size=W if RANK and WORLD_SIZE are not set)", url, strings.Join(v.wrong, "; "))
 	}
 	return w, nil
 }

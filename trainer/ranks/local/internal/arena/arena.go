@@ -37,7 +37,7 @@ const blockShift = 36 // a block has at most MaxBytes
 // Alloc implements [Arena].
 func (h *Heap) Alloc(n int) ([]float32, error) {
 	if uint64(n) > MaxBytes/4 {
-		return nil, fmt.Errorf("the allocation exceeds the limit of %d values per rank", uint64(MaxBytes)/4)
+		return nil, fmt.Errorf("the requested buffer exceeds the limit of %d float32 values", uint64(MaxBytes)/4)
 	}
 	mem := make([]float32, n+15)
 	skip := int(-address(mem)%64) / 4

@@ -117,11 +117,11 @@ func (m *Memory) check(found *os.File) error {
 	case err != nil:
 		return err
 	case info.Mode&unix.S_IFMT != unix.S_IFREG || name != "/memfd:"+memfd+" (deleted)":
-		return fmt.Errorf("the file descriptor refers to unexpected file %q", name)
+		return fmt.Errorf("expected a shardfeed shared memory file (memfd), but found %q", name)
 	case int(info.Uid) != os.Geteuid():
 		return fmt.Errorf("the file is owned by a different user (uid %d)", info.Uid)
 	case m.ticket.Size < 0 || info.Size != huge+int64(m.ticket.Size):
-		return fmt.Errorf("the file has an unexpected size of %d bytes", info.Size)
+		return fmt.Errorf("the shared memory file has %d bytes, but expected %d", info.Size, huge+int64(m.ticket.Size))
 	}
 	f, err := os.Open(self(found))
 	if err != nil {
@@ -129,7 +129,7 @@ func (m *Memory) check(found *os.File) error {
 	}
 	defer f.Close()
 	if has, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0); err != nil || has&seals != seals { // newer kernels add F_SEAL_EXEC
-		return fmt.Errorf("the file does not have the required memfd seals (seals: %#x, error: %v)", has, err)
+		return fmt.Errorf("the shared memory file is not sealed against resizing (memfd seals: %#x, error: %v)", has, err)
 	}
 	start := make([]byte, len(rand.Text()))
 	if _, err := f.ReadAt(start, 0); err != nil || string(start) != m.ticket.Check {

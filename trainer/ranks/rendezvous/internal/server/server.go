@@ -380,7 +380,8 @@ func (s *Server) Wait() error {
 	}
 	late := s.ranks(func(m *member) bool { return m != nil && !m.left.Load() })
 	s.Fail("rank 0 closed the rendezvous store while other ranks were still connected")
-	return fmt.Errorf("rendezvous: rank 0 closed the store, but %s did not disconnect within %v", late, wire.MessageTimeout)
+	return fmt.Errorf("rendezvous: rank 0 timed out while shutting down: "+
+		"%s did not disconnect within %v", late, wire.MessageTimeout)
 }
 
 // NextConn returns the next further connection that a rank has opened. It fails

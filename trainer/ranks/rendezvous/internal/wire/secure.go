@@ -129,7 +129,7 @@ const (
 )
 
 // ErrSilent is the error of Dial if the other side does not answer.
-var ErrSilent = errors.New("the peer accepted the connection but did not respond")
+var ErrSilent = errors.New("the process at rank 0's address accepted the connection but did not respond")
 
 // Dial connects to rank 0 and returns the result of [Link.Handshake]. Its error
 // may be ErrForeign or ErrSilent. Only ctx limits how long it waits: the
