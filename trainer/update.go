@@ -49,7 +49,7 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	return loss, err
 }
 
-// explainLeaving adds the usual cure to the error about a rank that has left. Groups pass it on as text.
+// explainLeaving adds the usual advice to the error about a rank that has left. Groups pass it on as text.
 func explainLeaving(err error) error {
 	if err == nil || !rankLeft().MatchString(err.Error()) {
 		return err

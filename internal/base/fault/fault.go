@@ -1,4 +1,4 @@
-// Package fault gives errors a kind, and the option that causes or cures them. Python chooses its
+// Package fault gives errors a kind, and the option that causes or fixes them. Python chooses its
 // exception by the kind, so the text of a message, which may have any file name, never decides.
 //
 // Messages name options as Go does, as in Options.SkipBad. [Respell] gives them the names that

@@ -2,7 +2,7 @@
 //
 // A warm disk answers in microseconds, so a few goroutines keep the cores busy, and more only cost time. A
 // network mount or a cold disk may take 5 ms for each stat, open and read. One goroutine then gets 200 answers a
-// second, while the cores idle. The cure is to send many requests at once, but not so many that the ranks
+// second, while the cores idle. The fix is to send many requests at once, but not so many that the ranks
 // of a cluster flood their file server.
 //
 // Each pipeline has one [Limiter], which travels in its context. A request goes through [Limiter.Do], which takes a

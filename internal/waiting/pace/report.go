@@ -39,7 +39,7 @@ const (
 // Diagnose returns the main cause of the wait, and a sentence that describes it, without a final period.
 func Diagnose(r Report) (Cause, string) {
 	text := fmt.Sprintf("Training waited for data %.0f%% of the time in recent steps "+
-		"(plus %.0f%% of the total time between epochs, and %.1f s at startup)",
+		"(over the whole run, %.0f%% between epochs and %.1f s at startup)",
 		100*r.Wait, 100*r.Gaps, r.Start.Seconds())
 	cause := Computing
 	switch {

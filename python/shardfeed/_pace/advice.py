@@ -67,7 +67,7 @@ def diagnose(report: Report) -> tuple[str, str]:
     """Return the main cause of the wait, or "" for none, and a sentence that describes it, without a final period."""
     text = (
         f"Training waited for data {100 * report.wait:.0f}% of the time in recent steps "
-        f"(plus {100 * report.gaps:.0f}% of the total time between epochs, and {report.start:.1f} s at startup)"
+        f"(over the whole run, {100 * report.gaps:.0f}% between epochs and {report.start:.1f} s at startup)"
     )
     if report.wait + report.gaps < 0.05:
         return "", f"{text}: data loading is not the bottleneck"

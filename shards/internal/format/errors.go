@@ -96,7 +96,7 @@ func (p Part) markingUnreadable() Part {
 	return p
 }
 
-// unreadableFile marks an error as an unreadable file, unless it is about the text of a line, which options may cure.
+// unreadableFile marks an error as an unreadable file, unless it is about the text of a line, which options may fix.
 func unreadableFile(err error) error {
 	if _, ok := errors.AsType[*lineError](err); ok {
 		return err

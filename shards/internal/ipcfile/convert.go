@@ -195,18 +195,18 @@ func (e *NullError) Error() string {
 	if e.Nulls == 1 {
 		plural = ""
 	}
-	cure := "remove these rows, or set Options.Fill to a single fill value or to one value per column"
+	advice := "remove these rows, or set Options.Fill to a single fill value or to one value per column"
 	if e.Image {
-		cure = "remove these rows, or if the images are stored as separate files, call save_to_disk to embed them"
+		advice = "remove these rows, or if the images are stored as separate files, call save_to_disk to embed them"
 	}
 	if e.Archive {
-		cure = "to skip samples with a missing file, set Options.SkipBad, or drop them in a stream's transform"
+		advice = "to skip samples with a missing file, set Options.SkipBad, or drop them in a stream's transform"
 		if !e.Image {
-			cure += "; to keep them, set Options.Fill"
+			advice += "; to keep them, set Options.Fill"
 		}
 	}
 	if e.Misfit != nil {
-		cure = e.Misfit.Error() + "; set a separate fill value for this column"
+		advice = e.Misfit.Error() + "; set a separate fill value for this column"
 	}
 	if len(e.All) > 1 || len(e.All) == 1 && !e.Image {
 		const most = 100
@@ -214,9 +214,9 @@ func (e *NullError) Error() string {
 		if len(e.All) > most {
 			columns += fmt.Sprintf(" and %d more", len(e.All)-most)
 		}
-		cure = "values are missing in " + columns + "; " + cure
+		advice = "values are missing in " + columns + "; " + advice
 	}
-	return fmt.Sprintf("found %d null%s%s; %s", e.Nulls, plural, where, cure)
+	return fmt.Sprintf("found %d null%s%s; %s", e.Nulls, plural, where, advice)
 }
 
 // Unwrap returns ErrUnsupported.

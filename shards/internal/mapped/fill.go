@@ -58,7 +58,7 @@ func (t *Table) fillText(column int, values *ipcfile.Values, row int) string {
 	return ""
 }
 
-// NeedsFloat is an error about nulls that float64 would cure: it holds the values for them.
+// NeedsFloat is an error about nulls that float64 would fix: it holds the values for them.
 type NeedsFloat struct {
 	error
 	Columns []string

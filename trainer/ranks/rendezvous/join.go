@@ -246,14 +246,14 @@ func (w World) listen() (net.Listener, error) {
 // dial tries to connect to rank 0 until ctx ends.
 func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, err error) {
 	dialOnce, zero := s.dialAddr, "rank 0 at "+s.world.Addr
-	cure := "check that rank 0 is running, and that MASTER_ADDR and MASTER_PORT, or the URL, are the same on all ranks"
+	advice := "check that rank 0 is running, and that MASTER_ADDR and MASTER_PORT, or the URL, are the same on all ranks"
 	if s.world.File != "" {
 		dialOnce, zero = s.dialFile, "rank 0 through the rendezvous file "+s.world.File
-		cure = "check that rank 0 is running, and that all ranks use the same rendezvous file"
+		advice = "check that rank 0 is running, and that all ranks use the same rendezvous file"
 	}
 	if s.world.Agent != "" {
 		dialOnce, zero = s.dialAgent, "rank 0 through the torchrun agent at "+s.world.Agent
-		cure = "check that rank 0 is running, and that MASTER_ADDR is set to its host"
+		advice = "check that rank 0 is running, and that MASTER_ADDR is set to its host"
 	}
 	var cause error
 	var droppedBy string // the address that accepted the previous attempt's connection, but didn't reply
@@ -295,7 +295,7 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		cause = errors.New("the deadline expired before the first connection attempt")
 	}
 	s.world.report("failed", 0)
-	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, cure)
+	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, advice)
 }
 
 // dialAddr tries once to connect to Addr. If it makes sense to try again, the

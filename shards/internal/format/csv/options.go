@@ -165,7 +165,7 @@ func encodingOf(name string) (encoding.Encoding, error) {
 	return e, nil
 }
 
-// badOption is fmt.Errorf for an error that Options.CSV causes or cures.
+// badOption is fmt.Errorf for an error that Options.CSV causes or fixes.
 func badOption(message string, args ...any) error {
 	return fault.Option("Options.CSV", fmt.Errorf(message, args...))
 }

@@ -221,7 +221,7 @@ func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
 	return nil, fmt.Errorf("failed to get an access token: %s; %s", why, adviceGoogleLogin)
 }
 
-// badCredentials returns an error that no further try cures.
+// badCredentials returns an error that no further try fixes.
 func badCredentials(format string, args ...any) error {
 	text := "invalid Google Cloud credentials: " + fmt.Sprintf(format, args...) + "; " + adviceGoogleLogin
 	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text}

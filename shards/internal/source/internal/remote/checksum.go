@@ -100,16 +100,16 @@ func (m *checksumMismatch) settled() bool {
 
 func (m *checksumMismatch) Error() string {
 	facts := fmt.Sprintf("the stored checksum %s is %s, but the downloaded data has %s", m.header, m.want, m.got)
-	cure := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
+	advice := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
 	switch {
 	case !m.settled():
 		return fmt.Sprintf("data was corrupted in transit: %s; if this happens again, the stored checksum may be wrong; %s",
-			facts, cure)
+			facts, advice)
 	case m.header == headerMD5:
 		return fmt.Sprintf("%s in %d downloads, so the stored checksum is stale, "+
-			"unless the data is corrupted in transit every time; %s", facts, m.downloads, cure)
+			"unless the data is corrupted in transit every time; %s", facts, m.downloads, advice)
 	default:
-		return fmt.Sprintf("data was corrupted in transit or in storage: %s in %d downloads; %s", facts, m.downloads, cure)
+		return fmt.Sprintf("data was corrupted in transit or in storage: %s in %d downloads; %s", facts, m.downloads, advice)
 	}
 }
 
