@@ -327,7 +327,7 @@ def test_state_of_other_data(data):
     web, code, _ = data
     for then, now, words in [
         (mix([web, code], [7, 3]), mix([web, code], [1, 1]), r"weights changed from \[0.7 0.3\] to \[0.5 0.5\]"),
-        (mix([web, code], [7, 3]), mix([code, web], [7, 3]), "order code.jsonl, web.parquet"),
+        (mix([web, code], [7, 3]), mix([code, web], [7, 3]), "order: code.jsonl, web.parquet"),
         (web.select([1, 2]), web.select([1, 3]), "a selection of 2"),
         (web, web.select(range(99, -1, -1)), "all rows.*a selection of 100"),
         (web.pack(32), web.pack(64), "length 32.*length 64"),
