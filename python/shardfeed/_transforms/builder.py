@@ -398,9 +398,7 @@ class BatchBuilder:
         """Seed, read and transform the samples one by one, and handle bad rows."""
         spec, status, stacker = self._spec, self._status, self._stacker
         data = self._source.data
-        # write()'s internal datasets identify themselves with _makes_new_rows.
-        has_user_dataset = data is not None and not hasattr(data, "_makes_new_rows")
-        runs_user_code = transform is not None or has_user_dataset
+        runs_user_code = transform is not None or _is_custom_dataset(data)
         needs_seed = runs_user_code or not self._for_write
         # User code may reuse one dict or array for every row, so write() needs a copy of each result.
         needs_copy = self._for_write and runs_user_code and not self._copies_results
@@ -684,6 +682,11 @@ class _SourceRows(Sequence[Sample]):
     def __getitem__(self, index: Any) -> Any:
         row = self._rows[index]
         return source_row(row if self._names is None else {name: row[name] for name in self._names}, index)
+
+
+def _is_custom_dataset(data: UserDataset) -> bool:
+    """Report whether the user wrote the Dataset. The internal datasets of write() set _makes_new_rows."""
+    return data is not None and not hasattr(data, "_makes_new_rows")
 
 
 def _reads_batches(data: UserDataset) -> bool:
