@@ -15,7 +15,7 @@ type Summary struct {
 // undelivered. lanes is the number of lanes.
 func HasRecords(marks []Bookmark, lanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
-		if b.Rows == 0 {
+		if b.IsJump() { // it has no rows to record
 			return false
 		}
 		return b.Record == nil || b.Record.Omitted.Uncounted > 0 // the latter is a record of unknown contents

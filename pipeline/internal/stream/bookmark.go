@@ -30,7 +30,7 @@ func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	mark.Hash = sec.hash
 	mark.Length = l.stream.packedLength()
 	mark.Losses, mark.OwnLosses = sec.losses, sec.ownLosses()
-	if mark.Rows != 0 {
+	if !mark.IsJump() { // a jump is a bookmark without rows
 		mark.Contents = l.stream.contentsOf(sec)
 	}
 	return mark

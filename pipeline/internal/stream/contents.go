@@ -14,11 +14,11 @@ import (
 // chunk of the resulting output rows. Output is pending until it has been delivered to training.
 //
 // A unit is the smallest set of stored rows that a document can be traced to: a single row, or all rows of one
+// call if the transform does not report its inputs.
 //
 // For example, stored row A yields one short document, and row B yields one that packing cuts in two. A's piece
 // is described by A's position alone. B's two pieces are parts of a unit, since one may be delivered before the
 // other.
-// call if the transform does not report its inputs.
 
 // contents maps the rows of a section back to the stored rows that they were made from. When a cursor is
 // saved, it turns "rows 6 to 8 of the lane are pending" into a [bookmark.Record] of stored rows, which

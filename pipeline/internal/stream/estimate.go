@@ -31,7 +31,7 @@ type estimate struct {
 // estimateFrom bases an estimate on the first lane whose bookmarks show progress. It returns nil if no
 // lane's do.
 func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
-	hasMoved := func(b bookmark.Bookmark) bool { return b.Rows != 0 || b.Position != bookmark.Position{} }
+	hasMoved := func(b bookmark.Bookmark) bool { return !b.IsJump() || b.Position != bookmark.Position{} }
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
 	if lane < 0 {
 		return nil, nil

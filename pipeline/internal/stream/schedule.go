@@ -44,7 +44,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 
 		// If the file was replaced by one that ends before from.Row, continue with the next file. That is not
 		// possible if the saved state expects rows at this exact position.
-		expectsRows := from == start.Position && start.Rows != 0
+		expectsRows := from == start.Position && !start.IsJump()
 		if errors.Is(err, fault.ErrShortened) && !expectsRows {
 			nextFile := bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1}
 			windows, err = s.readStretch(ctx, stretch, nextFile)

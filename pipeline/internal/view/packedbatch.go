@@ -411,8 +411,8 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 // of each segment, and fills attentionColumns and seq_idx.
 //
 // For example, take two rows of 8 tokens, with segments of length [3, 5] and [8]. Their boundaries (cu_seq_lens) are
-// [0, 3, 8, 16]. That list is stored as a ragged column with the rows [0, 3, 8] and [16], so its row offsets are [0,
-// 3, 4].
+// [0, 3, 8, 16]. That list is stored as a ragged column with the rows [0, 3, 8] and [16], so its row offsets
+// are [0, 3, 4].
 func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
 	positions := batch.View[int64](column(positionsColumn))
