@@ -309,10 +309,10 @@ class WorkerFetcher:
             self._pool.abort()
             self.close()
             if dead:
-                raise RuntimeError(f"DataLoader worker (pid(s) {dead}) exited unexpectedly: {error}") from None
+                raise RuntimeError(f"DataLoader worker (pid(s) {dead}) exited unexpectedly. {error}") from None
             raise
         if not arrived:
-            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds: {self._pool.hanging(oldest)}")
+            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds. {self._pool.hanging(oldest)}")
 
     def _discard_tasks(self) -> None:
         """Discard all outstanding tasks and results."""

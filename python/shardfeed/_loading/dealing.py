@@ -113,7 +113,7 @@ class Dealer:
                     f"The Loader timed out after {pool.timeout:g} s while reading files (waiting for {awaited}). "
                     "Increase the timeout argument."
                 )
-            raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s: {pool.hanging(ticket)}")
+            raise RuntimeError(f"The Loader timed out after {pool.timeout:g} s. {pool.hanging(ticket)}")
         result = pool.take(ticket)
         pool.deliver(ticket)  # records the batch's timing, and lets the workers prefetch further
         if isinstance(result, Failure):

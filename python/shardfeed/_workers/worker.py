@@ -80,7 +80,7 @@ class Worker:
         elif code < 0:
             problem = f"Worker {number} (pid {pid}) was killed by signal {_describe_signal(-code)} {activity}."
         else:
-            problem = f"Worker {number} (pid {pid}) exited unexpectedly with exit code {code} {activity}."
+            problem = f"Worker {number} (pid {pid}) terminated with exit code {code} {activity}."
         return RuntimeError(f"{problem} {self._advice(code)}")
 
     def _advice(self, exit_code: int | None) -> str:
