@@ -81,14 +81,16 @@ class Counting(torch.utils.data.IterableDataset):
     "make, fix",
     [
         (lambda rows: Loader(rows, num_workers=2), "set overlap_epochs=True"),
-        (lambda rows: Loader(rows, sampler=range(2), num_workers=2), "leave out the sampler"),
+        (lambda rows: Loader(rows, sampler=range(2), num_workers=2), "remove the custom sampler"),
         (lambda rows: DataLoader(rows, num_workers=2), "set persistent_workers=True"),
-        (lambda rows: DataLoader(rows, num_workers=2, persistent_workers=True), ": use shardfeed.Loader with overlap"),
-        (lambda rows: DataLoader(Counting(1), num_workers=2, persistent_workers=True), ": make epochs longer"),
+        (lambda rows: DataLoader(rows, num_workers=2, persistent_workers=True), "; use shardfeed.Loader with overlap"),
+        (lambda rows: DataLoader(Counting(1), num_workers=2, persistent_workers=True), "; make epochs longer"),
     ],
 )
 def test_short_epochs(make, fix):
-    assert_advice(make(Rows(2, from_storage)), "each epoch begins with an empty queue", fix, train=from_storage)
+    assert_advice(
+        make(Rows(2, from_storage)), "each epoch starts with an empty prefetch queue", fix, train=from_storage
+    )
 
 
 @BOTH
@@ -102,7 +104,7 @@ def test_slow_samples(kind):
 def test_slow_samples_behind_a_deep_queue(kind):
     rows = Rows(60, lambda row: time.sleep(0.3 * (row == 2)) or row)
     loader = kind(rows, shuffle=False, num_workers=3, prefetch_factor=16, persistent_workers=True)
-    assert_advice(loader, "the queue is deep", train=lambda step: time.sleep(0.01))
+    assert_advice(loader, "the prefetch queue is large", train=lambda step: time.sleep(0.01))
 
 
 @BOTH
@@ -120,7 +122,7 @@ def test_storage(kind):
 
 
 def test_storage_behind_an_iterable_dataset():
-    assert_advice(DataLoader(Counting(10), num_workers=2, persistent_workers=True), "beyond the number of cores")
+    assert_advice(DataLoader(Counting(10), num_workers=2, persistent_workers=True), "beyond the number of CPU cores")
 
 
 PROGRAM = """
@@ -140,7 +142,7 @@ def test_storage_under_the_launcher():
 @BOTH
 def test_storage_with_auto(kind):
     rows = Rows(4, lambda row: time.sleep(0.1) or row)
-    assert_advice(kind(rows, num_workers="auto", persistent_workers=True), "adds workers by itself")
+    assert_advice(kind(rows, num_workers="auto", persistent_workers=True), "workers are added automatically")
 
 
 @BOTH
@@ -148,7 +150,7 @@ def test_storage_with_auto(kind):
 def test_storage_without_memory_for_more_workers(kind, monkeypatch):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "1000")
     loader = kind(Rows(20, from_storage), num_workers="auto", persistent_workers=True)
-    assert_advice(loader, "no more workers than 1", "raise SHARDFEED_WORKER_BYTES")
+    assert_advice(loader, "allows only 1 worker", "increase SHARDFEED_WORKER_BYTES")
 
 
 def test_storage_behind_a_stream(tmp_path):
@@ -181,17 +183,17 @@ def test_a_system_that_hides_the_queue_for_cores(kind, monkeypatch):
 @pytest.mark.parametrize("workers, fix", [(1, "set num_workers=2"), (2, "use more cores")])
 def test_code_that_computes(kind, workers, fix, two_cores):
     loader = kind(Rows(20, compute), num_workers=workers, persistent_workers=True)
-    assert_advice(loader, "busy computing", fix, "store the result of the steps that aren't random")
+    assert_advice(loader, "CPU-bound", fix, "precompute the deterministic preprocessing steps")
 
 
 def test_a_collate_fn_in_the_main_process(table):
-    assert_advice(Loader(table(20), 2, collate_fn=compute), "collate_fn runs in the loop's own process")
+    assert_advice(Loader(table(20), 2, collate_fn=compute), "collate_fn runs in the main process")
 
 
 @BOTH
 def test_batches_of_many_objects(kind):
     loader = kind(Rows(20, lambda _: SlowToUnpickle()), num_workers=1, persistent_workers=True, collate_fn=list)
-    assert_advice(loader, "few arrays in place of many objects")
+    assert_advice(loader, "few arrays instead of many objects")
 
 
 class SlowToUnpickle:
@@ -230,7 +232,7 @@ def test_large_images(tmp_path):
 
 
 def test_images_that_go_leaves_to_python(tmp_path):
-    assert_advice(DataLoader(image_folder(large_images(tmp_path, "bmp"))), "store plain JPEG files")
+    assert_advice(DataLoader(image_folder(large_images(tmp_path, "bmp"))), "store the images as plain JPEG files")
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}, {"sampler": range(64), "transform": dict}])

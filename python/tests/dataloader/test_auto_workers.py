@@ -108,7 +108,7 @@ def test_a_replacement_repeats_no_random_numbers(kind, monkeypatch):
 def test_a_dead_replacement_is_reported_with_its_signal(kind, monkeypatch):
     steer(monkeypatch, lambda: 2, lambda: 0)
     outgrow(monkeypatch, lambda batches: True)
-    with pytest.raises(RuntimeError, match=r"signal 9 \(SIGKILL\) in row 5"):
+    with pytest.raises(RuntimeError, match=r"signal 9 \(SIGKILL\) while loading row 5"):
         list(kind(Rows(9, lambda row: os.kill(os.getpid(), 9) if row == 5 else row), shuffle=False, num_workers="auto"))
 
 
@@ -118,7 +118,7 @@ def test_the_run_survives_its_template(monkeypatch):
     template = batches._fetcher._pool._templates[0].process
     template.kill()
     template.join()
-    with pytest.warns(UserWarning, match="replaces none"):
+    with pytest.warns(UserWarning, match="no longer replace workers"):
         assert values(batches) == [[row] for row in range(99)]
 
 
@@ -195,7 +195,7 @@ def test_the_last_worker_stays_if_no_other_can_start(monkeypatch):
 
     outgrow(monkeypatch, lambda batches: True)
     monkeypatch.setattr(os, "fork", refuse)
-    with pytest.warns(UserWarning, match="replaces none.*no more processes"):
+    with pytest.warns(UserWarning, match="no more processes.*no longer replace workers"):
         assert values(DataLoader(range(30), num_workers="auto")) == [[row] for row in range(30)]
 
 
@@ -210,7 +210,7 @@ def test_fewer_workers_than_at_the_start_give_a_warning():
     pacer = Pacer()
     pacer.begin(Settings(8, auto=True))
     pacer.memory.bytes = 60 << 20
-    with pytest.warns(UserWarning, match="from 8 to 2, since a worker grows to 25 MiB, and all share 60 MiB"):
+    with pytest.warns(UserWarning, match="from 8 to 2, because a worker uses 25 MiB .* for all workers is 60 MiB"):
         pacer.note_outgrown(budget.WorkerUsage(batches=1, size=25 << 20))
 
 

@@ -128,7 +128,7 @@ def test_dead_worker():
             return row
 
     loader = DataLoader(Dying(), 2, num_workers=2, persistent_workers=True)
-    with pytest.raises(RuntimeError, match=r"DataLoader worker \(pid\(s\) \d+\) exited unexpectedly.*SIGKILL.*row 7"):
+    with pytest.raises(RuntimeError, match=r"DataLoader worker \(pid\(s\) \d+\) exited unexpectedly\..*SIGKILL.*row 7"):
         list(loader)
     loader.dataset.dies = False
     assert len(list(loader)) == 11
@@ -143,7 +143,7 @@ def test_goes_on_after_a_timeout():
             return row
 
     batches = iter(DataLoader(Slow(), 11, num_workers=1, timeout=0.2))
-    with pytest.raises(RuntimeError, match="DataLoader timed out after 0.2 seconds: worker 0"):
+    with pytest.raises(RuntimeError, match=r"DataLoader timed out after 0.2 seconds\. Worker 0"):
         next(batches)
     gate.set()
     got = []
@@ -165,7 +165,7 @@ def test_what_workers_put_into_a_queue_arrives():
 
 def test_batch_that_cannot_be_pickled():
     batches = iter(DataLoader(range(2), num_workers=1, collate_fn=lambda rows: rows[0] or threading.Lock()))
-    with pytest.raises(TypeError, match="pickling batch 0"):
+    with pytest.raises(TypeError, match="pickling of batch 0"):
         next(batches)
     assert list(batches) == [1]
 

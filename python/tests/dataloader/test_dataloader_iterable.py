@@ -236,9 +236,7 @@ def resumed_and_unbroken(make, stop, workers):
 def test_wrong_own_state_is_replayed(make, stop, workers):
     if workers and make is not Late:
         workers = 1  # the workers of one stream share its epoch
-    with pytest.warns(
-        UserWarning, match=r"gives other rows than before, so the resume reads its first \d batches again"
-    ):
+    with pytest.warns(UserWarning, match=r"returned different rows .* its first \d batches are read again"):
         got, want = resumed_and_unbroken(make, stop, workers)
     assert got == want
 
@@ -251,13 +249,13 @@ def test_state_of_a_wrapped_stream_applies_to_one_pass(stop, workers):
     assert got == want
 
 
-@pytest.mark.filterwarnings("ignore:after load_state_dict")
+@pytest.mark.filterwarnings("ignore:.*different rows after load_state_dict")
 def test_refuses_own_state_that_is_ignored():
     class Deaf(Counted):
         def load_state_dict(self, state):
             pass
 
-    with pytest.raises(ValueError, match="differ from those before.*after its load_state_dict"):
+    with pytest.raises(ValueError, match="do not match the saved run.*after load_state_dict"):
         resumed_and_unbroken(Deaf, 3, 0)
 
 
@@ -267,7 +265,7 @@ def test_batches_that_differ_each_time_go_on_from_own_state(stop):
         def __iter__(self):
             return (numpy.array([*row, time.perf_counter_ns()]) for row in super().__iter__())
 
-    with pytest.warns(UserWarning, match="resumes from its own state"):
+    with pytest.warns(UserWarning, match="was restored from its state_dict"):
         got, want = resumed_and_unbroken(Stamped, stop, 0)
     assert [batch[0][0] for batch in got] == [batch[0][0] for batch in want]
 
@@ -291,20 +289,20 @@ def test_values_that_differ_between_processes_go_on_from_own_state(workers):
     state = state_after(DataLoader(Tagged(0), 2, num_workers=workers), 5)
     for tag in 1, 2, 3:
         loader = with_state(stored(state), Tagged(tag), 2, num_workers=workers)
-        with pytest.warns(UserWarning, match="resumes from its own state") as caught:
+        with pytest.warns(UserWarning, match="was restored from its state_dict") as caught:
             batches = iter(loader)
-        assert not any("other rows than before" in str(each.message) for each in caught)
+        assert not any("returned different rows" in str(each.message) for each in caught)
         assert next(batches)[:, 0].tolist() == whole[8 + 2 * tag : 10 + 2 * tag]
         state = loader.state_dict()
 
 
-@pytest.mark.filterwarnings("ignore:after load_state_dict")
+@pytest.mark.filterwarnings("ignore:.*different rows after load_state_dict")
 def test_refuses_wrong_own_state_with_values_that_differ_between_processes():
     class TaggedLate(Tagged):
         def __iter__(self):
             return (numpy.array([*row, self.tag]) for row in Late.__iter__(self))
 
-    with pytest.raises(ValueError, match="differ from those before"):
+    with pytest.raises(ValueError, match="do not match the saved run"):
         iter(with_state(state_after(DataLoader(TaggedLate(0), 2), 3), TaggedLate(1), 2))
 
 
@@ -460,7 +458,7 @@ def test_passes_that_take_from_one_endless_stream():
     with as_rank(0):
         state = state_after(DataLoader(Endless(), 2), None)
         assert rows_of(with_state(state, Endless(), 2)) == [5, 6, 7, 8]
-    with as_rank(1), pytest.warns(UserWarning, match="starts as in its first epoch"):
+    with as_rank(1), pytest.warns(UserWarning, match="restarts from its first epoch"):
         iter(with_state(state, Endless(), 2))
 
 
@@ -492,7 +490,7 @@ def test_replay_of_objects_is_checked(wrap):
     first = DataLoader(Plain(), 2, collate_fn=wrap)
     next(iter(first))
     assert len(list(with_state(first.state_dict(), Plain(), 2, collate_fn=wrap))) == 5
-    with pytest.raises(ValueError, match="differ"):
+    with pytest.raises(ValueError, match="do not match"):
         iter(with_state(first.state_dict(), Plain(range(1, 13)), 2, collate_fn=wrap))
 
 
@@ -536,11 +534,11 @@ def test_stream_of_datasets(workers, shuffled):
 @pytest.mark.parametrize(
     "workers, other, words",
     [
-        (0, lambda: DataLoader(Plain(range(1, 13)), 2), "first 3 batches differ"),
-        (0, lambda: DataLoader(Plain(range(4)), 2), "first 3 batches differ"),
-        (0, lambda: DataLoader(Plain(), 3), "first 3 batches differ"),
-        (2, lambda: DataLoader(Plain(range(1, 13)), 2, num_workers=2), "first 2 batches in worker 0 differ"),
-        (2, lambda: DataLoader(Plain(), 2, num_workers=1), "num_workers=2, and now it is 1"),
+        (0, lambda: DataLoader(Plain(range(1, 13)), 2), "first 3 batches do not match"),
+        (0, lambda: DataLoader(Plain(range(4)), 2), "first 3 batches do not match"),
+        (0, lambda: DataLoader(Plain(), 3), "first 3 batches do not match"),
+        (2, lambda: DataLoader(Plain(range(1, 13)), 2, num_workers=2), "first 2 batches in worker 0 do not match"),
+        (2, lambda: DataLoader(Plain(), 2, num_workers=1), "num_workers=2, but the loader has num_workers=1"),
         (0, lambda: DataLoader(range(12), 2), "map-style"),
     ],
 )
@@ -556,7 +554,7 @@ def test_refuses_if_the_loop_drew_between_the_rows():
     loader = DataLoader(Stream(), 2)
     for _ in zip(range(3), loader):
         torch.rand(())
-    with pytest.raises(ValueError, match="use workers"):
+    with pytest.raises(ValueError, match="set num_workers > 0"):
         iter(with_state(loader.state_dict(), Stream(), 2))
 
 
@@ -575,7 +573,7 @@ def test_state_of_rank_0_on_rank_1():
         for seed, workers, saved in (1, 2, state), (0, 0, alone):
             loader = start(1, seed, workers)
             loader.load_state_dict(saved)
-            with pytest.raises(ValueError, match="give each rank its own state"):
+            with pytest.raises(ValueError, match="a separate state for each rank"):
                 iter(loader)
 
 
@@ -604,5 +602,5 @@ def test_values_of_a_state_keep_their_types():
     }
     assert repr(typed_json.loads(typed_json.dumps(state))) == repr(state)
     for value in object(), numpy.array([None]), collections.defaultdict(lambda: 0):
-        with pytest.raises(TypeError, match="can't be stored"):
+        with pytest.raises(TypeError, match="Cannot serialize"):
             typed_json.dumps([value])

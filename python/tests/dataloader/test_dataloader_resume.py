@@ -15,14 +15,14 @@ import pytest
 torch = pytest.importorskip("torch")
 
 from noisy import Noisy, Repeating, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
-from torch.utils.data import (
+from torch.utils.data import (  # noqa: E402
     BatchSampler,
     ConcatDataset,
     DistributedSampler,
     RandomSampler,
     Subset,
     WeightedRandomSampler,
-)  # noqa: E402
+)
 
 from shardfeed import DataLoader  # noqa: E402
 
@@ -112,7 +112,7 @@ def stored(state):
 
 
 def checkpoints(loader, dropout=True):
-    """Return the steps of a run, and the checkpoint after each: the epoch that follows, the state and the generators."""
+    """Return the steps of a run, and the checkpoint after each: the next epoch, the state and the generators."""
     steps, states = [], []
     for step in train(loader, dropout=dropout):
         steps.append(step)
@@ -238,9 +238,8 @@ def test_another_iterator_in_the_loop():
     next(iter(loader))
     assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
     assert rows_of(with_state(loader.state_dict(back=1))) == list(range(4, 22))
-    assert rows_of(with_state(state_after(loader, 3))) == list(
-        range(12, 22)
-    )  # a later loop counts, though batches still lives
+    # A later loop counts, although the first iterator is still alive.
+    assert rows_of(with_state(state_after(loader, 3))) == list(range(12, 22))
 
 
 def ahead(batches, count):
@@ -273,7 +272,7 @@ def test_loop_that_reads_ahead_to_the_end():
     loader = DataLoader(Noisy(), 8)
     states = [loader.state_dict(back=1) for _ in ahead(iter(loader), 1)]
     assert [rows_of(with_state(state, Noisy(), 8))[0] for state in states] == [8, 16, 0]
-    with pytest.raises(ValueError, match="back is too large"):
+    with pytest.raises(ValueError, match="back argument is too large"):
         loader.state_dict(back=5)
     with pytest.raises(ValueError, match="back"):
         loader.state_dict(back=-1)
@@ -312,10 +311,10 @@ def distributed(rank=0, world=2, length=22, size=2, **options):
 @pytest.mark.parametrize(
     "other, words",
     [
-        (lambda: distributed(seed=1), "first 3 batches differ"),
-        (lambda: distributed(rank=1), "first 3 batches differ"),
-        (lambda: distributed(size=3), "epoch of 6 batches, and now it has 4"),
-        (lambda: distributed(length=4), "epoch of 6 batches, and now it has 1"),
+        (lambda: distributed(seed=1), "first 3 batches do not match"),
+        (lambda: distributed(rank=1), "first 3 batches do not match"),
+        (lambda: distributed(size=3), "6 batches per epoch, but the loader now has 4"),
+        (lambda: distributed(length=4), "6 batches per epoch, but the loader now has 1"),
         (lambda: DataLoader(Stream()), "map-style"),
     ],
 )
@@ -330,7 +329,7 @@ def test_refuses_another_replay(other, words):
 def test_refuses_other_keys():
     data = dict(zip("abcd", range(4)))
     loader = with_state(state_after(DataLoader(data, 2, sampler="abcd"), 1), data, 2, sampler="bacd")
-    with pytest.raises(ValueError, match="differ"):
+    with pytest.raises(ValueError, match="do not match"):
         iter(loader)
 
 
@@ -351,10 +350,10 @@ def test_epoch_that_is_set_after_loading():
         return lists(loader)
 
     assert resumed(None) == resumed(2) == whole[2:]
-    with pytest.warns(UserWarning, match="the rest of epoch 2 is left out") as caught:
+    with pytest.warns(UserWarning, match="the rest of epoch 2 is skipped") as caught:
         assert resumed(3) == following
     assert caught[0].filename.endswith("noisy.py")
-    with pytest.raises(ValueError, match="start the loop at epoch 2"):
+    with pytest.raises(ValueError, match="Start the training loop at epoch 2"):
         resumed(0)
 
 
@@ -368,7 +367,7 @@ def test_epoch_after_the_last_batch():
     assert lists(loader) == lists(first)
     loader.load_state_dict(state)
     loader.sampler.set_epoch(2)
-    with pytest.warns(UserWarning, match="repeats its rows. Start the training loop at epoch 3"):
+    with pytest.warns(UserWarning, match="will be repeated. Start the training loop at epoch 3"):
         iter(loader)
 
 
@@ -407,14 +406,14 @@ def test_batch_sampler_that_fills_one_list():
 def test_refuses_other_data(data):
     state = state_after(DataLoader(data(1), 4), 2)
     assert len(lists(with_state(state, data(1), 4))) == 4
-    with pytest.raises(ValueError, match="the Dataset differs"):
+    with pytest.raises(ValueError, match="The Dataset has changed"):
         iter(with_state(state, data(-1), 4))
 
 
 def test_warns_if_a_peek_uses_the_state_up():
     loader = with_state(state_after(DataLoader(Noisy(), 4), 2))
     next(iter(loader))
-    with pytest.warns(UserWarning, match="used up by an iteration that took one batch"):
+    with pytest.warns(UserWarning, match="consumed by an iterator that read only one batch"):
         iter(loader)
 
 
@@ -476,7 +475,7 @@ def test_refuses_the_shuffle_of_another_rank(sampler):
         rest = lists(batches)
     with as_rank(1):
         assert lists(with_state(state, Noisy(), 4, sampler=sampler(0))) == rest
-        with pytest.raises(ValueError, match="give each rank its own state"):
+        with pytest.raises(ValueError, match="a separate state for each rank"):
             iter(with_state(state, Noisy(), 4, sampler=sampler(1)))
 
 
@@ -487,7 +486,7 @@ def test_other_number_of_ranks(rank):
     with as_rank(rank, 3):
         loader = distributed(rank, 3)
         loader.load_state_dict(middle)
-        with pytest.raises(ValueError, match="saved on 2 ranks, and now there are 3"):
+        with pytest.raises(ValueError, match="world size changed from 2 to 3"):
             iter(loader)
         loader.load_state_dict(end)
         loader.sampler.set_epoch(1)
@@ -525,7 +524,7 @@ def test_warns_of_the_finished_shuffle_of_another_rank():
     with as_rank(1):
         seed_all(1)
         iter(with_state(in_order, Noisy(), 11))
-        with pytest.warns(UserWarning, match="rank 1 may repeat its first shuffles"):
+        with pytest.warns(UserWarning, match="rank 1 may repeat the shuffle order of its first epochs"):
             iter(with_state(shuffled, Noisy(), 11, shuffle=True))
 
 
@@ -555,7 +554,7 @@ def test_distributed_checkpoint(tmp_path):
         for loader in second, third:
             checkpoint.load({"loader": loader}, checkpoint_id=tmp_path)
     assert lists(second) == lists(batches)
-    with pytest.raises(ValueError, match="differ"):
+    with pytest.raises(ValueError, match="do not match"):
         iter(third)
 
 
@@ -564,11 +563,11 @@ def test_bad_states():
     text = state["position"]
     flipped = text[:500] + ("A" if text[500] != "A" else "B") + text[501:]
     for bad, error, words in [
-        ([], TypeError, "of type list"),
-        ({"epoch": 1, "batch": 2}, ValueError, "has the keys"),
-        ({**state, "version": 2}, ValueError, "upgrade"),
+        ([], TypeError, "but got list"),
+        ({"epoch": 1, "batch": 2}, ValueError, "with the keys"),
+        ({**state, "version": 2}, ValueError, "Upgrade"),
         *(
-            ({**state, "position": position}, ValueError, "damaged")
+            ({**state, "position": position}, ValueError, "corrupt")
             for position in (text[:-40], flipped, "", None, "é")
         ),
     ]:

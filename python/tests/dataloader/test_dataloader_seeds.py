@@ -248,7 +248,7 @@ class Own(Noisy):
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_warns_of_a_generator_that_is_not_seeded(workers):
-    with pytest.warns(UserWarning, match="generator of its own") as caught:
+    with pytest.warns(UserWarning, match="its own random number generator") as caught:
         loader = DataLoader(Own(), 2, num_workers=workers)
         lists(loader)
         lists(loader)

@@ -152,14 +152,14 @@ class Stream(torch.utils.data.IterableDataset):
 @pytest.mark.parametrize(
     ("then", "now", "message"),
     [
-        ({"dataset": WithState(ROWS)}, {}, "Dataset's own state"),
-        ({"dataset": WithState(ROWS), "num_workers": 1}, {}, "Dataset's own state"),
+        ({"dataset": WithState(ROWS)}, {}, "includes the Dataset's state_dict"),
+        ({"dataset": WithState(ROWS), "num_workers": 1}, {}, "includes the Dataset's state_dict"),
         ({"dataset": Stream()}, {}, "IterableDataset"),
-        ({"shuffle": True}, {}, "another kind of sampler"),
-        ({}, {"shuffle": True}, "another kind of sampler"),
+        ({"shuffle": True}, {}, "a different type of sampler"),
+        ({}, {"shuffle": True}, "a different type of sampler"),
         ({"batch_size": 3}, {}, "6 rows in 2 batches"),
-        ({"sampler": RandomSampler(ROWS)}, {"sampler": RandomSampler(ROWS)}, "how RandomSampler had shuffled"),
-        ({"sampler": WithState(ROWS)}, {"sampler": WithState(ROWS)}, "where WithState was"),
+        ({"sampler": RandomSampler(ROWS)}, {"sampler": RandomSampler(ROWS)}, "how RandomSampler shuffled"),
+        ({"sampler": WithState(ROWS)}, {"sampler": WithState(ROWS)}, "the position of WithState"),
     ],
 )
 def test_refusals(then, now, message):
@@ -171,12 +171,12 @@ def test_refusals(then, now, message):
 
 
 def test_dataloader_names_the_class_that_shuffles_as_torchdata():
-    with pytest.raises(ValueError, match=r"use shardfeed\.StatefulDataLoader"):
+    with pytest.raises(ValueError, match=r"Use shardfeed\.StatefulDataLoader"):
         shardfeed.DataLoader(ROWS, 4, shuffle=True).load_state_dict(state_after_two(shuffle=True))
 
 
 def test_a_dataset_with_a_state_gets_a_warning():
-    with pytest.warns(UserWarning, match="doesn't save the state_dict"):
+    with pytest.warns(UserWarning, match="does not save the state_dict"):
         StatefulDataLoader(WithState(ROWS))
 
 
@@ -222,5 +222,5 @@ def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program
 
     assert resumed(epoch_of_program) == right
     theirs.sampler.set_epoch(4)
-    with pytest.warns(UserWarning, match="rest of epoch 3 is left out"):
+    with pytest.warns(UserWarning, match="rest of epoch 3 is skipped"):
         assert resumed(4) == [batch.tolist() for batch in theirs]

@@ -86,7 +86,7 @@ def test_an_uninterrupted_run_has_the_numbers_of_pytorch(persistent):
 @BOTH
 @pytest.mark.parametrize("init", [from_worker_seed, from_worker_id])
 def test_a_resume_repeats_no_numbers_and_warns(kind, init):
-    with warns_once("augmentation after this resume differs"):
+    with warns_once("Augmentation after this resume will differ"):
         before, after, resumed = run_and_resume(lambda: loader_of(kind, init=init), 6)
     assert [row[0] for row in resumed] == [row[0] for row in after]
     assert len(noise(before + resumed)) == 4 * 24
@@ -94,7 +94,7 @@ def test_a_resume_repeats_no_numbers_and_warns(kind, init):
 
 @BOTH
 def test_persistent_workers_repeat_no_numbers_after_a_resume_between_epochs(kind):
-    with warns_once("augmentation after this resume differs"):
+    with warns_once("Augmentation after this resume will differ"):
         before, _, resumed = run_and_resume(lambda: loader_of(kind, init=from_worker_id, persistent_workers=True), None)
     assert len(noise(before + resumed)) == 2 * 4 * 24
 
@@ -138,7 +138,7 @@ def test_a_second_resume_repeats_no_numbers_either():
         loader = loader_of(DataLoader, init=from_worker_id)
         if state is not None:
             loader.load_state_dict(state)
-        with warns_once(*["augmentation after this resume differs"] * (state is not None)):
+        with warns_once(*["Augmentation after this resume will differ"] * (state is not None)):
             seen += rows(loader, steps)
         state = loader.state_dict()
     assert len(noise(seen)) == 4 * 24
@@ -161,9 +161,10 @@ def with_the_seeds_of_the_constructor(number):
     dataset.of_pcg = numpy.random.RandomState(numpy.random.PCG64(number))
 
 
-@pytest.mark.filterwarnings("ignore:.*generator of its own")  # in the first run, worker 0's generators look unseeded
+# In the first run, worker 0's generators look unseeded.
+@pytest.mark.filterwarnings("ignore:.*its own random number generator")
 def test_worker_0_gives_a_generator_the_seed_that_it_had():
-    with pytest.warns(UserWarning, match="augmentation after this resume differs"):
+    with pytest.warns(UserWarning, match="Augmentation after this resume will differ"):
         before, _, resumed = run_and_resume(
             lambda: loader_of(DataLoader, SeededInPlace(), with_the_seeds_of_the_constructor), 6
         )

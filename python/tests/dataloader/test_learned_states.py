@@ -171,7 +171,7 @@ def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
 
 def test_rows_that_no_replay_confirms_get_a_warning():
     right, checkpoints = train(WithoutPosition)
-    with warns_once("can't confirm"):
+    with warns_once("could not be verified"):
         assert train(WithoutPosition, checkpoints[9])[0] == right[10:]
     assert train(WithoutPosition, checkpoints[13])[0] == right[14:]
 
@@ -183,7 +183,7 @@ class WithLocalGenerator(Adapting):
 
 
 def test_a_generator_outside_the_state_gets_a_warning():
-    with warns_once("can't confirm"):
+    with warns_once("could not be verified"):
         train(WithLocalGenerator, train(WithLocalGenerator)[1][2])
 
 
@@ -216,7 +216,7 @@ def test_another_seed_is_not_taken_for_feedback():
     first, second = (DataLoader(range(99), 2, sampler=stateful(range(99), 1, 0, seed=seed)) for seed in (0, 1))
     take(first, 3)
     second.load_state_dict(first.state_dict())
-    with pytest.raises(ValueError, match="differ"):
+    with pytest.raises(ValueError, match="do not match"):
         iter(second)
 
 
@@ -224,7 +224,7 @@ def test_a_released_state_warns_of_what_it_lacks():
     right, checkpoints = train(Weights)
     record = from_state(json.loads(checkpoints[2][1]))
     record.sampler_states = record.sampler_states._replace(latest=None)
-    with warns_once("is lost", "v0.5.0"):
+    with warns_once("are lost", "v0.5.0"):
         got, _ = train(Weights, (3, json.dumps(to_state(record)), None))
     assert [rows for rows, _ in got[:4]] == [rows for rows, _ in right[3:7]]
 

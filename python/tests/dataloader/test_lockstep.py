@@ -1,4 +1,7 @@
-"""A resume calls iter(sampler) equally often on all ranks, so a sampler may make collective calls. The oracle is an unbroken run."""
+"""A resume calls iter(sampler) equally often on all ranks, so a sampler may make collective calls.
+
+The oracle is an unbroken run.
+"""
 
 import datetime
 import itertools
@@ -22,7 +25,7 @@ ROWS, WORLD, BATCH, STEPS, EPOCHS = 32, 2, 4, 4, 3
 
 
 class Curriculum:
-    """Puts the rows with high scores last, so that its first batches hardly depend on the scores. Its state has no position."""
+    """Puts the rows with high scores last, so its first batches hardly depend on them. Its state has no position."""
 
     def __init__(self, rank, share):
         self.rank, self.share = rank, share

@@ -1,4 +1,7 @@
-"""Real workers whose number and depth change. A stand-in for the rule makes the changes, so no test depends on timing."""
+"""Real workers whose number and depth change.
+
+A stand-in for the rule makes the changes, so no test depends on timing.
+"""
 
 import inspect
 import json
@@ -173,14 +176,14 @@ def test_auto_stops_at_the_memory_and_at_the_system(kind, monkeypatch):
     steer(monkeypatch, lambda: 6, lambda: 0)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "1000")
     loader = kind(range(9), num_workers="auto")
-    with pytest.warns(UserWarning, match="one worker alone"):
+    with pytest.warns(UserWarning, match="A single worker uses"):
         assert len(list(loader)) == 9 and loader.stats()["workers"] == 1
     monkeypatch.delenv("SHARDFEED_WORKER_BYTES")
     monkeypatch.setattr(os, "fork", refuse)
     batches = iter(kind(range(10**7), shuffle=False, num_workers="auto"))
     rows = counter()
-    with pytest.warns(UserWarning, match="stays at 2 workers.*no more processes") as caught:
-        eventually(lambda: next(batches) == next(rows) and any("stays" in str(each.message) for each in caught))
+    with pytest.warns(UserWarning, match="no more processes.*will continue with 2 workers") as caught:
+        eventually(lambda: next(batches) == next(rows) and any("continue with" in str(each.message) for each in caught))
     assert values(islice(batches, 9)) == [[next(rows)] for _ in range(9)]
 
 
@@ -197,7 +200,7 @@ def test_auto_with_long_tasks_a_break_and_a_dead_worker(kind):
     )
     next(iter(loader))
     assert list(loader) == [k * size - 1 for k in range(1, 7)]
-    with pytest.raises(RuntimeError, match="status 3 in row 5"):
+    with pytest.raises(RuntimeError, match="code 3 while loading row 5"):
         list(kind(Rows(9, lambda row: os._exit(3) if row == 5 else row), num_workers="auto"))
 
 
@@ -267,8 +270,11 @@ class Own(DataLoader):
     def _get_iterator(self):
         return dataloader._SingleProcessDataLoaderIter(self)
 
+def count_workers(rows):
+    return getattr(get_worker_info(), "num_workers", 0)
+
 for data, workers in (range(9), 0), (range(9), 1), (Endless(), 1):
-    print(next(iter(DataLoader(data, num_workers=workers, collate_fn=lambda _: getattr(get_worker_info(), "num_workers", 0)))))
+    print(next(iter(DataLoader(data, num_workers=workers, collate_fn=count_workers))))
 list(Own(range(2)))
 kept = iter(shardfeed.Loader(range(9)))
 next(kept)
@@ -281,9 +287,10 @@ def test_the_launcher_and_the_report_at_exit():
         command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, check=True
     )
     assert done.stdout.split() == ["0", "32", "1"]
-    assert done.stderr.count("after its last batch:\nThe loop waited") == 4
-    assert "leaves a DataLoader at num_workers=1" in done.stderr and "Own keeps its own iterator" in done.stderr
-    assert done.stderr.count("with num_workers=0 alone") == 1
+    assert done.stderr.count("after its last batch:\nTraining waited") == 4
+    assert "--workers=auto is ignored" in done.stderr and "Using num_workers=1" in done.stderr
+    assert "Own uses its own iterator" in done.stderr
+    assert done.stderr.count("no effect on a DataLoader with num_workers=0") == 1
     assert "natively" not in done.stderr and "Pillow" not in done.stderr and "Traceback" not in done.stderr
 
 
@@ -398,7 +405,7 @@ def test_a_stalled_read_counts(kind):
     loop = threading.Thread(target=list, args=(loader,))
     loop.start()
     try:
-        eventually(lambda: "storage" in loader.stats()["advice"] and loader.stats()["bottleneck"] == "user code")
+        eventually(lambda: "I/O-bound" in loader.stats()["advice"] and loader.stats()["bottleneck"] == "user code")
         assert loader.stats()["wait_share"] == 1
     finally:
         mount.set()
@@ -410,7 +417,7 @@ def test_a_stalled_read_counts(kind):
 def test_code_that_computes_is_not_taken_for_storage(kind, workers):
     loader = kind(Rows(24, lambda _: sum(range(10**6))), num_workers=workers)
     list(loader)
-    assert "storage" not in loader.stats()["advice"] and loader.stats()["bottleneck"] == "user code"
+    assert "I/O-bound" not in loader.stats()["advice"] and loader.stats()["bottleneck"] == "user code"
 
 
 def test_the_profiler_shows_the_wait():

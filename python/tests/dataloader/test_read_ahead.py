@@ -229,7 +229,7 @@ def test_a_method_that_draws_gets_a_warning_and_keeps_its_batches(kind, draw, na
     torch.manual_seed(0)
     expected = rows_of(load(kind, plain, workers=1))
     torch.manual_seed(0)
-    with warns_once("must depend only on its index", name):
+    with warns_once("would make the batches nondeterministic", name):
         assert rows_of(load(kind, marked, workers=1)) == expected
 
 
@@ -435,7 +435,7 @@ def test_the_timeout_names_the_hung_row_and_the_worker_ends_by_itself(kind, base
     batches = iter(loader)
     next(batches)
     (worker,) = set(multiprocessing.active_children()) - before
-    with pytest.raises(RuntimeError, match="hangs in row 6"):
+    with pytest.raises(RuntimeError, match="stuck while loading row 6"):
         next(batches)
     del batches
     gc.collect()
@@ -509,7 +509,7 @@ def test_a_process_that_the_dataset_forks_calls_directly():
 )
 def test_unused_results_get_one_warning(kind, workers, get):
     loader = load(kind, dataset_with(lambda self, index: index, get), workers=workers)
-    with warns_once("is marked with read_ahead", "Pass that index unchanged"):
+    with warns_once("Most results that @read_ahead prefetched", "Pass that index unchanged"):
         assert rows_of(loader) + rows_of(loader) == 2 * list(range(100, 132))
 
 
@@ -538,7 +538,7 @@ class Streaming(torch.utils.data.IterableDataset):
     "kind, dataset", [(DataLoader, Wrapper), (Loader, Wrapper), (DataLoader, Overriding), (DataLoader, Streaming)]
 )
 def test_a_hidden_method_gets_one_warning(kind, dataset):
-    with warns_once("InThreads.read is marked with read_ahead, but it can't be read ahead"):
+    with warns_once("@read_ahead has no effect on InThreads.read"):
         assert rows_of(load(kind, dataset(), workers=1)) == [(index, False) for index in range(32)]
 
 
@@ -556,7 +556,10 @@ def test_it_is_a_plain_method_elsewhere():
 
 def test_a_class_that_cloudpickle_copies_stays_marked():
     dataset = dataset_with(lambda self, index: threading.current_thread().name, length=2)
-    program = "import pickle, sys, shardfeed; print(*shardfeed.Loader(pickle.load(sys.stdin.buffer), 2, collate_fn=list, num_workers=0, as_='numpy'))"
+    program = (
+        "import pickle, sys, shardfeed; "
+        "print(*shardfeed.Loader(pickle.load(sys.stdin.buffer), 2, collate_fn=list, num_workers=0, as_='numpy'))"
+    )
     printed = subprocess.check_output([sys.executable, "-c", program], input=cloudpickle.dumps(dataset))
     assert printed.strip() == b"['MainThread', 'shardfeed read_ahead']"
 
@@ -573,7 +576,7 @@ def test_wrong_uses_are_errors():
     ]:
         with pytest.raises(TypeError, match=message):
             read_ahead(wrong)
-    with pytest.raises(ValueError, match="threads is 0"):
+    with pytest.raises(ValueError, match="threads must be at least 1, but got 0"):
         read_ahead(threads=0)
 
 
@@ -618,18 +621,19 @@ def test_native_images_keep_working():
             False,
             2,
             {"workers": 1},
-            ': mark the Dataset\'s method that reads from storage with @shardfeed.read_ahead. Otherwise, set num_workers="auto"',
+            "; decorate the Dataset method that reads from storage with @shardfeed.read_ahead. "
+            'Otherwise, set num_workers="auto"',
         ),
-        (Loader, False, 2, {}, ": mark the Dataset's method"),
+        (Loader, False, 2, {}, "; decorate the Dataset method"),
         (
             DataLoader,
             True,
             2,
             {"workers": 1},
-            "only 4 rows in advance, which can't keep 8 read_ahead threads busy. Set prefetch_factor=8",
+            "only 4 rows queued, too few to keep 8 read_ahead threads busy. Set prefetch_factor=8",
         ),
         (Loader, True, 2, {}, "threads busy. Without workers"),
-        (DataLoader, True, 2, {"workers": "auto"}, 'threads busy. Under "auto"'),
+        (DataLoader, True, 2, {"workers": "auto"}, 'threads busy. With num_workers="auto"'),
         (Loader, True, 16, {}, "try read_ahead(threads=16)"),
     ],
 )
@@ -648,13 +652,13 @@ def test_advice_refers_to_the_warning_if_a_marked_method_is_not_read_ahead():
     )
     with warns_once("Pass that index unchanged"):
         rows_of(loader)
-    assert "follow the warning" in loader.stats()["advice"]
+    assert "see the earlier warning" in loader.stats()["advice"]
 
 
 def test_advice_ignores_a_warning_that_only_the_first_call_has_caused():
     dataset = dataset_with(lambda self, index: time.sleep(0.05) if index else random.random())
     loader = load(DataLoader, dataset)
-    with warns_once("must depend only on its index"):
+    with warns_once("would make the batches nondeterministic"):
         rows_of(loader)
     assert "Without workers" in loader.stats()["advice"]
 
@@ -667,7 +671,7 @@ def test_the_dataset_of_a_library_gets_no_advice_to_mark_a_method(tmp_path):
         (tmp_path / "cat" / f"{row}.bin").touch()
     loader = load(DataLoader, DatasetFolder(tmp_path, lambda path: time.sleep(0.05), ".bin"), 1)
     rows_of(loader)
-    assert 'storage: set num_workers="auto"' in loader.stats()["advice"]
+    assert 'I/O-bound; set num_workers="auto"' in loader.stats()["advice"]
 
 
 class BusyOnce(http.server.BaseHTTPRequestHandler):

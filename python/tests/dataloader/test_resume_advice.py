@@ -1,4 +1,7 @@
-"""Each test gets a warning about a resume, follows its advice literally, and then gets the rows of an unbroken run without a warning."""
+"""Each test gets a warning about a resume, and follows its advice literally.
+
+It must then get the rows of an unbroken run, without a warning.
+"""
 
 import contextlib
 import itertools
@@ -13,13 +16,13 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from torch.utils.data import (
+from torch.utils.data import (  # noqa: E402
     DistributedSampler,
     IterableDataset,
     RandomSampler,
     SubsetRandomSampler,
     WeightedRandomSampler,
-)  # noqa: E402
+)
 from warned import warns_once  # noqa: E402
 
 from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed  # noqa: E402
@@ -44,7 +47,10 @@ def loader_of(sampler):
 
 
 class Run:
-    """A training loop. states has the state after each step, and ended the one after each epoch's for loop, by the number of steps."""
+    """A training loop.
+
+    states has the state after each step, and ended the one after each epoch's for loop, by the number of steps.
+    """
 
     def __init__(self, loader, state=None, epoch=0, skips=0, learns=False):
         self.batches, self.states, self.ended = [], {}, {}
@@ -137,7 +143,7 @@ def distributed(rank=0, ranks=2, batch_size=BATCH):
 
 def test_a_later_epoch_leaves_out_the_rest():
     right = Run(distributed())
-    with warns_once("the rest of epoch 1 is left out", "start the training loop at epoch 1", NO_SKIP):
+    with warns_once("the rest of epoch 1 is skipped", "start the training loop at epoch 1", NO_SKIP):
         Run(distributed(), right.states[4], epoch=2, skips=1)
     with warns_once():
         assert Run(distributed(), right.states[4], epoch=1, skips=0).batches == right.batches[4:]
@@ -146,7 +152,7 @@ def test_a_later_epoch_leaves_out_the_rest():
 @pytest.mark.parametrize("skips", [0, STEPS])
 def test_the_finished_epoch_is_set_again(skips):
     right = Run(distributed())
-    with warns_once("repeats its rows", "Start the training loop at epoch 2", NO_SKIP):
+    with warns_once("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
         Run(distributed(), right.states[6], epoch=1, skips=skips)
     with warns_once():
         assert Run(distributed(), right.states[6], epoch=2, skips=0).batches == right.batches[6:]
@@ -154,7 +160,9 @@ def test_the_finished_epoch_is_set_again(skips):
 
 def test_the_loop_counts_its_epochs_from_zero():
     right = Run(loader_of(Settable()))
-    with warns_once("begins as in an earlier epoch", "save its epoch with the checkpoint, and continue from there"):
+    with warns_once(
+        "same first batch as in an earlier epoch", "save the epoch number with the checkpoint and continue"
+    ):
         Run(loader_of(Settable()), right.ended[6], epoch=0)
     with warns_once():
         assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
@@ -163,7 +171,7 @@ def test_the_loop_counts_its_epochs_from_zero():
 def test_an_epoch_that_is_set_before_the_load():
     right, sampler = Run(loader_of(Settable())), Settable()
     sampler.set_epoch(2)
-    with warns_once("neither the saved one", "set its epoch after you call load_state_dict"):
+    with warns_once("neither the saved state", "set its epoch after you call load_state_dict"):
         Run(loader_of(sampler), right.ended[6], epoch=2)
     with warns_once():
         assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
@@ -176,7 +184,7 @@ def test_a_peek_uses_the_state_up():
     right, loader = Run(make()), make()
     loader.load_state_dict(right.states[4])
     next(iter(loader))
-    with warns_once("used up", "move that call before load_state_dict"):
+    with warns_once("was consumed", "move that call before load_state_dict"):
         Run(loader, epoch=1)
     loader = make()
     with warns_once():
@@ -189,11 +197,12 @@ def test_a_peek_uses_the_state_up():
 
 @pytest.mark.parametrize("fixed", [WithEpoch, WithState])
 @pytest.mark.parametrize(
-    "checkpoint, words", [("ended", "begins as in an earlier epoch"), ("states", "doesn't give the saved epoch again")]
+    "checkpoint, words",
+    [("ended", "same first batch as in an earlier epoch"), ("states", "did not reproduce the order")],
 )
 def test_a_sampler_hides_its_epoch(checkpoint, words, fixed):
     state = getattr(Run(loader_of(Hidden())), checkpoint)[6]
-    with warns(words, "attribute named epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
+    with warns(words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
         Run(loader_of(Hidden()), state, epoch=2)
     with warns_once():
         right = Run(loader_of(fixed()))
@@ -205,7 +214,7 @@ def test_a_samplers_state_cannot_be_saved():
         def state_dict(self):
             return {**super().state_dict(), "file": object()}
 
-    with warns_once("will lose what the training loop has changed", "use numbers, text, arrays and containers"):
+    with warns_once("made to the sampler will be lost", "only numbers, strings, arrays and containers"):
         Run(loader_of(Unstorable()), learns=True)
     with warns_once():
         right = Run(loader_of(WithState()), learns=True)
@@ -216,7 +225,7 @@ def test_a_state_of_v050_lacks_the_scores():
     right = Run(loader_of(WithState()), learns=True)
     record = from_state(right.states[1])
     record.sampler_states = record.sampler_states._replace(latest=None)
-    with warns_once("is lost", "a checkpoint that a later version has saved"):
+    with warns_once("are lost", "a checkpoint saved by a later version"):
         Run(loader_of(WithState()), to_state(record), learns=True)
     with warns_once():
         assert Run(loader_of(WithState()), right.states[1], learns=True).batches == right.batches[1:]
@@ -241,7 +250,7 @@ class WithPosition(WithState):
 
 def test_a_samplers_state_lacks_its_position():
     state = Run(loader_of(Adapting()), learns=True).states[5]
-    with warns_once("can't confirm its next rows", "including its position in the epoch"):
+    with warns_once("position could not be verified", "including the position in the epoch"):
         Run(loader_of(Adapting()), state, epoch=1, learns=True)
     with warns_once():
         right = Run(loader_of(WithPosition()), learns=True)
@@ -285,9 +294,9 @@ class Endless(IterableDataset):
         (lambda rank: loader_of(WithState(rank)), 6, False, "this rank's sampler may repeat earlier epochs"),
         (lambda rank: loader_of(Settable(rank)), 6, False, "this rank's sampler may repeat earlier epochs"),
         (with_own_seed, 6, False, "uses a different seed"),
-        (lambda rank: DataLoader(Endless(rank), BATCH), 6, False, "starts as in its first epoch"),
-        (lambda rank: loader_of(WithState(rank)), 1, True, "is lost"),
-        (with_scores, 1, False, "may get other rows"),
+        (lambda rank: DataLoader(Endless(rank), BATCH), 6, False, "restarts from its first epoch"),
+        (lambda rank: loader_of(WithState(rank)), 1, True, "are lost"),
+        (with_scores, 1, False, "may receive different rows"),
     ],
     ids=["hidden epoch", "changed sampler", "other seed", "IterableDataset", "lost scores", "other scores"],
 )
@@ -317,7 +326,7 @@ class WithEpochAndState(WithEpoch):
         (
             lambda rank: loader_of(WithState(rank)),
             lambda rank: loader_of(WithEpochAndState(rank)),
-            "only from an attribute named epoch",
+            "only from self.epoch",
         ),
         (with_own_seed, distributed, "such as DistributedSampler"),
     ],
@@ -372,9 +381,9 @@ class Stamped(Endless):
 @pytest.mark.parametrize(
     "kind, words",
     [
-        (Unstorable, ["read the epoch's earlier batches again", "use numbers, text, arrays and containers"]),
-        (CountingLate, ["reads its first 2 batches again", "count each row before you yield it"]),
-        (Stamped, ["read again as a check differs", "such as timestamps"]),
+        (Unstorable, ["read the epoch's earlier batches again", "only numbers, strings, arrays and containers"]),
+        (CountingLate, ["its first 2 batches are read again", "count each row before you yield it"]),
+        (Stamped, ["read to verify its position does not match", "such as timestamps"]),
     ],
 )
 def test_an_iterable_dataset_with_a_faulty_state(kind, words):
@@ -413,7 +422,7 @@ def test_a_wrapped_stream_loses_its_epoch():
             self.inner.set_epoch(state["epoch"])
             super().load_state_dict(state)
 
-    with warns_once("batches again", "call set_epoch on that with the saved epoch in load_state_dict"):
+    with warns_once("batches are read again", "call that dataset's set_epoch with the saved epoch in load_state_dict"):
         resumed_and_unbroken(Cycling, 5)
     with warns_once():
         got, right = resumed_and_unbroken(Fixed, 5)
@@ -442,7 +451,9 @@ def test_a_rollback_to_before_the_first_iteration():
     state = loader.state_dict()
     right = take(loader)
     with warns_once(
-        "before the loader's first iteration", "a loader with a new Dataset", "save the state after iter(loader)"
+        "before the loader's first iteration",
+        "a loader with a new Dataset",
+        "save the state after calling iter(loader)",
     ):
         loader.load_state_dict(state)
     with warns_once():
@@ -512,7 +523,7 @@ def test_a_dataset_with_a_generator_of_its_own():
         torch.manual_seed(0)
         return Run(DataLoader(kind(), BATCH), *resume)
 
-    with warns_once("generator of its own", "numpy.random.default_rng(random.getrandbits(32))"):
+    with warns_once("its own random number generator", "numpy.random.default_rng(random.getrandbits(32))"):
         run(Noisy)
     with warns_once():
         right = run(SeededFromRandom)
@@ -535,7 +546,7 @@ def test_a_generator_that_worker_init_fn_seeds(kind, workers):
         return take(batches), take(second)
 
     with warns_once(
-        "augmentation after this resume differs", 'num_workers="auto"', "default_rng([sample_seed(), index])"
+        "Augmentation after this resume will differ", 'num_workers="auto"', "default_rng([sample_seed(), index])"
     ):
         resume(Noisy, 1)
     with warns_once():
@@ -555,9 +566,9 @@ def test_workers_that_are_threads(monkeypatch):
     monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", lambda loader: iter(()))
     advice = "remove the multiprocessing_context argument", "also remove any code that skips batches"
     loader = DataLoader(DATA, BATCH, num_workers=1, multiprocessing_context=Threads())
-    with warns_once("can't save or restore its position"):
+    with warns_once("cannot save or restore its position"):
         iter(loader)
-    with warns_once("has no position", *advice):
+    with warns_once("does not record a position", *advice):
         loader.state_dict()
     monkeypatch.undo()
 
@@ -590,7 +601,9 @@ def test_torchdatas_state_lacks_the_order():
     take(first)
     state, of_generator = first.state_dict(), first.sampler.generator.get_state()
     loader = make(StatefulDataLoader)
-    with warns_once("has no order for RandomSampler", "you don't need to load it", "restore the random generator"):
+    with warns_once(
+        "not record the shuffle order of RandomSampler", "do not need to load it", "restore the random number generator"
+    ):
         loader.load_state_dict(state)
         take(loader)
     loader = make(StatefulDataLoader)

@@ -1,7 +1,8 @@
 """Each row of the table in resume_rules.py, reached through a DataLoader. The oracle is an unbroken run.
 
-The three actions differ only in whether they replay an iteration that has ended, and one that has only given its last batch.
-So each scenario resumes from both kinds of checkpoint, and the sampler's count of iter calls shows whether it was replayed.
+The three actions differ only in whether they replay an iteration that has ended, and one that has only given its last
+batch. So each scenario resumes from both kinds of checkpoint, and the sampler's count of iter calls shows whether
+it was replayed.
 """
 
 import random
@@ -186,7 +187,7 @@ SCENARIOS = {
     "new sampler": Scenario(Counting, ALWAYS, is_old=True),
     "counts by itself": Scenario(CountingEarly, ALWAYS, before_load=use_another_seed, is_old=True),
     "unknown state": Scenario(
-        Settable, NEVER, before_load=set_later_epoch, warning="neither the saved one nor that of a new run"
+        Settable, NEVER, before_load=set_later_epoch, warning="neither the saved state nor its initial state"
     ),
 }
 
@@ -316,7 +317,7 @@ def test_calls_with_the_same_world_size(kind, is_old, expected):
             assert calls_in_resume(loader_of(kind(rank)), as_v050(state) if is_old else state) == expected, rank
 
 
-@pytest.mark.filterwarnings("ignore:The state is from the end of epoch 0")
+@pytest.mark.filterwarnings("ignore:The state was saved at the end of epoch 0")
 def test_calls_with_states_and_another_world_size():
     with as_rank(0, 3):
         loader = loader_of(Showing())

@@ -83,7 +83,7 @@ def test_the_loop_keeps_its_draws(kind):
     seed_all(5)
     loop = Interleaving()
     loader = kind(Pausing(loop), 2)
-    with pytest.warns(UserWarning, match="thread.*won't repeat") as caught:
+    with pytest.warns(UserWarning, match="thread.*not reproducible") as caught:
         batches = loop.run(lambda: lists(loader) + lists(loader))
     assert len(caught) == 1
     assert not loop.has_repeats(*noise_of(batches))
@@ -102,8 +102,8 @@ def test_the_loop_keeps_its_draws_beside_a_stream(tmp_path):
 
     with Loader(shardfeed.Stream(tmp_path / "rows.jsonl", transform, window=8), 4, num_workers=0) as loader:
         pauses.append(True)
-        with pytest.warns(UserWarning, match="thread.*won't repeat") as caught:
-            warnings.filterwarnings("ignore", ".*remembers earlier rows")  # the transform counts its pauses
+        with pytest.warns(UserWarning, match="thread.*not reproducible") as caught:
+            warnings.filterwarnings("ignore", ".*is stateful")  # the transform counts its pauses
             loop.run(lambda: list(itertools.islice(loader, 12)))
     assert len(caught) == 1
     assert not loop.has_repeats()
@@ -186,7 +186,7 @@ def test_resume_in_a_thread_leaves_the_generators_to_the_loop(restores):
     loader = DataLoader(range(22), 4, sampler=Shuffled(torch.randperm, loop))
     loader.load_state_dict(state)
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "a thread other than the main one reads")
+        warnings.filterwarnings("ignore", ".*is being iterated outside the main thread")
         assert loop.run(lambda: lists(loader)) == want[:4]
     assert not loop.has_repeats()
 
@@ -208,7 +208,7 @@ def test_resume_in_a_thread_borrows_numpy_only_if_the_sampler_needs_it():
     set_generators(saved)
     loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
     loader.load_state_dict(state)
-    with pytest.warns(UserWarning, match="generator of its own"):
+    with pytest.warns(UserWarning, match="its own generator"):
         assert in_thread(lambda: lists(loader) + lists(loader)) == want
 
 
@@ -222,7 +222,7 @@ def test_resume_in_a_thread_borrows_numpy_for_the_state_of_another_rank(monkeypa
     set_generators(saved)
     loader.load_state_dict(state)
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", ".*generator of its own")
+        warnings.filterwarnings("ignore", ".*its own generator")
         assert in_thread(lambda: lists(loader) + lists(loader)) == want
 
 
@@ -235,7 +235,7 @@ def test_resume_of_a_random_stream_in_a_thread():
     set_generators(saved)
     loader = DataLoader(Stream(), 2)
     loader.load_state_dict(state)
-    with pytest.warns(UserWarning, match="Give the IterableDataset a generator of its own"):
+    with pytest.warns(UserWarning, match="give the IterableDataset its own generator"):
         assert in_thread(lambda: lists(loader)) == want
 
 
@@ -260,7 +260,7 @@ def test_write_seeds_its_rows_in_a_thread(tmp_path):
         )
         return [row["noise"] for row in shardfeed.Dataset(tmp_path / name)]
 
-    with pytest.warns(UserWarning, match="write seeds the global") as caught:
+    with pytest.warns(UserWarning, match=r"write\(\) .* reseeds the global") as caught:
         rows = in_thread(lambda: written("thread"))
     assert len(caught) == 1
     assert rows == written("main") == in_thread(lambda: written("worker", workers=1))
@@ -311,7 +311,7 @@ def test_a_fork_can_read_while_a_thread_copies_a_batch(photos):
         return len(list(DataLoader(photos, 4)))
 
     with ThreadPoolExecutor(1) as thread, warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "a thread other than the main one reads")
+        warnings.filterwarnings("ignore", ".*is being iterated outside the main thread")
         reading = thread.submit(read)
         assert inside.wait(60)
         try:

@@ -48,7 +48,7 @@ def calls_of(kind, monkeypatch, dataset, **options):
         spy(TorchLoader, "check_worker_number_rationality")
         for count in None, 2, None:
             batches = lists(itertools.islice(loader, count))
-            # After the last batch of an IterableDataset, PyTorch asks for an index whenever the end of a worker's rows arrives.
+            # After the last batch of an IterableDataset, PyTorch asks for an index whenever a worker runs out of rows.
             while options and isinstance(dataset, Rows) and count is None and calls[-1][0] == "_next_index":
                 calls.pop()
             calls.append(batches)
@@ -156,7 +156,7 @@ def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
     loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=Threads(), persistent_workers=True)
     with warns_once("PyTorch's iterator", "real processes"):
         assert lists(loader) == lists(loader) == [[0, 1], [2, 3], [4, 5]]
-    with warns_once("has no position"):
+    with warns_once("does not record a position"):
         loader.state_dict()
 
     other = DataLoader(range(6), 2)
@@ -185,7 +185,7 @@ def test_a_patch_of_code_that_we_do_not_run(owner, name, workers, monkeypatch):
     monkeypatch.setattr(owner, name, lambda *args: original(*args) + 10)
     with warns_once("PyTorch's iterator", f"{owner.__name__}.{name}"):
         assert lists(UnderTheLauncher(range(2), num_workers=workers)) == [[10], [11]]
-    with warns_once("doesn't call", f"{owner.__name__}.{name}"):
+    with warns_once("does not call", f"{owner.__name__}.{name}"):
         assert len(lists(DataLoader(range(2), num_workers=workers))) == 2
 
 

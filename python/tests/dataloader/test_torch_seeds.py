@@ -1,4 +1,6 @@
-"""With SHARDFEED_SEEDS=pytorch, a program gets PyTorch's random numbers. With the default, it is told if that changes its meaning.
+"""With SHARDFEED_SEEDS=pytorch, a program gets PyTorch's random numbers.
+
+With the default seeds, it gets a warning if they change its meaning.
 
 A seed chooses a program with several loaders. To try more seeds:
 
@@ -133,7 +135,10 @@ def choose_loader(rng, photos, kind):
 
 
 def run_program(seed, photos, kind):
-    """Return all that a program sees. It reads its loaders in turn or together, and may leave a pass early, or seed again."""
+    """Return all that a program sees.
+
+    It reads its loaders in turn or together, and may leave a pass early, or seed again.
+    """
     rng = random.Random(seed)
     seed_all(seed)
     loaders = [choose_loader(rng, photos, kind) for _ in range(rng.randint(1, 3))]
@@ -215,7 +220,7 @@ def test_sample_seed_is_the_same_with_both_seeds(monkeypatch):
     assert run("pytorch") == run("shardfeed") == run("")
     with pytest.raises(RuntimeError, match="no sample"):
         shardfeed.sample_seed()
-    with pytest.raises(ValueError, match="SHARDFEED_SEEDS is 'torch': set it to pytorch"):
+    with pytest.raises(ValueError, match="SHARDFEED_SEEDS must be 'pytorch' .* but got 'torch'"):
         run("torch")
 
 
@@ -290,10 +295,13 @@ def seeded_before_each_pass(dataset, **options):
 @pytest.mark.parametrize(
     "program, words",
     [
-        (lambda dataset, **options: epochs(sharded(dataset(), **options), sharded(dataset(), **options)), "two views"),
-        (views_in_turn, "two views"),
-        (views_with_one_seed, "two views"),
-        (new_sampler_for_each_epoch, "two views"),
+        (
+            lambda dataset, **options: epochs(sharded(dataset(), **options), sharded(dataset(), **options)),
+            "two augmented views",
+        ),
+        (views_in_turn, "two augmented views"),
+        (views_with_one_seed, "two augmented views"),
+        (new_sampler_for_each_epoch, "two augmented views"),
         (seeded_before_each_pass, "fixed noise"),
     ],
 )
@@ -320,7 +328,7 @@ def test_warns_if_each_pass_makes_its_image_folder(photos):
 
     assert warnings_of(predict) == []
     [said] = warnings_of(predict)
-    assert "two views" in said
+    assert "two augmented views" in said
 
 
 def test_warns_of_an_evaluation_that_seeds_its_workers():
@@ -448,4 +456,6 @@ def test_ranks_that_differ_only_in_numpy(numpy_seeds, warned, tmp_path, monkeypa
     torch.multiprocessing.start_processes(run, nprocs=2, start_method="fork")
     said = [line for file in tmp_path.glob("said-*") for line in file.read_text().splitlines()]
     assert len(said) == warned
-    assert all("rank 0" in line and "rank 1" in line and "SHARDFEED_SEEDS=pytorch" in line for line in said)
+    assert all(
+        "rank 0" in line.lower() and "rank 1" in line.lower() and "SHARDFEED_SEEDS=pytorch" in line for line in said
+    )

@@ -11,7 +11,7 @@ import shardfeed
 from shardfeed import Dataset, Stream, mix
 from stream_data import flat, load, take, tokenize, write_files
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*(ranks share|too few or too uneven)")
+pytestmark = pytest.mark.filterwarnings("ignore:.*(ranks share|cannot be divided evenly)")
 
 
 class Drawing:
@@ -95,7 +95,7 @@ def test_within_a_step(folder, kind):
     second.load_state_dict(state)
     assert take(pickle.loads(pickle.dumps(second)), 5, column) == take(second, 5, column) == want[4:]
     before = other.state_dict()
-    with pytest.raises(ValueError, match="within an optimizer step.*after batch 3 or 6"):
+    with pytest.raises(ValueError, match="in the middle of an optimizer step.*after batch 3 or 6"):
         other.load_state_dict(state)
     assert other.state_dict() == before
     assert flat(take(other, 2, column)) == flat(want[:3])
@@ -109,7 +109,7 @@ def test_data_changes_only_between_steps(folder):
     take(first, 4)
     mixture([1, 1]).load_state_dict(first.state_dict())
     second = mixture([1, 3])
-    with pytest.raises(ValueError, match="within an optimizer step.*has changed"):
+    with pytest.raises(ValueError, match="in the middle of an optimizer step.*has changed"):
         second.load_state_dict(first.state_dict())
     second.load_state_dict(first.state_dict(back=1))
     assert next(iter(second)).index == 3
@@ -127,11 +127,11 @@ def test_ranks_have_equally_many_batches(folder, tail, drop_last, batches):
 
 
 def test_mistakes(folder):
-    with pytest.raises(ValueError, match="own sampler.*leave out accumulation"):
+    with pytest.raises(ValueError, match="custom sampler.*omit accumulation"):
         load(folder / "rows", sampler=range(4), accumulation=2)
-    with pytest.raises(ValueError, match="accumulation can't cut up buckets"):
+    with pytest.raises(ValueError, match="accumulation cannot be combined with bucketing"):
         load(Dataset(folder / "tokens").bucket(16), 1, accumulation=2)
-    with pytest.raises(ValueError, match="accumulation is 0"):
+    with pytest.raises(ValueError, match="accumulation must be at least 1, but got 0"):
         load(folder / "rows", accumulation=0)
     with pytest.raises(TypeError, match="accumulation"):
         load(folder / "rows", accumulation=2.5)

@@ -33,12 +33,12 @@ def test_ranks_that_no_group_has_are_refused(tmp_path):
     with load(Stream(tmp_path), rank=0, world_size=2) as loader:
         assert AllRanks(loader).state_dict()["batch"] == 0
         take(loader, 1)
-        with pytest.raises(ValueError, match="has 2 ranks, and the states of only 1"):
+        with pytest.raises(ValueError, match="has world size 2, but states were gathered from only 1"):
             AllRanks(loader).state_dict()
 
 
 def test_only_our_loaders_are_taken():
-    with pytest.raises(TypeError, match="loader is a list"):
+    with pytest.raises(TypeError, match="Expected a shardfeed.Loader .* but got list"):
         AllRanks([])
 
 
@@ -59,5 +59,5 @@ def test_processes_that_share_a_rank_need_the_same_indices():
         whole["order"] == "0: sampler epoch=0 rank=0 batch=3 indices=aa; 1: sampler epoch=0 rank=1 batch=3 indices=bb"
     )
     assert [joined(whole, rank)["order"][-2:] for rank in range(3)] == ["aa", "bb", "aa"]
-    with pytest.raises(ValueError, match="process 1 has rank=0"):
+    with pytest.raises(ValueError, match="Process 1 shares rank=0"):
         of_all_ranks({0: state(0, "aa"), 1: state(0, "bb")})

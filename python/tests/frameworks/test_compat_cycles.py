@@ -1,6 +1,7 @@
 """Lightning's checkpoints of a Loader that it cycles beside a longer loader resume with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import pathlib
@@ -88,7 +89,7 @@ def test_checkpoint(release, name, tmp_path):
         rows = fit(name, tmp_path, checkpoint)
     assert len(rows) == STEPS - step
     assert rows == released_case("cycles", release, name)["rows"]
-    assert not [each.message for each in caught if "counts the cycles" in str(each.message)]
+    assert not [each.message for each in caught if "numbered epochs differently" in str(each.message)]
     assert keys_of(tmp_path / f"step={step + 7}.ckpt") == keys_of(checkpoint)  # the same place in the next epoch
 
 

@@ -1,4 +1,4 @@
-"""Tests of a DataLoader that resumes on other ranks, or with a sampler's own state. The samplers themselves are the oracle."""
+"""Tests of a DataLoader that resumes on other ranks, or with a sampler's own state. The samplers are the oracle."""
 
 import contextlib
 import dataclasses
@@ -94,7 +94,7 @@ def test_epoch_with_a_step_less_on_other_ranks():
 
 def test_epoch_with_a_step_more_on_other_ranks_stays_ended():
     _, state = run(0, 1, count=1, rows=22, drop_last=True)
-    with pytest.warns(UserWarning, match="from the end of epoch 2"):
+    with pytest.warns(UserWarning, match="saved at the end of epoch 2"):
         assert len(run(0, 4, state, rows=22, drop_last=True)[0]) == 2
 
 
@@ -114,11 +114,11 @@ class Blocks(DistributedSampler):
 @pytest.mark.parametrize(
     "before, after, words",
     [
-        ({}, dict(seed=4), "another order"),
-        ({}, dict(rows=95), "Dataset differs"),
+        ({}, dict(seed=4), "sampling order does not match"),
+        ({}, dict(rows=95), "Dataset has changed"),
         ({}, dict(size=24), "global batch size of 12"),
-        (dict(kind=Blocks), dict(kind=Blocks), "its own __iter__"),
-        (dict(kind=Blocks), {}, "its own __iter__"),
+        (dict(kind=Blocks), dict(kind=Blocks), "__iter__ is not overridden"),
+        (dict(kind=Blocks), {}, "__iter__ is not overridden"),
     ],
 )
 def test_other_ranks_refuse(before, after, words, rank, ranks):
@@ -224,9 +224,9 @@ def test_epoch_that_is_set_before_loading_is_kept():
 @pytest.mark.parametrize("index", [3, 6, 7])
 @pytest.mark.filterwarnings("ignore:.*the state_dict of Unstorable")
 def test_state_that_cannot_be_stored_is_never_silent(index):
-    with pytest.warns(UserWarning, match="the state_dict of Unstorable can't be saved"):
+    with pytest.warns(UserWarning, match="the state_dict of Unstorable cannot be saved"):
         _, states = train(Unstorable())
-    with pytest.raises(ValueError, match="plain values"):
+    with pytest.raises(ValueError, match="built-in types"):
         train(Unstorable(), 0, False, *states[4])
     with pytest.warns(UserWarning, match="may repeat earlier"):
         train(Unstorable(), 0, False, *states[index])
@@ -236,7 +236,7 @@ def test_state_of_another_rank_is_not_loaded():
     with as_rank(0, 2):
         _, states = train(Settable())
     with as_rank(1, 2), mock.patch.object(Turns, "load_state_dict") as load:
-        with pytest.raises(ValueError, match="each rank its own state"):
+        with pytest.raises(ValueError, match="a separate state for each rank"):
             train(Settable(rank=1), 0, False, *states[4])
         with pytest.warns(UserWarning, match="may repeat earlier"):
             train(Settable(rank=1), 0, False, *states[7])
@@ -291,13 +291,13 @@ class SavingItsRank(DistributedSampler):
 
 def test_state_of_another_share_is_not_loaded_without_a_group():
     _, state = run(0, 2, count=3, kind=SavingItsRank, in_group=False)
-    with pytest.raises(ValueError, match="each rank its own state"):
+    with pytest.raises(ValueError, match="a separate state for each rank"):
         run(1, 2, state, kind=SavingItsRank, in_group=False)
 
 
 def test_warns_if_the_program_counts_its_epochs_anew():
     _, states = train(Settable(), sets_epoch=True)
-    with pytest.warns(UserWarning, match="Don't set an earlier epoch"):
+    with pytest.warns(UserWarning, match="save the epoch number with the checkpoint"):
         train(Settable(), 0, True, 0, states[6][1])
 
 

@@ -50,7 +50,7 @@ def test_changes(launch, tmp_path):
 
 
 def test_allow_changes_is_a_bool():
-    with pytest.raises(TypeError, match="allow_changes is 'no': use True or False"):
+    with pytest.raises(TypeError, match="allow_changes must be True or False, but got 'no'"):
         Loader(range(4), allow_changes="no")
 
 

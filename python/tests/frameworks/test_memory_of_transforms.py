@@ -310,10 +310,8 @@ def note_worker(number):
 
 def assert_warns_of(variable, said):
     [text] = said
-    assert (
-        f"remembers earlier rows: its calls change the variable {variable!r}. This matters only if its results depend on it"
-        in text
-    )
+    assert f"is stateful: calling it modifies the variable {variable!r}." in text
+    assert "This is only a problem if the output depends on that variable" in text
 
 
 def streamed(path, transform, count, workers=0, batched=False, **options):
@@ -350,7 +348,7 @@ def test_workers_that_change_different_variables_give_one_warning(path):
     assert len(said) == 1
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 @pytest.mark.parametrize("kind", ["global", "closure", "array", "method", "partial", "numbers", "lock"])
 @pytest.mark.parametrize("workers", [0, 1])
 def test_finding_the_columns_costs_no_row(path, kind, workers):
@@ -360,18 +358,18 @@ def test_finding_the_columns_costs_no_row(path, kind, workers):
         assert read(path, make(), 60, workers) == list(range(60))
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers", "ignore:skipping")
+@pytest.mark.filterwarnings("ignore:.*is stateful", "ignore:skipping")
 def test_a_bad_row_among_the_first_costs_no_other(path):
     assert packed(path, lambda row: 1 / (row["n"] - 3) and unseen(row), 19, skip_bad=1) == [0, 1, 2, *range(4, 20)]
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_a_long_search_costs_no_row(tmp_path):
     (tmp_path / "rows.jsonl").write_text("".join(json.dumps({"n": n}) + "\n" for n in range(4000)))
     assert packed(tmp_path, lambda row: unseen(row) if row["n"] >= 3000 else None, 20) == list(range(20))
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_a_late_draw_costs_no_row(path):
     assert streamed(path, lambda row: (row["n"] != 70 or random.random() < 1) and unseen(row), 100) == list(range(100))
 
@@ -384,7 +382,7 @@ def test_the_trial_takes_no_documents_from_a_packed_mixture(path):
         [Stream(path, tokens, window=20).pack(4), Stream(path, lambda row: {"input_ids": [999] * 4}).pack(4)], [1, 1]
     )
     with (
-        pytest.warns(UserWarning, match="the transform tokens remembers"),
+        pytest.warns(UserWarning, match="The transform tokens is stateful"),
         Loader(data, 2, shuffle=False, num_workers=0) as loader,
     ):
         firsts = {first for batch in itertools.islice(loader, 20) for first in batch["input_ids"][:, 0].tolist()}
@@ -479,7 +477,7 @@ def test_one_memory_for_all_rows_is_correct(tmp_path, options, rows):
 
 
 def test_a_part_warns(tmp_path):
-    with pytest.warns(UserWarning, match="remembers earlier rows"):
+    with pytest.warns(UserWarning, match="is stateful: calling it modifies"):
         assert write(tmp_path / "out", ROWS, transform=unseen, num_workers=0, part=(0, 2)) == 150
 
 
@@ -491,7 +489,7 @@ def pool(workers):
 def test_an_executor_warns_once(tmp_path, make_executor):
     with make_executor(2) as executor, messages() as said:
         write(tmp_path / "out", ROWS, transform=Seen().filter, executor=executor, tasks=3)
-    assert_warns_of("Seen.keys", [text for text in said if "the workers differ" not in text])
+    assert_warns_of("Seen.keys", [text for text in said if "workers do not all have the same" not in text])
 
 
 def test_a_count_for_statistics_excuses_no_other_rows(tmp_path, monkeypatch):
@@ -505,7 +503,7 @@ def test_a_count_for_statistics_excuses_no_other_rows(tmp_path, monkeypatch):
     with messages():
         write_part(0, "0")
         write_part(1, "1")
-        with pytest.raises(ValueError, match="rows 100 to .* give other values than in another part"):
+        with pytest.raises(ValueError, match="rows 100 to .* have different values than in another part"):
             write_part(2, "0")
 
 
@@ -521,7 +519,7 @@ def test_a_resume_notices_a_memory_that_the_watch_cannot_see(tmp_path):
     with pytest.raises(OSError, match="went away"):
         run()
     (tmp_path / "mended").touch()
-    with pytest.warns(UserWarning, match="gives other rows when it is called again"):
+    with pytest.warns(UserWarning, match="returned different rows when called again"):
         run()
 
 
@@ -545,7 +543,7 @@ def test_resuming_on_a_pool_of_one_worker(tmp_path, tasks):
     with pytest.raises(OSError, match="went away"):
         run()
     (tmp_path / "mended").touch()
-    assert any("remembers earlier rows" in text for text in run())
+    assert any("is stateful: calling it modifies" in text for text in run())
     assert set(Dataset(tmp_path / "out").column("n").tolist()) == set(range(200))
 
 
@@ -602,7 +600,7 @@ def test_no_fork_outlasts_the_search(path, tmp_path):
         assert len(pids) == 2 and {pid for pid in pids if os.path.exists(f"/proc/{pid}")} == {os.getpid()}
 
 
-@pytest.mark.filterwarnings("ignore:.*remembers")
+@pytest.mark.filterwarnings("ignore:.*is stateful")
 def test_a_blocked_fork_ends_early_and_releases_its_locks(path, monkeypatch):
     monkeypatch.setattr(trial, "_CALL_SECONDS", 3600)
     monkeypatch.setattr(trial, "_BLOCKED_SECONDS", 0.2)
@@ -679,7 +677,7 @@ def test_a_loaders_transform_over_a_stream_warns(path, kind, workers):
     make, variable = REMEMBERING[kind]
     said = loaded(path, make(), workers)
     assert_warns_of(variable, said)
-    assert said[0].startswith("the Loader's transform")
+    assert said[0].startswith("The Loader's transform")
 
 
 def test_a_watched_transform_has_deferred_images(path, tmp_path):

@@ -1,4 +1,7 @@
-"""Tests of the table of patches, and of the versions that we support. frameworks/programs/on_patches.py tries the real libraries."""
+"""Tests of the table of patches, and of the versions that we support.
+
+frameworks/programs/on_patches.py tries the real libraries.
+"""
 
 import ast
 import inspect
@@ -92,7 +95,9 @@ def apply(**more):
 
 
 def test_a_missing_attribute_stops_the_whole_feature(loop):
-    with pytest.warns(UserWarning, match=r"doesn't fit library 1.5.0rc1: Loop._counter is missing\. It is lost"):
+    with pytest.warns(
+        UserWarning, match=r"not compatible with library 1.5.0rc1: Loop._counter is missing\. It is lost"
+    ):
         apply(needs={"loops:Loop": "_count _counter"})
     assert (loop().step(1), loop().reset()) == (1, 1)
 

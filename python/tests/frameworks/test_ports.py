@@ -1,4 +1,4 @@
-"""What public training programs need from a Loader: the sampler's epoch, an earlier state, and torch's distributed checkpoint."""
+"""What training programs need from a Loader: the sampler's epoch, an earlier state, and distributed checkpoints."""
 
 import itertools
 import json
@@ -54,7 +54,7 @@ def with_sampler(kind="shuffled"):
 
 
 def train(loader, sampler, epochs):
-    """Return the batches of some epochs, and for each state the index of its epoch and the number of batches before it."""
+    """Return the batches of some epochs, and for each state its epoch's index and the number of batches before it."""
     batches, states = [], []
     for i, epoch in enumerate(epochs):
         sampler.set_epoch(epoch)
@@ -205,7 +205,7 @@ def test_state_too_far_back(table):
     batches = iter(loader)
     states = [loader.state_dict() for _ in itertools.islice(batches, 20)]
     assert [loader.state_dict(back=back) for back in range(17)] == states[:-18:-1]
-    with pytest.raises(ValueError, match="back is 17, and the Loader can go back 16"):
+    with pytest.raises(ValueError, match="back=17 is out of range: .* rewind at most 16"):
         loader.state_dict(back=17)
     with pytest.raises(ValueError, match="back"):
         loader.state_dict(back=-1)
@@ -213,7 +213,7 @@ def test_state_too_far_back(table):
     assert loader.state_dict(back=1) == states[3]
     next(iter(loader))
     assert loader.state_dict(back=1) == states[3]
-    with pytest.raises(ValueError, match="can go back 1 "):
+    with pytest.raises(ValueError, match="rewind at most 1 "):
         loader.state_dict(back=2)
 
 
@@ -229,7 +229,7 @@ def test_distributed_checkpoint_checks_the_replay(tmp_path):
     for loader in same, other:
         checkpoint.load({"loader": loader}, checkpoint_id=tmp_path)
     assert list(same) == list(batches)
-    with pytest.raises(ValueError, match="batches differ"):
+    with pytest.raises(ValueError, match="differ from the saved run"):
         list(other)
 
 

@@ -27,7 +27,7 @@ def loader_of(rows):
 
 
 def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(14), every=1):
-    """Return the batches of a long and a short loader, and the warnings about rows."""
+    """Return the batches of a long and a short loader, and the warnings about rows or their order."""
     seen = []
 
     class Model(lightning.LightningModule):
@@ -45,7 +45,8 @@ def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(1
         warnings.simplefilter("always")
         combined = lightning.pytorch.utilities.CombinedLoader([long(), loader_of(6)], mode)
         trainer.fit(Model(), combined, ckpt_path=checkpoint and folder / f"step={checkpoint}.ckpt")
-    return seen, [str(each.message) for each in caught if "rows" in str(each.message)]
+    messages = [str(each.message) for each in caught]
+    return seen, [text for text in messages if "rows" in text or "shuffle" in text]
 
 
 def epochs_of(rows, epochs):

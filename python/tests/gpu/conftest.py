@@ -5,7 +5,7 @@ from . import standin
 
 @pytest.fixture(params=["late", "eager"])
 def schedule(request):
-    """Copy as late as possible, which shows a missing wait, or let side streams run ahead, which shows memory that is reused early."""
+    """Delay copies to expose a missing wait, or let side streams run ahead to expose memory that is reused early."""
     import torch
 
     torch.cuda.empty_cache()  # which may have the right data from an earlier test

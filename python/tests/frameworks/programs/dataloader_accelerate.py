@@ -119,12 +119,12 @@ def resumes_without_registering():
 
     accelerator, loader, _ = prepare()
     accelerator.load_state(f"step-{len(second)}")
-    with pytest.warns(UserWarning, match="leaves out the first 1 of the next epoch"):
+    with pytest.warns(UserWarning, match="will skip the first 1 batches of the next epoch"):
         skip_first_batches(loader, 1)
 
     accelerator, loader, _ = prepare(rows=30)
     accelerator.load_state("step-1")
-    with pytest.warns(UserWarning, match="can't restore the order of this epoch"):
+    with pytest.warns(UserWarning, match="cannot restore the order of this epoch"):
         assert len(values(skip_first_batches(loader, 1))) == len(loader) - 1
     for _ in loader:  # a program that goes back within a pass
         accelerator.load_state(f"step-{len(second)}")
@@ -164,7 +164,7 @@ def leaves_other_loaders_alone():
 def warns_of_another_class():
     module = accelerate.data_loader
     other = type("Other", (torch.utils.data.DataLoader,), {})
-    with mock.patch.object(module, "DataLoader", other), pytest.warns(UserWarning, match="loader of the class Other"):
+    with mock.patch.object(module, "DataLoader", other), pytest.warns(UserWarning, match="unexpected type Other"):
         assert len(values(Accelerator().prepare(DataLoader(Rows(), 3)))) == 8
 
 

@@ -123,7 +123,8 @@ def original_answers_for_the_rebuilt_loader(world):
         assert trainer.train_dataloader is not loader
         assert loader.state_dict() == trainer.train_dataloader.state_dict()
 
-    with pytest.warns(UserWarning, match="two views"):  # the validation has the rows and the epoch of the training
+    # Validation uses the same rows and epoch as training.
+    with pytest.warns(UserWarning, match="two augmented views"):
         fit(
             world,
             note,
@@ -202,7 +203,7 @@ def on_two_ranks(rank, world):
     resumes(
         "counting", world, lambda: DataLoader(Rows(False), 3, sampler=Counting(rank)), use_distributed_sampler=False
     )
-    with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6"):  # only rank 0 can tell
+    with pytest.warns(UserWarning, match="4 batches per epoch, but the loader now has 6"):  # only rank 0 can tell
         assert len(losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt")) == 10
     saver = ModelCheckpoint("tail", "{step}", every_n_train_steps=3, save_top_k=-1)
     losses(world, DataLoader(Rows(False, 31), 4, drop_last=True), callbacks=[saver])
@@ -275,9 +276,9 @@ def exact_on_one_rank():
 def with_other_settings():
     # Two ranks pad 31 rows to four steps. One rank has only three, so this checkpoint is at the end of its epoch.
     assert len(losses(1, DataLoader(Rows(False, 31), 8, drop_last=True), resume="tail/step=3.ckpt")) == 6
-    with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6.*repeats some rows"):
+    with pytest.warns(UserWarning, match="some rows will be repeated.*4 batches per epoch, but the loader now has 6"):
         assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt")) == 10
-    with pytest.warns(UserWarning, match="saved on 2 ranks, and now there are 1.*repeats some rows"):
+    with pytest.warns(UserWarning, match="some rows will be repeated.*world size changed from 2 to 1"):
         losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
     assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
     assert (
@@ -295,10 +296,12 @@ def with_and_without_the_launcher():
     with only_our_iterator():
         resumes("launched", 1, stock, ["step=6"])
         assert len(losses(1, stock(), resume="stock/epoch=0.ckpt")) == 8
-        with pytest.warns(UserWarning, match="no state of the DataLoader|before the epoch ended") as caught:
+        with pytest.warns(
+            UserWarning, match="does not contain the DataLoader's state|before the epoch ended"
+        ) as caught:
             repeated = is_before("lightning", (2, 5))  # which counts the last batch again
             assert len(losses(1, stock(), resume="stock/step=6.ckpt")) == 6 + repeated
-        assert any("no state of the DataLoader" in str(warning.message) for warning in caught)
+        assert any("does not contain the DataLoader's state" in str(warning.message) for warning in caught)
     # Lightning itself reads only this key, and would need a loader with load_state_dict for it.
     assert "combined_loader" not in torch.load("launched-1/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]
 

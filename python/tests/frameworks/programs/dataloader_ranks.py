@@ -1,6 +1,7 @@
 """Programs with a DataLoader are killed on two ranks under torchrun, and go on with three, with the same losses.
 
-Each has three epochs of four steps, with 12 rows in a step. It takes its folder, a function for its losses, and the step to resume at.
+Each has three epochs of four steps, with 12 rows in a step.
+It takes its folder, a function for its losses, and the step to resume at.
 """
 
 import json
@@ -219,7 +220,7 @@ if "RANK" in os.environ:
     torch.serialization.register_package(
         0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None
     )
-    warnings.filterwarnings("error", ".*(shardfeed|repeat|the state)")
+    warnings.filterwarnings("error", ".*(shardfeed|repeat|the state|saved state|its state)")
     start_launcher()
     dist.init_process_group("gloo")
     if dist.get_world_size() == 2:

@@ -56,7 +56,7 @@ def on_lightning(rank, world):
             rest = fit(make(StatefulDataLoader), resume=f"{name}/{point}.ckpt")
             assert rest == whole[done:], (name, point, rest, whole)
     for name, size in ("shuffled", 6), ("sharded", 3):  # refused by load_state_dict, and by iter
-        with pytest.warns(UserWarning, match="can't resume in the middle.*torchdata's state"):
+        with pytest.warns(UserWarning, match="cannot resume in the middle.*state saved by torchdata"):
             fit([StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt")
 
 
@@ -77,7 +77,7 @@ def on_accelerate(rank, world):
     accelerator.save_state("accelerate")
     accelerator = Accelerator()
     accelerator.prepare(StatefulDataLoader(ROWS, 3))
-    with pytest.warns(UserWarning, match="position isn't loaded"):
+    with pytest.warns(UserWarning, match="position cannot be restored"):
         accelerator.load_state("accelerate")
 
 

@@ -68,7 +68,10 @@ def start_launcher():
 
 @contextmanager
 def only_our_iterator():
-    """Fail if PyTorch's iterator starts. This patches the base class, since shardfeed gives way to a patch of PyTorch's subclasses."""
+    """Fail if PyTorch's iterator starts.
+
+    This patches the base class, since shardfeed gives way to a patch of PyTorch's subclasses.
+    """
     construct = stock._BaseDataLoaderIter.__init__
 
     def checked(self, loader):

@@ -90,12 +90,18 @@ def alone(rank, world):
         assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(
             load(length, None, 12), END
         ), length
-    with pytest.raises(ValueError, match="accumulation=3, and Lightning's accumulate_grad_batches is 2"):
+    with pytest.raises(
+        ValueError, match="accumulation=3 does not match Lightning's accumulate_grad_batches, which is 2"
+    ):
         by_lightning("wrong", load(None, 3), 2, 0, 1)
-    with pytest.raises(ValueError, match="accumulation=3, and the Accelerator's gradient_accumulation_steps is 2"):
+    with pytest.raises(
+        ValueError, match="accumulation=3 does not match the Accelerator's gradient_accumulation_steps, which is 2"
+    ):
         by_accelerate("wrong", load(None, 3), 2, 0, 1)
     for given in 1, 3:
-        with pytest.raises(ValueError, match=f"accumulation={given}, and Trainer's gradient_accumulation_steps is 2"):
+        with pytest.raises(
+            ValueError, match=f"accumulation={given} does not match Trainer's gradient_accumulation_steps, which is 2"
+        ):
             by_trainer(load(None, given), 0, 1, accumulation=2)
     over_epochs()
 

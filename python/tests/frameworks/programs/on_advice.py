@@ -1,6 +1,7 @@
 """Get each warning about a resume, and follow its advice. The oracle is an unbroken run.
 
-The variable GROUP selects the checks whose names begin with check_GROUP. Each check has its own folder, and each run is a fork.
+The variable GROUP selects the checks whose names begin with check_GROUP.
+Each check has its own directory, and each run is a fork.
 """
 
 import gc
@@ -26,7 +27,7 @@ EPOCHS, STEPS = 3, 6  # STEPS is the number of batches in an epoch
 ROWS = range(2 * STEPS)
 MIDDLE, BETWEEN = STEPS + 2, STEPS  # the steps after which a run saves
 SAVED_STEPS = BETWEEN, STEPS + 1, MIDDLE, 2 * STEPS - 1  # by the programs with their own loop
-NO_POSITION = "rows may be repeated or left out"
+NO_POSITION = "rows may be repeated or skipped"
 EARLIER_ORDER = "order of an earlier epoch"
 SKIPS_TWICE = "remove that code"
 
@@ -81,7 +82,10 @@ def assert_exact(program, step, whole=None, **options):
 
 
 def assert_warns(phrases, program, step, whole=None, **options):
-    """Check that a resume after a step gets other batches, and one warning with these phrases. Return the whole run's batches."""
+    """Check that a resume after a step gets other batches, and one warning with these phrases.
+
+    Return the whole run's batches.
+    """
     whole = whole or unbroken(program, **options)
     batches, said = run(program, step, **options)
     assert len(said) == 1 and all(phrase in said[0] for phrase in phrases), (step, options, said)
@@ -145,7 +149,10 @@ class StatefulWrapper(Wrapper):
 
 
 def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
-    """Train from a step. With continues, skip the trained batches of the first epoch. An epoch's last checkpoint follows its loop."""
+    """Train from a step. With continues, skip the trained batches of the first epoch.
+
+    An epoch's last checkpoint follows its loop.
+    """
     step, saves = start, not start
     for epoch in range(start // STEPS, EPOCHS):
         for number, batch in enumerate(batches_of(epoch)):
@@ -376,7 +383,14 @@ def check_accelerate_skipping_the_batches_of_a_prepared_loader():
     whole = unbroken(in_accelerate, make=loader, sets_epoch=True)
     for step in MIDDLE, 2 * STEPS - 1:
         assert_exact(in_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
-    assert_warns(["rows come again"], in_accelerate, 2 * STEPS - 1, whole, make=loader, sets_epoch=True)
+    assert_warns(
+        ["some rows will be repeated. Pass the number of batches"],
+        in_accelerate,
+        2 * STEPS - 1,
+        whole,
+        make=loader,
+        sets_epoch=True,
+    )
 
 
 def check_accelerate_between_epochs():
@@ -420,13 +434,15 @@ def check_accelerate_checkpoint_without_progress():
 
 
 def check_accelerate_skipping_after_the_end_of_an_epoch():
-    whole = assert_warns(["first 1 of the next epoch", "Pass 0"], in_accelerate, BETWEEN, make=shuffled, skips=1)
+    whole = assert_warns(
+        ["first 1 batches of the next epoch", "Pass num_batches=0"], in_accelerate, BETWEEN, make=shuffled, skips=1
+    )
     assert_exact(in_accelerate, BETWEEN, whole, make=shuffled, skips=0)
 
 
 def check_accelerate_with_other_data():
     whole = unbroken(in_accelerate, make=shuffled)
-    advice = ["can't restore the order of this epoch", "same dataset, sampler and batch size"]
+    advice = ["cannot restore the order of this epoch", "same dataset, sampler and batch size"]
     assert_warns(advice, in_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
     assert_exact(in_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
 
@@ -439,7 +455,7 @@ def check_torchdata_under_accelerate():
     for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
         whole = unbroken(in_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
         assert_warns(
-            ["position isn't loaded", "saved at the end of an epoch"],
+            ["position cannot be restored", "saved at the end of an epoch"],
             in_accelerate,
             MIDDLE,
             whole,
@@ -456,7 +472,7 @@ def check_torchdata_under_lightning():
         return partial(ours().StatefulDataLoader, ROWS, 2, **options)
 
     whole = unbroken(in_lightning, make=partial(StatefulDataLoader, ROWS, 2, shuffle=True))
-    advice = ["begins this epoch without the loader's state", "with the saved run's data, ranks and arguments"]
+    advice = ["starting this epoch without the loader's saved state", "with the same dataset, world size and arguments"]
     assert_warns(advice, in_lightning, BETWEEN, whole, make=make(sampler=RandomSampler(ROWS)))
     assert_exact(in_lightning, BETWEEN, whole, make=make(shuffle=True))
 
@@ -468,7 +484,7 @@ def check_trainer_without_a_position():
     def with_generator(rows):
         return ours().DataLoader(rows, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
 
-    advice = "Return a Loader, or accelerator.prepare"
+    advice = "return either a Loader or a map-style DataLoader prepared with accelerator.prepare"
     whole = assert_warns([NO_POSITION, advice], in_trainer, MIDDLE, make=with_generator)
     assert_warns([EARLIER_ORDER, advice], in_trainer, BETWEEN, whole, make=with_generator)
     for options in dict(make=with_generator, prepares=True), dict(make=loader):
@@ -517,9 +533,9 @@ def check_fabric_checkpoint_without_progress():
 
 def check_lightning_with_a_wrapper():
     for make in shuffled, loader:
-        assert_warns([NO_POSITION, "the loader itself"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
+        assert_warns([NO_POSITION, "without a wrapper"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
         assert_warns(
-            [EARLIER_ORDER, "the loader itself"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make())
+            [EARLIER_ORDER, "without a wrapper"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make())
         )
         whole = unbroken(in_lightning, make=make)
         for step in MIDDLE, BETWEEN:
@@ -527,9 +543,9 @@ def check_lightning_with_a_wrapper():
 
 
 def check_lightning_in_the_middle_of_an_epoch():
-    advice = ["can't resume in the middle of this epoch", "resume from the end of an epoch"]
+    advice = ["cannot resume in the middle of this epoch", "resume from the end of an epoch"]
     whole = unbroken(in_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
-    assert_warns([*advice, "no state"], in_lightning, MIDDLE, whole, make=by_epoch)
+    assert_warns([*advice, "does not contain the DataLoader's state"], in_lightning, MIDDLE, whole, make=by_epoch)
     assert_exact(in_lightning, BETWEEN, whole, make=by_epoch)
 
     unbroken(in_lightning, make=by_epoch)
@@ -541,7 +557,7 @@ def check_lightning_in_the_middle_of_an_epoch():
 
 def check_lightning_with_another_loader():
     whole = unbroken(in_lightning, make=loader)
-    advice = ["begins the next epoch without the state", "same data and arguments"]
+    advice = ["starts the next epoch without it", "same data and arguments"]
     assert_warns(advice, in_lightning, BETWEEN, whole, make=partial(loader, seed=1))
     assert_exact(in_lightning, BETWEEN, whole, make=loader)
 
@@ -555,7 +571,7 @@ def check_lightning_after_max_steps_in_a_stream():
     Path("rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(40)))
     whole = unbroken(fit)
     unbroken(fit, steps=2)
-    assert_warns(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "no length"], fit, 2, whole)
+    assert_warns(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "without a length"], fit, 2, whole)
     for change in dict(every=2), dict(length=None):
         unbroken(fit, steps=2, **change)
         assert_exact(fit, 2, whole, **change)

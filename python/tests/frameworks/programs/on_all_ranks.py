@@ -60,18 +60,18 @@ def check_bad_input(rank):
         share = [batch[2 * rank :][:2] for batch in WANT]
         batches = iter(loader)
         assert ids(batches, 1 + rank) == share[: 1 + rank]
-        with pytest.raises(ValueError, match="rank 1 has batch=2 in its state, and rank 0 has 1"):
+        with pytest.raises(ValueError, match="rank 1 has batch=2, but rank 0 has 1"):
             AllRanks(loader).state_dict()
         ids(batches, 1 - rank)
 
         dist.barrier()
         hasty = dist.new_group(timeout=timedelta(seconds=2))
         if rank == 1:
-            with pytest.raises(RuntimeError, match="rank 0 of 2 didn't join .* timeout of 2 s"):
+            with pytest.raises(RuntimeError, match="Timed out after 2 s waiting for rank 0 of 2"):
                 AllRanks(loader, hasty).state_dict()
         dist.barrier()
         if rank == 0:
-            with pytest.raises(RuntimeError, match="rank 1 of 2 didn't join .* timeout of 0.1 s"):
+            with pytest.raises(RuntimeError, match="Timed out after 0.1 s waiting for rank 1 of 2"):
                 AllRanks(shardfeed.DataLoader(range(4), timeout=0.1)).state_dict()
         dist.barrier()
 
@@ -117,7 +117,7 @@ def check_dataloader(rank):
 
     uneven = shardfeed.DataLoader(range(40), 2, sampler=DistributedSampler(range(40)))
     list(islice(uneven, 1 + rank))
-    with pytest.raises(ValueError, match="rank 1 has got 2 batches, and rank 0 has 1"):
+    with pytest.raises(ValueError, match="rank 1 has consumed 2 batches and rank 0 has consumed 1"):
         AllRanks(uneven).state_dict()
 
 
@@ -173,7 +173,7 @@ def check_lightning(rank):
     with load() as loader:
         with (
             pytest.raises(ZeroDivisionError),
-            pytest.warns(UserWarning, match="only one rank .an exception") if rank == 0 else nullcontext(),
+            pytest.warns(UserWarning, match="only one rank.*Cause: An exception") if rank == 0 else nullcontext(),
         ):
             fit(loader, 1, SaveOnException() if rank == 0 else None, fails=True)
         assert rank == 1 or state_in("failed.ckpt") == loader.state_dict()
@@ -189,7 +189,7 @@ def on_two_ranks(rank, world):
 
 def alone(rank, world):
     """Follow the advice of the warning about one rank's state: resume from the checkpoint of ModelCheckpoint."""
-    warnings.filterwarnings("error", ".*(rank|rows)", UserWarning)
+    warnings.filterwarnings("error", ".*(rank|world size|rows|shuffle order)", UserWarning)
     with load(4) as loader:
         assert fit(loader, 8, None, "lightning/step=5.ckpt") == WANT[5:8]
 

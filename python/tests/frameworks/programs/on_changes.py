@@ -22,7 +22,9 @@ from shardfeed import Dataset, Loader, mix, write
 from trainer_run import by_trainer
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
-warnings.filterwarnings("error", ".*(without its state|the loaded state is in epoch|can't go on exactly)")
+warnings.filterwarnings(
+    "error", ".*(without its saved state|loaded state was saved in epoch|cannot resume from the exact)"
+)
 
 FIRST = {"a": 3, "b": 1}, 32  # the weights, and the length: 8 batches
 OTHER = {"b": 3, "a": 1, "c": 1}, 32
@@ -115,7 +117,7 @@ def follows_changes(train):
     with pytest.raises(ValueError, match="(?i)allow_?changes"):
         train(load(OTHER, allow_changes=False), 13, 15)
     if train is not by_lightning:  # which has always refused other data in the middle of an epoch
-        with pytest.warns(UserWarning, match="can't go on exactly"):
+        with pytest.warns(UserWarning, match="cannot resume from the exact"):
             assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
 
@@ -139,7 +141,7 @@ def loads_the_default_checkpoint_of_lightning():
         by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
         == plain([(OTHER, 16)])[8:]
     )
-    with pytest.warns(UserWarning, match="begins the next epoch without the state"):
+    with pytest.warns(UserWarning, match="starts the next epoch without it"):
         assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
 
@@ -148,9 +150,9 @@ def resumes_without_the_file():
     for train, folder in (by_trainer, "trainer/checkpoint-{}"), (by_accelerate, "accelerate/{}"):
         for start in 8, 13:
             Path(folder.format(start), "shardfeed_loaders_0.json").unlink()
-            with pytest.warns(UserWarning, match="without its state") as caught:
+            with pytest.warns(UserWarning, match="without its saved state") as caught:
                 assert train(load(FIRST), start, 20) == want[start:]
-            assert sum("without its state" in str(warning.message) for warning in caught) == 1
+            assert sum("without its saved state" in str(warning.message) for warning in caught) == 1
         assert train(load(FIRST, allow_changes=False), 13, 20) == want[13:]
 
 
@@ -182,7 +184,7 @@ def follows_another_size_of_step():
     by_trainer(load(FIRST, allow_changes=False), 0, 2)
     assert by_trainer(load(FIRST), 2, 6, accumulation=2) == want[2:]
     assert sum(by_trainer(load(FIRST, 8), 2, 6), []) == sum(want[2:], [])
-    with pytest.warns(UserWarning, match="can't go on exactly"):
+    with pytest.warns(UserWarning, match="cannot resume from the exact"):
         assert by_trainer(load(FIRST, 3, allow_changes=False), 2, 4) == take(load(FIRST, 3), 4)[2:]
 
 
@@ -192,7 +194,7 @@ def warns_if_set_epoch_leaves_the_state():
     for batches in second, skip_first_batches(second, 11):
         second.load_state_dict(first.state_dict())
         second.set_epoch(11 // len(second))
-        with pytest.warns(UserWarning, match="the loaded state is in epoch 1, but set_epoch has named epoch 0"):
+        with pytest.warns(UserWarning, match=r"loaded state was saved in epoch 1, but set_epoch\(0\) was called"):
             take(batches, 1)
 
 
@@ -236,7 +238,7 @@ def loads_a_state_within_a_resumed_pass():
     take(first, 3)
     prepared(first).save_state("third")
     prepared(second).load_state("third")
-    with pytest.raises(RuntimeError, match="began before load_state_dict"):
+    with pytest.raises(RuntimeError, match="was started before load_state_dict"):
         for _ in skip_first_batches(second, 3):
             second.load_state_dict(first.state_dict())
     assert second.state_dict() == first.state_dict()

@@ -50,7 +50,7 @@ def check_origins():
 
 def check_change():
     changed = run(CHANGE)["changed"]
-    with pytest.warns(UserWarning, match="stored rows that haven't come"):
+    with pytest.warns(UserWarning, match="input rows that have not been delivered"):
         batches = [batch["input_ids"].tolist() for batch in islice(changed, 3)]
     rows = [bytes(row) for batch in batches for row in batch]
     assert [len(row) for row in rows] == [128] * 36

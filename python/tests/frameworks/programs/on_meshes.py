@@ -1,4 +1,4 @@
-"""A program with a DeviceMesh of its own gives tensor-parallel ranks the same rows, and reshards a distributed checkpoint."""
+"""A program with a DeviceMesh gives tensor-parallel ranks the same rows, and reshards a distributed checkpoint."""
 
 import copy
 import json
@@ -72,8 +72,8 @@ def on_four_ranks(rank, world):
     assert f"rank {rank} of 4" in repr(Loader(range(8), mesh=hsdp))
     for options, error, message in [
         ({"mesh": mesh}, ValueError, "dimension 'tp'"),
-        ({"mesh": mesh["replicate"], "rank": 0}, ValueError, "leave out either"),
-        ({"mesh": mesh.get_group("replicate")}, TypeError, "mesh is a ProcessGroup"),
+        ({"mesh": mesh["replicate"], "rank": 0}, ValueError, "mesh cannot be combined with rank"),
+        ({"mesh": mesh.get_group("replicate")}, TypeError, "mesh must be .* but got ProcessGroup"),
     ]:
         with pytest.raises(error, match=message):
             Loader(range(8), **options)
@@ -81,7 +81,7 @@ def on_four_ranks(rank, world):
     with load(2, mesh=mesh["replicate", "shard"]) as loader:
         assert ids(loader, STEPS) == share(rank // 2, 2)[:STEPS]
         dcp.async_save({"app": App(loader)}, checkpoint_id="of-four").result()
-        with pytest.warns(UserWarning, match="save shardfeed.AllRanks"):
+        with pytest.warns(UserWarning, match="Save shardfeed.AllRanks"):
             dcp.save({"loader": loader}, checkpoint_id="bare")
         with copy.copy(loader) as other:
             assert ids(other, 1) == share(rank // 2, 2)[STEPS:][:1]

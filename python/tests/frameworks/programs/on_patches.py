@@ -1,4 +1,4 @@
-"""The table has all patches, and each is checked. One process tries those for Loader, the other those for DataLoader."""
+"""Each patch is in the table and is checked. One process tries those for Loader, the other those for DataLoader."""
 
 import importlib
 import importlib.util
@@ -98,8 +98,8 @@ def notices_each_change(use, features):
         longer = eval(f"lambda {', '.join(parameters)}, *, more: None")
         for function, problem in (
             (None, "is missing"),
-            (renamed, "has other parameters"),
-            (longer, "has other parameters"),
+            (renamed, "has an unexpected signature"),
+            (longer, "has an unexpected signature"),
         ):
             with mock.patch.object(owner, patch.name, function), warning_of(feature, f"{patch.name} {problem}"):
                 use()
@@ -123,7 +123,7 @@ def advises_by_the_version(use, features):
                 mock.patch.object(versions.find(package, patch.owner), patch.name, None),
                 mock.patch.object(sys.modules[library], "__version__", version),
             ):
-                with pytest.warns(UserWarning, match=f"doesn't fit {library} {version}: .*{advice}"):
+                with pytest.warns(UserWarning, match=f"is not compatible with {library} {version}: .*{advice}"):
                     use()
 
 

@@ -1,4 +1,4 @@
-"""A Loader does what programs for Accelerate, Trainer and Lightning expect of a DataLoader, or warns once with the cure."""
+"""A Loader does what programs for Accelerate, Trainer and Lightning expect of a DataLoader, or warns with advice."""
 
 import contextlib
 import itertools
@@ -34,7 +34,9 @@ def warns_once(words=""):
     ours = [
         str(each.message)
         for each in caught
-        if any(word in str(each.message) for word in ("a Loader", "packed documents"))
+        if any(
+            word in str(each.message) for word in ("a Loader", "A Loader", "the Loader's length", "Documents packed")
+        )
     ]
     assert len(ours) == bool(words) and all(words in message for message in ours), ours
 
@@ -130,7 +132,7 @@ def checkpoints(rank):
         try:
             rows(other)
         except ValueError as error:
-            refused = "batches differ" in str(error)
+            refused = "differ from the saved run" in str(error)
         checkers.append(gathered(refused).index(True))
         other = start(2)
     assert sorted(checkers) == [0, 1]

@@ -216,9 +216,8 @@ def run(framework, place, name, moment, resumes):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         framework(make, place, resumes)
-    return seen, [
-        str(each.message) for each in caught if "rows" in str(each.message) or "shardfeed " in str(each.message)
-    ]
+    messages = [str(each.message) for each in caught]
+    return seen, [text for text in messages if any(word in text for word in ("rows", "shuffle order", "shardfeed "))]
 
 
 def in_fork(*arguments):
@@ -247,7 +246,8 @@ rotation = int(os.environ["ROTATION"])  # the three rotations together try each 
 for number, (framework, place, of_dataloader, of_loader) in enumerate(TABLE):
     class_number = (number + rotation) % len(CLASSES)
     name = CLASSES[class_number]
-    # Each place meets each class and each import. All pairs matter only if the checkpoint is loaded before the loader is made.
+    # Each place meets each class and each import.
+    # All pairs matter only if the checkpoint is loaded before the loader is made.
     moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[(number + class_number) % 3]]
     check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
 if rotation == 0:

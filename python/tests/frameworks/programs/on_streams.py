@@ -91,16 +91,16 @@ def before_two_ranks(rank, world):
     with pytest.warns(UserWarning, match="ended epoch 0 after 3 of 5 batches"):
         assert by_lightning(load(LENGTH), 3, 5) == WANT[5:7]
     resumes(by_accelerate, None, [7, 12], skips=True)
-    with pytest.warns(UserWarning, match="skips 3 batches, and the Loader goes on after 12"):
+    with pytest.warns(UserWarning, match="skip 3 batches, but the Loader will resume .* after 12"):
         accelerator, loader = Accelerator(), load()
         accelerator.prepare(loader)
         accelerator.load_state("accelerate/7")
         accelerator.load_state("accelerate/12")
         assert ids(accelerator.skip_first_batches(loader, 3), 2) == WANT[12:14]
-    with pytest.raises(ValueError, match="seed.*shardfeed_loaders_0.json"):
+    with pytest.raises(ValueError, match="shardfeed_loaders_0.json.*seed"):
         by_accelerate(load(seed=1), 7, 8)
     by_trainer(load(), 0, 2)
-    with pytest.warns(UserWarning, match="skips 4 batches, and the Loader goes on after 2"):
+    with pytest.warns(UserWarning, match="skip 4 batches, but the Loader will resume .* after 2"):
         assert by_trainer(load(), 2, 4, accumulation=2) == WANT[2:6]
     by_trainer(load(), 0, 2)
 

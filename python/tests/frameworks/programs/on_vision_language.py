@@ -1,4 +1,4 @@
-"""Run examples/python/vision_language.py, and compare the loss and the gradients of packed rows with those of single chats."""
+"""Run examples/python/vision_language.py, and compare the loss and gradients of packed rows and single chats."""
 
 import json
 from itertools import islice
