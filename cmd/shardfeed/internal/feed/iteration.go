@@ -135,7 +135,7 @@ func (s *server) fail(it *iteration, err error) {
 	}
 	it.cancel()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad && !fault.IsPassing(err) {
-		err = fault.Optionf("%w (set Options.SkipBad to skip bad rows)", err)
+		err = fault.Optionf("%w (set or increase Options.SkipBad to skip bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
 	_ = s.socket.send(append(encode(nil, failureMessage, it.id), text...)) // Python has gone if it fails
