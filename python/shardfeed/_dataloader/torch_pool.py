@@ -75,7 +75,7 @@ class TorchPool:
 
     def hanging(self, ticket: int) -> str:
         """Describe an overdue task, for a timeout message."""
-        return f"worker {ticket % self._num_workers} is not responding"
+        return f"Worker {ticket % self._num_workers} is not responding."
 
     def deliver(self, ticket: int) -> int:
         """Return the worker that ran a task."""
