@@ -315,7 +315,7 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 // A change requires Config.AllowChanges, and bookmarks (the saved positions of the lanes) with the details that older
 // releases did not record.
 func (r resumer) laneChangeObstacle(id int, c sampler.Cursor, saved streamstate.State, marks streamstate.Bookmarks, counts tally.RunCounts) string {
-	const adviceToTrainFirst = "train with this version until every parallel reader has produced a row, save the state, " +
+	const adviceToTrainFirst = "train with this version until every lane (parallel reader) has produced a row, save the state, " +
 		"and resume from it with Config.AllowChanges"
 	hasStarted := c.Epoch > 0 || c.Step > 0
 	if hasStarted && !marks.AreRecent() {

@@ -261,7 +261,7 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 		"the saved dataset did not": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
 		"newer version":             func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
 		"corrupt":                   func(c *sampler.Cursor) { c.Order = c.Order[:30] },
-		"unknown source or reader":  func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
+		"unknown source or lane":    func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
 		"only has epoch 0":          func(c *sampler.Cursor) { c.Epoch = 1 },
 	} {
 		damaged := at

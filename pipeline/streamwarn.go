@@ -75,10 +75,10 @@ func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Compon
 	requestedLanes := s.Lanes
 	if requestedLanes > lanes && lanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
-			component.Label(), files, plural(lanes, "parallel reader"), s.Lanes))
+			component.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
 	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
-		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d parallel readers, "+
+		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d lanes (parallel readers), "+
 			"so rows begin to repeat after about %d%% of the data has been read; reduce Streaming.Lanes, or use smaller files",
 			files, component.Label(), lanes, even))
 	}
@@ -108,7 +108,7 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by column %q, so batches will be poorly shuffled "+
 			"(only %s for a global batch size of %d). Create smaller, shuffled shards with shardfeed convert --shuffle, "+
 			"or use a Dataset (in Go, pipeline.Files), which shuffles all rows",
-			component.Label(), column, plural(sourceLanes, "parallel reader"), globalBatch))
+			component.Label(), column, plural(sourceLanes, "lane"), globalBatch))
 	})
 }
 

@@ -134,7 +134,7 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 	for _, s := range shards {
 		if !slices.Contains(a.cfg.Tables, s.Table) {
 			return nil, fmt.Errorf("%s: %w: the earlier write includes table %q, but this one does not; use the same "+
-				"options, or remove the prefix to start again",
+				"options, or delete all objects under the output prefix to start again",
 				a.out, errUnfinished, s.Table)
 		}
 	}
@@ -214,7 +214,7 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	for _, other := range commits {
 		if other.First != "" && other.First != c.First {
 			return fmt.Errorf("%s: %w: the earlier write was started with different splits; finish that write, or "+
-				"remove the prefix to start again",
+				"delete all objects under the output prefix to start again",
 				a.out, errUnfinished)
 		}
 	}

@@ -71,10 +71,10 @@ func (a *Attempt) checkParts(stored *plan) error {
 	switch {
 	case stored.Version != version:
 		return fmt.Errorf("%s: %w: the earlier write was started by a different version of shardfeed; finish it with "+
-			"that version, or remove the prefix", a.out, errUnfinished)
+			"that version, or delete all objects under the output prefix", a.out, errUnfinished)
 	case stored.Parts != a.cfg.Parts:
 		return fmt.Errorf("%s: %w: cannot resume because the number of parts was %d, but is now %d; use the original "+
-			"number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
+			"number, or delete all objects under the output prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (a *Attempt) agree(stored *plan) error {
 	}
 	if !bytes.Equal(stored.Plan, a.cfg.Plan) {
 		return fmt.Errorf("%s: %w: the earlier write was started with different settings; use the same source and "+
-			"options, or remove the prefix to start again", a.out, errUnfinished)
+			"options, or delete all objects under the output prefix to start again", a.out, errUnfinished)
 	}
 	return nil
 }

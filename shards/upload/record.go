@@ -133,7 +133,7 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 		name := recordName(ids[i].part, ids[i].number)
 		err := o.getJSON(ctx, name, &records[i])
 		if errors.Is(err, fs.ErrNotExist) {
-			return o.damaged(name, errors.New("a file that records the upload's progress is missing from object storage"))
+			return o.damaged(name, errors.New("the upload's progress file is missing from object storage"))
 		}
 		return err
 	})

@@ -134,7 +134,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		if l.count == 1 {
 			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1; "+
 				"increase the batch size, or drop a short last batch with DropLast "+
-				"(Tail: sampler.Drop for a per-rank batch size of 2)", l.Name)
+				"(if the per-rank batch size is 2, set Tail to sampler.Drop)", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

@@ -136,7 +136,7 @@ func (b Bookmark) supersedes(other Bookmark) bool {
 func (st Start) Validate(lanes int) error {
 	for lane, marks := range st.ByLane(lanes) {
 		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.Backlog().has(m.Position) }) {
-			return fmt.Errorf("cannot resume the stream: the saved list of unread rows for parallel reader %d is missing or incomplete; "+
+			return fmt.Errorf("cannot resume the stream: the saved list of unread rows for lane (parallel reader) %d is missing or incomplete; "+
 				"load the saved states without modifying them", lane)
 		}
 	}

@@ -38,7 +38,7 @@ const TooLongAdvice = "a document with values in kept columns cannot be split ac
 
 // FillAdvice completes the messages about a column that may have a value for each token.
 const FillAdvice = "if a per-token column is missing from some documents, " +
-	"set a fill value for it in Options.Fill (only in the sources that have the column)"
+	"set a fill value for it with the Options.Fill option (only in the sources that have the column)"
 
 // maxAxes is the maximum number of dimensions that the reader process can describe to Python.
 const maxAxes = 8

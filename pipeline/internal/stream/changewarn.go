@@ -32,8 +32,8 @@ func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 			"To resume exactly, load the saved states of all ranks", s.name))
 	case c.isUnrecorded:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The state was saved by an older version of shardfeed, "+
-			"so each affected parallel reader skips the rest of its current shuffle window (in a mixture, "+
-			"also some rows after it). A reader that reaches the end of its files starts its next pass"))
+			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
+			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
 	case c.isNew:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "Reading resumes with the input rows that have not been delivered "+
 			"yet. The rest of a partially delivered row may be skipped; "+

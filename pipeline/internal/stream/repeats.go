@@ -206,6 +206,6 @@ func (s *Stream) CompareBookmarks() {
 func (s *Stream) warnOfRepeats() {
 	s.Options.Warn(fmt.Sprintf("%s: files of similar size produce very different numbers of rows, "+
 		"so some rows will be repeated long before all rows have been read (this evens out over a long run). "+
-		"To reduce early repeats, start a new run with a lower Streaming.Lanes",
+		"To reduce early repeats, start a new run with a lower value of Streaming.Lanes",
 		s.name))
 }

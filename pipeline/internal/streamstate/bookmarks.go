@@ -171,5 +171,5 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 }
 
 func unknownLaneError(word string) error {
-	return fmt.Errorf("sampler: the saved state is corrupt: read position %.80q refers to an unknown source or reader", word)
+	return fmt.Errorf("sampler: the saved state is corrupt: read position %.80q refers to an unknown source or lane", word)
 }

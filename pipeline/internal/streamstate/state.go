@@ -212,7 +212,7 @@ func (s Source) isValid() bool {
 func (s *State) validate() error {
 	for id, source := range s.Sources {
 		if !source.isValid() {
-			return fmt.Errorf("the saved file list or number of parallel readers is invalid for source %d", id)
+			return fmt.Errorf("the saved file list or number of lanes (parallel readers) is invalid for source %d", id)
 		}
 	}
 	for i, id := range s.Mixed {

@@ -79,7 +79,7 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 		for _, ref := range g.refs {
 			if ref.table == t.number && !isEmptyList(&from[ref.table], t.offeredColumns()[t.columns[i]], ref.row) {
 				return g.errorAt(&ref, "the list type of column %q differs between sources; "+
-					"convert one of the sources, or exclude the column with Options.Columns", r.Columns[i].Name)
+					"convert one of the sources, or exclude the column with the Options.Columns option", r.Columns[i].Name)
 			}
 		}
 		from[t.number] = emptyLists(r.Columns[i], len(g.rows[t.number]))

@@ -402,7 +402,7 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	}
 	if n != s.documentLength {
 		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens; "+
-			"fix the row, or exclude the column with Options.Columns; "+keep.FillAdvice, c.Name, n, s.documentLength)
+			"fix the row, or exclude the column with the Options.Columns option; "+keep.FillAdvice, c.Name, n, s.documentLength)
 	}
 	return values[s.offset*c.itemBytes:][:s.length*c.itemBytes], nil
 }

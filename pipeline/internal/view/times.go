@@ -48,7 +48,7 @@ func (r *Reader) matchTimes() error {
 			case !t.canScale(name):
 				return fault.Optionf("pipeline: column %q has time unit %v in source %d (%s), "+
 					"but %v in source %d (%s), and cannot be converted because it is read as floats or into a matrix; "+
-					"store both in the same unit, or exclude the column with Options.Columns",
+					"store both in the same unit, or exclude the column with the Options.Columns option",
 					name, unit, t.number, t.name, finestUnit, finestTable.number, finestTable.name)
 			default:
 				t.scales[name] = int64(unit / finestUnit)

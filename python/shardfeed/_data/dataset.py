@@ -511,7 +511,7 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     Pass a dict to name the sources, in which case weights can also be a dict. With named sources and the Loader's
     allow_changes option, a resumed run can remove sources or add them at any position.
 
-    If any source is a Stream, the result is a Stream. It is infinite unless the mixture or every Stream has a length.
+    If any source is a Stream, the result is a Stream. It is endless unless the mixture or every Stream has a length.
 
     At any point, each source is within one row of its exact share, or within one global batch with a streaming order.
     Weights are relative, and are rounded to fractions with a denominator of at most 65,536. For a smaller share, nest
@@ -554,7 +554,7 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: obje
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
         raise TypeError(
-            f"{name}() does not support Streams because they are infinite. Use shardfeed.mix, or a single Stream with "
+            f"{name}() does not support Streams because they are endless. Use shardfeed.mix, or a single Stream with "
             "a glob pattern that matches all files."
         )
     return _opened(files)

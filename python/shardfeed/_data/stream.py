@@ -31,7 +31,7 @@ else:  # for typing.get_type_hints
 class Stream:
     """A dataset that streams rows from a file, directory, glob pattern or URL, and transforms them on the fly.
 
-    A Stream only lists its files, without counting their rows. It is infinite, and is reshuffled on every pass::
+    A Stream only lists its files, without counting their rows. It is endless, and is reshuffled on every pass::
 
         web = Stream("s3://corpus/web/*.jsonl.zst", transform=tokenize).pack(4096)
         for batch in Loader(web, batch_size=8):
@@ -160,9 +160,9 @@ class Stream:
             )
 
         def column(self, *arguments: object, **keywords: object) -> NoReturn:
-            """Raise TypeError, because a Stream is infinite."""
+            """Raise TypeError, because a Stream is endless."""
             raise TypeError(
-                "A Stream does not support column() because it is infinite. Use shardfeed.Dataset(path) instead."
+                "A Stream does not support column() because it is endless. Use shardfeed.Dataset(path) instead."
             )
 
         def select(self, *arguments: object, **keywords: object) -> NoReturn:

@@ -223,7 +223,7 @@ def test_a_sample_that_lacks_a_file(tmp_path, kind, member):
         with Loader(kind(path, image_size=4, **options), 10) as loader:
             return set(map(int, next(iter(loader))["__key__"]))
 
-    with pytest.raises((OSError, ValueError), match=f"{member}.*set skip_bad"):
+    with pytest.raises((OSError, ValueError), match=f"{member}.*set (or increase )?skip_bad"):
         keys()
     assert keys(skip_bad=1) == set(range(10)) - {7}
     if member != "png":

@@ -210,7 +210,7 @@ func (h *columns) mismatch(c, to format.Column, b block) error {
 			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-		"exclude the column with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
+		"exclude the column with the Options.Columns option, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.
