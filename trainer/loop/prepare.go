@@ -93,7 +93,7 @@ func (r *Run) checkTest(g trainer.Group) error {
 		return nil
 	}
 	if test, ok := r.Test.(streamPipeline); ok && test.Endless() {
-		return errors.New("loop: cannot evaluate on the infinite stream in Run.Test; " +
+		return errors.New("loop: cannot evaluate on the endless stream in Run.Test; " +
 			"read its files with pipeline.Files, or set Streaming.Length")
 	}
 	if r.Test.Len() == 0 {

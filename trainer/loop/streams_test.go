@@ -37,7 +37,7 @@ func TestResumesAStream(t *testing.T) {
 		t.Errorf("the losses are %v, want %v", got, want)
 	}
 	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Test = open(0, 1) })
-	if err == nil || !strings.Contains(err.Error(), "infinite stream") {
+	if err == nil || !strings.Contains(err.Error(), "endless stream") {
 		t.Errorf("an endless Run.Test gives the error %v", err)
 	}
 }

@@ -169,7 +169,8 @@ def _for_waiting(report: Report, setup: Setup) -> str:
     if setup.streams:
         return "increase num_workers and the Stream's lanes argument"
     if report.lacks_memory:
-        return f"the memory limit allows only {report.workers} workers, so increase SHARDFEED_WORKER_BYTES if possible"
+        workers = "1 worker" if report.workers == 1 else f"{report.workers} workers"
+        return f"the memory limit allows only {workers}, so increase SHARDFEED_WORKER_BYTES if possible"
     if setup.auto:
         return (
             f"workers are added automatically, so if their number stays at {report.workers}, "

@@ -108,7 +108,7 @@ def test_late_images_bring_their_token_types(source, kind):
 
 def test_late_token_types_need_fill(source):
     rows = documents(has=lambda n: n > 60)
-    with pytest.warns(UserWarning, match=f"column .{TYPES}. is omitted.*set a fill value for it in fill"):
+    with pytest.warns(UserWarning, match=f"column .{TYPES}. is omitted.*set a fill value for it with the fill option"):
         batches(source("transform", rows).pack(32))
     check(source("transform", rows, fill={TYPES: 0}).pack(32), rows)
 
@@ -126,7 +126,9 @@ def test_other_columns_need_a_fill_that_names_them(source, kind, options):
 def test_fill_finds_a_late_column(source, kind):
     rows = documents("weights", has=lambda n: n > 1100, count=1400, step=0.5)
     if kind == "written":
-        with pytest.warns(UserWarning, match="column .weights. is omitted.*set a fill value for it in fill"):
+        with pytest.warns(
+            UserWarning, match="column .weights. is omitted.*set a fill value for it with the fill option"
+        ):
             batches(source(kind, rows).pack(32))
     check(source(kind, rows, fill={"weights": 2}).pack(32), rows, "weights", 2, size=64)
 
@@ -197,7 +199,7 @@ def test_a_mixed_stream_keeps_its_late_values(source):
 @pytest.mark.parametrize("kind, filled", [("transform", 0), ("transform", 1), ("written", 0)])
 def test_mixture_needs_fill_for_other_columns(source, kind, filled):
     both = documents("weights", has=lambda n: True, step=0.5), documents(has=lambda n: False, first=1000)
-    with pytest.raises(ValueError, match="sources differ.*set a fill value for it in fill"):
+    with pytest.raises(ValueError, match="sources differ.*set a fill value for it with the fill option"):
         batches(mix([source(kind, rows).pack(32) for rows in both], [1, 1]))
     sources = [source(kind, rows, fill={"weights": 3} if i == filled else None).pack(32) for i, rows in enumerate(both)]
     check(mix(sources, [1, 1]), {**both[0], **both[1]}, "weights", 3)
