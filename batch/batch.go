@@ -203,18 +203,18 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	if alloc == nil {
 		alloc = b.alloc
 	}
-	moved, err := allocate(b.Step, b.Layout, alloc)
+	dst, err := allocate(b.Step, b.Layout, alloc)
 	if err != nil {
 		return nil, err
 	}
-	copy(moved.Slab, b.Slab)
-	moved.Sources = b.Sources
-	moved.Origins = b.Origins
-	moved.Dropped = b.Dropped
-	moved.Nulls = b.Nulls
-	moved.Kinds = b.Kinds
-	moved.Traits = b.Traits
-	return moved, nil
+	copy(dst.Slab, b.Slab)
+	dst.Sources = b.Sources
+	dst.Origins = b.Origins
+	dst.Dropped = b.Dropped
+	dst.Nulls = b.Nulls
+	dst.Kinds = b.Kinds
+	dst.Traits = b.Traits
+	return dst, nil
 }
 
 // sameAllocator reports whether a == b. It returns false for types on which == would panic.
@@ -247,9 +247,11 @@ func (b *Batch) Release() {
 // Unlimited reports whether the batch's allocator has no memory limit of its own, in which case a
 // loader may prefetch more batches. This is true for [Heap].
 //
-// A custom Allocator can opt in with a method Unlimited(Allocator) bool, whose argument is the batch's allocator.
-// The method should return true only if that argument is its receiver. Otherwise a wrapper that embeds the
-// allocator to add a limit would inherit the method, and appear unlimited too.
+// A custom Allocator can opt in with this method, which receives the batch's allocator:
+//
+//	func (p *MyPool) Unlimited(a batch.Allocator) bool { return a == p }
+//
+// The comparison matters if a wrapper embeds MyPool to add a limit: the inherited method then returns false.
 func (b *Batch) Unlimited() bool {
 	a, ok := b.alloc.(interface{ Unlimited(Allocator) bool })
 	return ok && a.Unlimited(b.alloc)
@@ -269,7 +271,7 @@ func (heap) Get(n int) ([]byte, error) {
 		return (*slab)[:n], nil
 	}
 	b := make([]byte, n+Align)
-	skip := -address(b) & (Align - 1) // bytes to the next aligned address
+	skip := (Align - address(b)%Align) % Align // bytes to the next aligned address
 	return b[skip : skip+uintptr(n) : skip+uintptr(n)], nil
 }
 

@@ -115,10 +115,12 @@ func canBeNil(t reflect.Type) bool {
 // for [][]*int, int and 2. A list type with its own encoding is not stripped.
 func innermostItem(t reflect.Type) (item reflect.Type, depth int) {
 	for range 2 * maxDimensions { // each dimension may have a list and a pointer
-		if isListType(t) && !hasOwnEncoding(t) {
+		switch {
+		case t.Kind() == reflect.Pointer: // adds no dimension
+		case isListType(t) && !hasOwnEncoding(t):
 			depth++
-		} else if t.Kind() != reflect.Pointer {
-			break
+		default:
+			return t, depth
 		}
 		t = t.Elem()
 	}
@@ -136,8 +138,10 @@ var numberTypes = [reflect.UnsafePointer + 1]Type{
 // A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid.
 // The caller has already removed the pointer that makes a field nullable.
 func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
-	// Each iteration removes one level of list. Types that are stored as text or JSON are not tensors.
-	for ; !hasOwnEncoding(indirect(t)) && len(shape) <= maxDimensions; t = t.Elem() {
+	for len(shape) <= maxDimensions { // each iteration removes one level of list
+		if hasOwnEncoding(indirect(t)) { // stored as text or JSON
+			return reflect.Invalid, nil
+		}
 		isOutermost := shape == nil
 		isPointer := t.Kind() == reflect.Pointer
 		isBytePointer := isPointer && t.Elem().Kind() == reflect.Uint8
@@ -155,6 +159,7 @@ func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
 		default:
 			return reflect.Invalid, nil
 		}
+		t = t.Elem()
 	}
 	return reflect.Invalid, nil
 }
@@ -167,8 +172,8 @@ func memoryOf(v reflect.Value, t Type) []byte {
 		n = v.Len()
 		v = v.Index(0)
 	}
-	// A bool is stored as Uint8, but not every byte is a valid bool. An int is stored as Int64, but may be smaller.
-	if numberTypes[v.Kind()] != t || v.Kind() == reflect.Bool || int(v.Type().Size()) != t.Size() {
+	sameType := numberTypes[v.Kind()] == t && v.Kind() != reflect.Bool // not every Uint8 is a valid bool
+	if !sameType || int(v.Type().Size()) != t.Size() {                 // an int is stored as Int64, but may be smaller
 		return nil
 	}
 	return unsafe.Slice((*byte)(unsafe.Pointer(v.UnsafeAddr())), n*t.Size())

@@ -93,8 +93,8 @@ type Field struct {
 // Ragged reports whether the length of rows varies.
 func (f Field) Ragged() bool { return len(f.Shape) > 0 && f.Shape[0] < 0 }
 
-// Item returns the field without its first dimension. It describes one item of
-// a row.
+// Item returns the field without its first dimension. It describes one item of a row. For example,
+// a row of shape [5 3] has 5 items of shape [3], and 15 values.
 func (f Field) Item() Field {
 	if len(f.Shape) > 0 {
 		f.Shape = f.Shape[1:]
@@ -230,25 +230,31 @@ func (l *Layout) registerName(i int) error {
 func (l *Layout) placeColumn(i, items int) error {
 	f, span := l.fields[i], &l.spans[i]
 	span.offsets = l.size
-
-	// The values take count units of unitBytes each. A unit is a row or, in a ragged column, an item.
-	var unit string
-	var count, unitBytes int
-	offsetsFit := true
-	if f.Ragged() {
-		if items < 0 || items > math.MaxInt32 {
-			return fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
-				"use a smaller batch size", f.Name, items)
-		}
-		unit, count, unitBytes = "items", items, f.Item().RowBytes()
-		span.items = items
-		offsetsFit = l.add(uint(l.rows)+1, 4) // the int32 offsets come first
-	} else {
-		unit, count, unitBytes = "rows", l.rows, f.RowBytes()
+	if !f.Ragged() {
+		return l.placeValues(i, l.rows, f.RowBytes(), "rows")
 	}
+	if items < 0 || items > math.MaxInt32 {
+		return fmt.Errorf("batch: column %s: item count %d is out of range [0, 2147483647]; "+
+			"use a smaller batch size", f.Name, items)
+	}
+	span.items = items
+	itemBytes := f.Item().RowBytes()
+	if !l.add(uint(l.rows)+1, 4) { // the int32 offsets come first
+		return columnSizeError(f.Name, items, itemBytes, "items")
+	}
+	return l.placeValues(i, items, itemBytes, "items")
+}
+
+func columnSizeError(name string, count, unitBytes int, unit string) error {
+	return fmt.Errorf("batch: column %s is too large to allocate (%d %s of %d bytes each)", name, count, unit, unitBytes)
+}
+
+// placeValues reserves count*unitBytes bytes for the values of column i. unit names what is counted, for errors.
+func (l *Layout) placeValues(i, count, unitBytes int, unit string) error {
+	span := &l.spans[i]
 	span.begin = l.size
-	if !offsetsFit || !l.add(uint(count), unitBytes) {
-		return fmt.Errorf("batch: column %s is too large to allocate (%d %s of %d bytes each)", f.Name, count, unit, unitBytes)
+	if !l.add(uint(count), unitBytes) { // advances l.size
+		return columnSizeError(l.fields[i].Name, count, unitBytes, unit)
 	}
 	span.end = span.begin + count*unitBytes
 	return nil
@@ -257,7 +263,8 @@ func (l *Layout) placeColumn(i, items int) error {
 // add reserves space for n elements of size bytes each, rounded up to Align. It returns false if
 // the slab's size would overflow.
 func (l *Layout) add(n uint, size int) bool {
-	if size > 0 && n > uint(max(math.MaxInt-l.size-Align, 0))/uint(size) {
+	bytesLeft := uint(max(math.MaxInt-l.size-Align, 0)) // Align is set aside for rounding up
+	if size > 0 && n > bytesLeft/uint(size) {
 		return false
 	}
 	l.size = (l.size + int(n)*size + Align - 1) / Align * Align
@@ -339,21 +346,22 @@ type Column struct {
 }
 
 // Row returns row i as a column of its items. Use View to read its values.
+// For example, if c has the shape [5 3], the result has 5 Rows of shape [3].
 func (c Column) Row(i int) Column {
-	row := Column{Field: c.Item(), Bool: c.Bool} // each of its rows is one item of c
-	var firstItem int
+	var first, count int // the range of items in row i
 	switch {
 	case c.Ragged():
-		firstItem, row.Rows = int(c.Offsets[i]), int(c.Offsets[i+1]-c.Offsets[i])
+		first, count = int(c.Offsets[i]), int(c.Offsets[i+1]-c.Offsets[i])
 	case len(c.Shape) > 0:
-		firstItem, row.Rows = i*c.Shape[0], c.Shape[0]
+		first, count = i*c.Shape[0], c.Shape[0]
 	default: // a single value
-		firstItem, row.Rows = i, 1
+		first, count = i, 1
 	}
-	itemBytes := row.RowBytes()
-	end := (firstItem + row.Rows) * itemBytes
-	row.Data = c.Data[firstItem*itemBytes : end : end]
-	return row
+	items := Column{Field: c.Item(), Rows: count, Bool: c.Bool}
+	itemBytes := items.RowBytes()
+	end := (first + count) * itemBytes
+	items.Data = c.Data[first*itemBytes : end : end]
+	return items
 }
 
 // Element is the set of Go types that a column can store. Go has no float16 or bfloat16: view such columns as

@@ -90,10 +90,10 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 	if err != nil {
 		return err
 	}
-	// A struct must have fields, unless it is embedded, or is a field that Scan can set through a method.
+	// The root must have fields. An inner struct may be empty if it is embedded, or if Scan can set it through a method.
 	isRoot := len(enclosing) == 1
-	requiresFields := isRoot || (!m.isFlattened() && !scansWithoutFields(t))
-	if len(m.members) == 0 && requiresFields {
+	mayBeEmpty := !isRoot && (m.isFlattened() || scansWithoutFields(t))
+	if len(m.members) == 0 && !mayBeEmpty {
 		return fmt.Errorf("batch: %s has no exported fields", m.path)
 	}
 	return m.addNestedFields(prefix, taken, enclosing)
@@ -104,14 +104,10 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) ([]string, error) {
 	taken := slices.Clone(hidden)
 	for f := range t.Fields() {
-		tag := f.Tag.Get("json")
-		if tag == "" && !m.inJSON {
-			tag = cmp.Or(f.Tag.Get("parquet"), f.Tag.Get("csv"))
-		}
 		isRecursive := slices.Contains(enclosing, indirect(f.Type))
 		embedded := f.Anonymous && isPlainStruct(indirect(f.Type)) && !isRecursive
 		visible := f.IsExported() || embedded
-		if tag == "-" || !visible {
+		if !visible || m.skipsField(f.Tag) {
 			continue
 		}
 		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: m.inJSON}
@@ -120,9 +116,10 @@ func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string,
 			return nil, fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; "+
 				"export the struct type or embed it by value", field.path)
 		}
-		// An embedded struct has no column name of its own, unless its json tag sets one.
-		if name := tagName(f.Tag, "json"); name != "" || !embedded {
-			field.column = prefix + cmp.Or(name, tagName(f.Tag, "parquet"), tagName(f.Tag, "csv"), f.Name)
+		jsonName := tagName(f.Tag, "json")
+		flattened := embedded && jsonName == "" // a json name turns an embedded struct into an ordinary field
+		if !flattened {
+			field.column = prefix + cmp.Or(jsonName, tagName(f.Tag, "parquet"), tagName(f.Tag, "csv"), f.Name)
 			taken = append(taken, field.column)
 		}
 		if !slices.Contains(hidden, field.column) {
@@ -132,7 +129,17 @@ func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string,
 	return taken, nil
 }
 
+// skipsField reports whether a field of m is tagged "-". In a JSON object, only the json tag counts.
+// Elsewhere, the first tag that is set decides.
+func (m *member) skipsField(tag reflect.StructTag) bool {
+	if m.inJSON {
+		return tag.Get("json") == "-"
+	}
+	return cmp.Or(tag.Get("json"), tag.Get("parquet"), tag.Get("csv")) == "-"
+}
+
 // addNestedFields is the second step of addFields. It descends into the members that are structs themselves.
+// taken lists the column names in use, which hide the fields of embedded structs.
 func (m *member) addNestedFields(prefix string, taken []string, enclosing []reflect.Type) error {
 	for i := range m.members {
 		field := &m.members[i]

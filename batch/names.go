@@ -50,20 +50,23 @@ func (m *member) readTagOptions() {
 // and then exactly "UserID".
 func (m *member) names(formatTag string) iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
+		const ignoreCase, exactCase = false, true
 		isTagged := false
+		// formatTag comes up twice, which only repeats a candidate.
 		for _, tag := range [...]string{formatTag, tags[0], tags[1], tags[2]} {
 			if name := tagName(m.tag, tag); name != "" {
 				isTagged = true
-				if !yield(name, false) {
+				if !yield(name, ignoreCase) {
 					return
 				}
 			}
 		}
-		// If the field has no tag for this format, the library that wrote the file used the Go field name.
-		// If a different tag names the field, the Go name is only a fallback, and must match exactly.
-		if tagName(m.tag, formatTag) == "" {
-			caseSensitive := isTagged
-			yield(m.name, caseSensitive)
+		switch {
+		case !isTagged:
+			yield(m.name, ignoreCase)
+		case tagName(m.tag, formatTag) == "":
+			// The field only has tags for other formats, so the library that wrote the file used the Go name.
+			yield(m.name, exactCase)
 		}
 	}
 }

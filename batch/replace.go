@@ -49,12 +49,13 @@ func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others f
 // replaceBad is ReplaceBadFrom for samples below n.
 func replaceBad[T any](read func(context.Context, Step) (T, error), n int, others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	r := &replacer{others: others, report: report}
-	return func(ctx context.Context, asked Step) (t T, err error) {
+	return func(ctx context.Context, asked Step) (T, error) {
 		// Each failed attempt identifies one more bad sample. Retry until the step has none.
 		for {
 			step, err := r.resolve(ctx, asked)
 			if err != nil {
-				return t, err
+				var zero T
+				return zero, err
 			}
 			t, err := read(ctx, step)
 			e, ok := errors.AsType[*SampleError](err)
@@ -154,8 +155,8 @@ func (r *replacer) resolve(ctx context.Context, step Step) (_ Step, err error) {
 func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
-	for g, end := range step.Groups[1:] {
-		group := step.Samples[step.Groups[g]:end]
+	for g := range step.Groups[1:] {
+		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
 		limit.Replace(group, r.isBad, candidates) // leaves a bad sample in place if no candidate is short enough
 		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
 			return step, fmt.Errorf("cannot replace a bad sample: found no readable sample that is short enough "+
@@ -171,17 +172,19 @@ func (r *replacer) isBad(sample int) bool { return r.bad[sample] != nil }
 // padding, because every rank must take part in each step's communication.
 func (r *replacer) withoutBad(step Step) (Step, error) {
 	kept := Step{Epoch: step.Epoch, Index: step.Index}
-	before := make([]int, len(step.Samples)+1) // before[i] is the number of samples kept from step.Samples[:i]
+	// newIndex translates a boundary in step.Samples to one in kept.Samples.
+	// For the samples [good bad good], it is [0 1 1 2].
+	newIndex := make([]int, len(step.Samples)+1)
 	for i, sample := range step.Samples {
 		if !r.isBad(sample) {
 			kept.Samples = append(kept.Samples, sample)
 		}
-		before[i+1] = len(kept.Samples)
+		newIndex[i+1] = len(kept.Samples)
 	}
-	keptRealRows := before[step.Rows()]
-	kept.Padded = len(kept.Samples) - keptRealRows
-	for _, first := range step.Groups {
-		kept.Groups = append(kept.Groups, before[first])
+	paddingStart := step.Rows()
+	kept.Padded = len(kept.Samples) - newIndex[paddingStart]
+	for _, boundary := range step.Groups {
+		kept.Groups = append(kept.Groups, newIndex[boundary])
 	}
 	kept.Groups = slices.Compact(kept.Groups) // removes the groups that became empty
 	if len(kept.Samples) > 0 {

@@ -226,23 +226,24 @@ func (s *scanner) isAbsent(row int) bool {
 //  3. setNull passes the null to one of the field's methods, or fails if there is none.
 func (s *scanner) scan(dst reflect.Value, row int) error {
 	if s.directCopySize > 0 && s.nulls == nil { // fast path for plain numbers
-		copy(unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize), s.values.Data[row*s.directCopySize:])
+		fieldBytes := unsafe.Slice((*byte)(unsafe.Pointer(dst.UnsafeAddr())), s.directCopySize)
+		copy(fieldBytes, s.values.Data[row*s.directCopySize:])
 		return nil
 	}
 	kind := dst.Kind()
-	mayBeZero := !s.passesEmptyCell && (s.omitsEmpty || canBeNil(dst.Type()))
-	if mayBeZero && s.isAbsent(row) {
+	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
+	if ignoresFill && s.isNull(row) { // rule 1
 		return nil
 	}
-	ignoresFill := kind == reflect.Pointer || kind == reflect.Interface
-	if ignoresFill && s.isNull(row) {
+	mayBeZero := !s.passesEmptyCell && (s.omitsEmpty || canBeNil(dst.Type()))
+	if mayBeZero && s.isAbsent(row) { // rule 2; a fill value is read below, like any other value
 		return nil
 	}
 	if kind == reflect.Pointer {
 		dst = pointToNew(dst)
 	}
 	if s.isLeaf() {
-		if !mayBeZero && s.isNull(row) {
+		if !mayBeZero && s.isNull(row) { // rule 3
 			return s.rowError(row, s.setNull(dst, row))
 		}
 		return s.rowError(row, s.scanColumn(dst, row))
@@ -345,8 +346,9 @@ func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) 
 			item.Set(value)
 		case !value.IsNil():
 			item.Set(value.Elem())
-		// The value is null. A field with omitempty simply stays zero, unless its column has a fill value.
-		case !field.omitsEmpty || field.filled:
+		case field.omitsEmpty && !field.filled:
+			// The value is null and has no fill value, so the field stays zero.
+		default: // any other null
 			if err := setNull(item); err != nil {
 				return field.rowError(row, err)
 			}

@@ -51,10 +51,11 @@ func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 		scale:    m.scale,
 		encoding: s.encodings[""], // the empty path stands for the column itself
 	}
-	s.applyFormatRules(b.Traits.Tag)
+	s.applyFormatRules(b.Traits.Tag) // may override the format, column kind and time unit set above
 	s.chooseSetter()
+	// bind tolerates an incompatible column that is all null. Reject it here if those nulls were text in the file.
 	incompatible := s.set == nil
-	if incompatible && s.wouldLoseText(&b.Traits) { // bind reports all other incompatible columns
+	if incompatible && s.wouldLoseText(&b.Traits) {
 		return nil, s.mismatch()
 	}
 	f.leaves = append(f.leaves, s)
@@ -264,18 +265,22 @@ func (s *scanner) hasFill(row int) bool {
 // scanColumn decodes one row into dst. If there is no setter or the setter fails, it falls back on
 // dst's sql.Scanner method.
 func (s *scanner) scanColumn(dst reflect.Value, row int) error {
-	if s.set != nil {
-		err := s.set(dst, row)
-		if err == nil {
-			return nil
+	if s.set == nil {
+		if isSQLScanner(dst.Type()) {
+			return s.setThroughSQLScanner(dst, row)
 		}
-		// The JSON parser has its own fallback for sql.Scanner.
-		if !isSQLScanner(dst.Type()) || s.columnKind == "json" {
-			return err
-		}
-	} else if !isSQLScanner(dst.Type()) {
 		return s.setThroughJSON(dst, row) // bind has checked that the row has only nulls and empty lists
 	}
+	err := s.set(dst, row)
+	// For a JSON column, the parser has its own fallback for sql.Scanner.
+	if err != nil && isSQLScanner(dst.Type()) && s.columnKind != "json" {
+		return s.setThroughSQLScanner(dst, row)
+	}
+	return err
+}
+
+// setThroughSQLScanner passes a row to dst's sql.Scanner method.
+func (s *scanner) setThroughSQLScanner(dst reflect.Value, row int) error {
 	value, err := s.valueOf(row)
 	if err != nil {
 		return err
@@ -310,9 +315,10 @@ func (s *scanner) isJSONContainer(row int) bool {
 func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
 	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
-	// JSON that the file's author embedded in a CSV cell or a binary file follows the rules of encoding/json.
-	embeddedInBinary := s.format == traits.Binary && !s.isJSONContainer(row)
-	if s.format == traits.CSV || embeddedInBinary {
+	// JSON that the file's author wrote follows the rules of encoding/json, whatever the file's format. That is
+	// all JSON in a CSV file. In a binary file, it excludes containers, which may be converted native values.
+	authoredInBinary := s.format == traits.Binary && !s.isJSONContainer(row)
+	if s.format == traits.CSV || authoredInBinary {
 		p.format = traits.JSON
 	}
 	return p.parse(dst, string(s.rowOf(row).Data))

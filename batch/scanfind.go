@@ -93,7 +93,7 @@ func (f *finder) indexNames() {
 func (f *finder) structScanner(m member, prefix string) (*scanner, error) {
 	s := &scanner{member: m, finder: f, fields: []*scanner{}}
 	for _, field := range m.members {
-		if isListType(indirect(m.typ)) {
+		if isListType(indirect(m.typ)) { // a list of structs is stored as one list per field
 			field.typ = listOf(indirect(m.typ), field.typ, field.omitsEmpty)
 		}
 		inner, err := f.fieldScanner(field, prefix)
@@ -128,8 +128,8 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 	if m.isFlattened() { // an embedded struct
 		return f.structScanner(m, prefix)
 	}
-	formatTag := f.batch.Traits.Tag     // "json", "parquet", "csv" or ""
-	tagged := tagName(m.tag, formatTag) // the field's name in that tag; "-" means that the writer skipped it
+	formatTag := f.batch.Traits.Tag // the struct tag of the file's format: "json", "parquet", "csv" or ""
+	nameInTag := tagName(m.tag, formatTag)
 
 	// Try each candidate name, first as a single column and then as a group.
 	for name, caseSensitive := range m.names(formatTag) {
@@ -139,11 +139,10 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 			if caseSensitive && match != prefix+name {
 				return true
 			}
-			if match == m.column || match == prefix+tagged {
-				return false // this field names the column exactly
-			}
-			// As in encoding/json, a column that a different field names exactly belongs to that field.
-			return f.tree.columns[match]
+			// As in encoding/json, an exact name wins: with the fields ID and Id, the column "Id" is not for ID.
+			namedByThisField := match == m.column || match == prefix+nameInTag
+			namedByOtherField := !namedByThisField && f.tree.columns[match]
+			return namedByOtherField
 		}
 		matches := slices.DeleteFunc(f.matching(prefix+name), isRejected)
 		if len(matches) > 1 {
@@ -156,7 +155,8 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 			return f.groupScanner(m, groups[0])
 		}
 	}
-	if tagged == "-" || f.isAlwaysNull(m, prefix) {
+	skippedByWriter := nameInTag == "-"
+	if skippedByWriter || f.isAlwaysNull(m, prefix) {
 		return nil, nil
 	}
 	return nil, fmt.Errorf("batch: field %s: column %q not found (available columns: %v); "+
@@ -174,7 +174,8 @@ func (f *finder) isAlwaysNull(m member, prefix string) bool {
 	if m.omitsEmpty || isNested {
 		return true
 	}
-	// encoding/json writes any other key even if it is null. Require it in the file, to catch misspelled names.
+	// encoding/json writes a top-level field without omitempty even if it is null. If its key is missing
+	// from the file, the name is probably misspelled.
 	return hasKey(m.jsonKey())
 }
 
@@ -200,7 +201,8 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	case item.Kind() != reflect.Struct || !isPlain(item):
 		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
 			"use a struct type", m.path, m.typ, prefix)
-	case len(m.members) == 0:
+	}
+	if len(m.members) == 0 {
 		// The tree omits the fields of structs inside maps, nested lists and recursive types. Add them now.
 		if err := m.addFields(item, prefix, nil, []reflect.Type{item}); err != nil {
 			return nil, err

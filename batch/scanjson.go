@@ -96,13 +96,14 @@ func unmarshal(dst reflect.Value, text string) error {
 func (p *parser) scalar(dst reflect.Value) (err error) {
 	t := dst.Type()
 	encoding := p.encodings[p.path] // "" unless the value was binary or decimal in the file
-	usesMethods := hasOwnEncoding(t)
-	// Some formats, such as Parquet, bypass a type's methods. Strings and bools are copied here, and numbers below.
-	if usesMethods && decodingOf(t, p.format) == byCopy {
+	hasMethods := hasOwnEncoding(t)
+	bypassesMethods := hasMethods && decodingOf(t, p.format) == byCopy // as for Parquet files
+	usesMethods := hasMethods && !bypassesMethods
+	if bypassesMethods {
+		// This handles strings and bools. A number continues below, as if its type had no methods.
 		if done, err := p.copyScalar(dst, encoding); done {
 			return err
 		}
-		usesMethods = false
 	}
 	if t == reflect.TypeFor[any]() && p.NonFiniteWord() != "" { // NaN or an infinity
 		dst.Set(reflect.ValueOf(json.Number(p.Raw())))
@@ -124,8 +125,9 @@ func (p *parser) scalar(dst reflect.Value) (err error) {
 	text := p.Raw()
 	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool
 	isDecimal := p.scale != 0 && encoding != ""
+	parsesDirectly := isNumberType && !isText && !usesMethods
 	switch {
-	case isText || usesMethods || !isNumberType:
+	case !parsesDirectly:
 		err = unmarshal(dst, text)
 	case isDecimal && !dst.CanFloat():
 		x, _ := strconv.ParseFloat(text, 64)
@@ -239,13 +241,13 @@ func (p *parser) list(dst reflect.Value) error {
 
 // valueAt decodes the value of an object's key, with p.path and p.scale set for that value.
 func (p *parser) valueAt(key string, dst reflect.Value, scale int) error {
-	path, outer := p.path, p.scale
+	outerPath, outerScale := p.path, p.scale
 	if p.encodings != nil {
 		p.path += "." + key
 	}
 	p.scale = scale
 	err := p.value(dst)
-	p.path, p.scale = path, outer
+	p.path, p.scale = outerPath, outerScale
 	return err
 }
 
@@ -274,26 +276,40 @@ func (p *parser) pairs(dst reflect.Value) error {
 	dst.Set(reflect.MakeMap(t))
 	p.Enter()
 	for n := 0; p.More(']', n); n++ {
-		// Each item must be an object with exactly the keys "key" and "value", in that order.
-		pair := []reflect.Value{reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()}
-		isPair := p.Peek() == '{'
-		p.Enter()
-		scales := [...]int{0, p.scale} // a decimal tag applies to the map's values, not its keys
-		for i, name := range []string{"key", "value"} {
-			isPair = isPair && p.More('}', i) && p.Key() == name
-			if !isPair {
-				break
-			}
-			if err := p.valueAt(name, pair[i], scales[i]); err != nil {
-				return err
-			}
+		key := reflect.New(t.Key()).Elem()
+		value := reflect.New(t.Elem()).Elem()
+		isPair, err := p.keyValuePair(key, value)
+		if err != nil {
+			return err
 		}
-		if !isPair || p.More('}', len(pair)) || !pair[0].Comparable() {
+		if !isPair || !key.Comparable() {
 			return fmt.Errorf("cannot decode into type %v: expected a JSON object or a list of key-value pairs", t)
 		}
-		dst.SetMapIndex(pair[0], pair[1])
+		dst.SetMapIndex(key, value)
 	}
 	return nil
+}
+
+// keyValuePair decodes {"key": ..., "value": ...}. It reports whether the JSON has exactly that form.
+func (p *parser) keyValuePair(key, value reflect.Value) (isPair bool, err error) {
+	nextKeyIs := func(name string, keysRead int) bool { return p.More('}', keysRead) && p.Key() == name }
+	isObject := p.Peek() == '{'
+	p.Enter()
+	if !isObject || !nextKeyIs("key", 0) {
+		return false, nil
+	}
+	const keyScale = 0 // a decimal tag applies to the map's values, not its keys
+	if err := p.valueAt("key", key, keyScale); err != nil {
+		return false, err
+	}
+	if !nextKeyIs("value", 1) {
+		return false, nil
+	}
+	if err := p.valueAt("value", value, p.scale); err != nil {
+		return false, err
+	}
+	hasThirdKey := p.More('}', 2)
+	return !hasThirdKey, nil
 }
 
 // object decodes a JSON object into a struct. A missing key is an error unless its field is optional.

@@ -53,8 +53,8 @@ func decodingOf(t reflect.Type, format traits.Format) decoding {
 }
 
 // copiedItemOf returns the innermost element type of t and the number of lists around it: for [][]int, int and 2.
-// innermostItem does the same, but stops at a list type that has Unmarshal methods, such as net.IP.
-// copiedItemOf unwraps such a type too, if the format ignores its methods.
+// A list type with Unmarshal methods counts as a list only if the format ignores those methods. So []net.IP
+// yields byte and 2 for Parquet, but net.IP and 1 for JSON. (innermostItem always stops at net.IP.)
 func copiedItemOf(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = innermostItem(t)
 	for isListType(item) && decodingOf(item, format) == byCopy && depth < maxDimensions {
@@ -84,12 +84,11 @@ func (s *scanner) formatSetter() setter {
 // copyingSetter returns a setter that bypasses the methods of t or of its elements. It returns nil if there
 // are no methods to bypass, or if the value cannot be copied, as with a text column and an integer type.
 func (s *scanner) copyingSetter(t reflect.Type) setter {
-	// For []net.IP, outerItem is net.IP, which has the methods, and item is byte, which is copied.
-	item, depth := copiedItemOf(t, s.format)
-	outerItem, _ := innermostItem(t)
-	if decodingOf(outerItem, s.format) != byCopy {
+	methodOwner, _ := innermostItem(t) // for []net.IP: net.IP
+	if decodingOf(methodOwner, s.format) != byCopy {
 		return nil
 	}
+	item, depth := copiedItemOf(t, s.format) // for []net.IP: byte and 2
 	isNumber := numberTypes[item.Kind()] != 0 && item != durationType
 	if isNumericColumn := !s.isByteStringColumn(); isNumericColumn {
 		if isNumber && s.matchesDepth(depth) {
@@ -286,27 +285,28 @@ func (f *finder) formatOf(column string) traits.Format {
 
 // scanMixed decodes a row of a dataset that mixes file formats. The row's own format is unknown, so it tries
 // the finder for each format. At least one must succeed, and all that succeed must produce the same value.
-func scanMixed(finders []*finder, dst reflect.Value, row int) (err error) {
-	var first *finder
+func scanMixed(finders []*finder, dst reflect.Value, row int) error {
+	var firstSuccess *finder // dst holds its value
+	var lastErr error
 	for _, f := range finders {
 		value := reflect.New(dst.Type()).Elem()
-		switch failure := f.root.scan(value, row); {
-		case failure != nil:
-			err = failure
-		case first == nil:
-			first = f
+		switch err := f.root.scan(value, row); {
+		case err != nil:
+			lastErr = err
+		case firstSuccess == nil:
+			firstSuccess = f
 			dst.Set(value)
 		case !sameValue(dst, value, 0):
 			return f.tree.differingMember(dst, value).sampleError(f.batch.Samples[row], fmt.Errorf(
 				"the dataset mixes file formats, and the field's unmarshal methods return different values for %s and %s files; "+
 					"scan each format separately, or use a type without unmarshal methods",
-				first.format, f.format))
+				firstSuccess.format, f.format))
 		}
 	}
-	if first != nil {
-		return nil
+	if firstSuccess == nil {
+		return lastErr
 	}
-	return err
+	return nil
 }
 
 // differingMember returns the first field in which two rows differ, or else the row itself.
@@ -321,8 +321,11 @@ func (t *tree) differingMember(a, b reflect.Value) *member {
 
 // sameValue is like reflect.DeepEqual, but NaN equals NaN. It limits the recursion depth to handle cyclic values.
 func sameValue(a, b reflect.Value, depth int) bool {
-	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
-		return !a.IsValid() && !b.IsValid()
+	if !a.IsValid() || !b.IsValid() { // a nil pointer or interface, or a missing map entry
+		return a.IsValid() == b.IsValid()
+	}
+	if a.Type() != b.Type() {
+		return false
 	}
 	if depth > 2*maxDimensions {
 		return true

@@ -28,13 +28,13 @@ func (f *numberFormat) isPlainFor(t reflect.Type) bool {
 	if t == timeType || t == durationType {
 		return false
 	}
-	isInteger := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
-	if f.scale == 0 || !isInteger {
-		return true
+	isIntegerField := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
+	if isDecimalField := isIntegerField && f.scale != 0; isDecimalField {
+		// Such a field stores 12.34 as 1234. A column of ordinary integers is taken to be in that form already.
+		isIntegerColumn := f.typ <= Uint64 // the integer types are declared first
+		return isIntegerColumn && f.encoding == ""
 	}
-	// The field is an integer tagged decimal. Only a column of ordinary integers is left unscaled.
-	isIntegerColumn := f.typ <= Uint64 // the integer types are declared first
-	return isIntegerColumn && f.encoding == ""
+	return true
 }
 
 // set stores one column value, given as raw bytes, in a number, a bool, a time or a pointer to one.
@@ -109,7 +109,8 @@ func parseNumber(dst reflect.Value, text string) error {
 }
 
 // setList copies c into a slice or an array. If dst is a list of lists, each element receives one row of c.
-// Otherwise dst receives all values, flattened. nulls has a flag per value, but is shorter if c was padded.
+// Otherwise dst receives all values, flattened. nulls flags the values that are null. It may end early,
+// for example before padding; the remaining values are not null.
 func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error {
 	for dst.Kind() == reflect.Pointer {
 		dst = pointToNew(dst)
@@ -133,14 +134,17 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 	size := c.RowBytes()
 	for i := range c.Rows {
 		item := dst.Index(i)
+		isNull := i < len(nulls) && nulls[i] // only meaningful if item is a single value
 		var err error
 		switch {
 		case isNested:
 			firstValue := min(i*c.Values(), len(nulls))
 			err = f.setList(item, c.Row(i), nulls[firstValue:])
-		case i >= len(nulls) || !nulls[i]: // the value is not null
+		case !isNull:
 			err = f.set(item, c.Data[i*size:][:size])
-		case item.Kind() != reflect.Pointer: // only a pointer can store a null, by staying nil
+		case item.Kind() == reflect.Pointer:
+			// The pointer represents the null by staying nil.
+		default:
 			err = errNull
 		}
 		if err != nil {
@@ -190,15 +194,16 @@ func setInteger[T int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint6
 	switch {
 	case dst.CanInt():
 		dst.SetInt(int64(n))
-		fits = dst.Int() == int64(n) && (dst.Int() < 0) == (n < 0)
+		sameSign := (dst.Int() < 0) == (n < 0) // a large uint64 turns negative as an int64
+		fits = dst.Int() == int64(n) && sameSign
 	case dst.CanUint():
 		dst.SetUint(uint64(n))
 		fits = dst.Uint() == uint64(n) && n >= 0
 	case dst.CanFloat():
 		dst.SetFloat(float64(n))
-		// Converting back detects rounding, with one exception: the maximum of T can round up to a power of two,
-		// which some processors clamp back to the maximum. In that case an odd number has become even.
 		fits = T(dst.Float()) == n
+		// That round trip can miss one case: MaxInt64 (2^63-1) rounds up to 2^63, which some processors convert
+		// back to MaxInt64. The maximum of every T is odd, so check that an odd number has stayed odd.
 		if fits && n%2 != 0 {
 			fits = math.Mod(dst.Float(), 2) != 0
 		}

@@ -62,12 +62,13 @@ func setDuration(dst *time.Duration, text string) (err error) {
 
 // setKey converts the key of a JSON object to the map key dst.
 func setKey(dst reflect.Value, key string) error {
-	// A plain key has no UnmarshalText method. Checking for string first avoids the method lookup.
-	isPlain := dst.Type() == stringType || !hasUnmarshalText(dst.Type())
-	if isPlain && (dst.CanInt() || dst.CanUint()) {
+	if t := dst.Type(); t != stringType && hasUnmarshalText(t) { // the first test spares strings the lookup
+		return setText(dst, key)
+	}
+	if dst.CanInt() || dst.CanUint() {
 		return parseNumber(dst, key)
 	}
-	if isPlain && dst.Kind() == reflect.String {
+	if dst.Kind() == reflect.String {
 		dst.SetString(key)
 		return nil
 	}

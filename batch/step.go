@@ -49,7 +49,8 @@ type Plan struct {
 	Group func(epoch int) (samples func(group int) []int)
 	// Leftover is the number of samples or groups in this rank's last step, if that step is incomplete
 	// on any rank. DropLast omits them even if this rank's batch is full, so that all ranks have the
-	// same number of steps.
+	// same number of steps. For example, if Size is 4 and two ranks end with 4 and 3 samples, their
+	// Leftover is 4 and 3, and both drop that step.
 	Leftover int
 }
 
@@ -162,8 +163,8 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 			samples = append(p.buffer(), samples[p.Size:]...)
 		}
 
-		// Yield the samples that were held back, which end with the padding. Fewer than p.Size of them
-		// are real, so everything after the first of these steps is padding.
+		// Yield the samples that were held back: fewer than p.Size real ones, and then the padding.
+		// For example, with Size 4 and Padded 3, [a b c P P P] becomes the steps [a b c P] and [P P].
 		for len(samples) > 0 {
 			n := min(p.Size, len(samples))
 			if n < p.Size && p.DropLast {

@@ -99,7 +99,11 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 // Scan would read that back as a nil pointer.
 func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns []Column) error {
 	for row, v := range values {
-		hasValue := func(c Column) bool { return e.draft.Nulls[c.Name] == nil || !e.draft.Nulls[c.Name][row].Row }
+		hasValue := func(c Column) bool {
+			nulls := e.draft.Nulls[c.Name]
+			isNull := nulls != nil && nulls[row].Row // Row means that the entire row is null
+			return !isNull
+		}
 		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
 			return m.sampleError(e.draft.Samples[row], errors.New("cannot encode a pointer to a struct with only nil fields, "+
 				"because it would be read back as nil; use a nil pointer or a non-pointer struct"))
@@ -110,8 +114,8 @@ func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns 
 
 // addColumn encodes the values of field m as a single column.
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	// Reject a struct that has no exported fields. The type was accepted so far because Scan can set it
-	// through a method, such as sql.Scanner's, but there is no way to write it.
+	// Scan can fill a struct without exported fields through a method, such as sql.Scanner's.
+	// Writing has no such method to call, so reject the struct here.
 	item, _ := innermostItem(m.typ)
 	if isPlainStruct(item) && scansWithoutFields(item) {
 		if _, err := treeOf(item, forJSONObjects); err != nil { // fails if there are no usable fields
@@ -198,8 +202,11 @@ func textOf(v reflect.Value, kind string) ([]byte, error) {
 	if kind == "json" {
 		text, err := json.Marshal(pointer)
 		// Marshal silently replaces invalid UTF-8 with the escape \ufffd, and never writes that escape otherwise.
-		// Remove escaped backslashes before searching for it, to avoid false matches.
-		if !hasOwnEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
+		// The text \\ufffd is only an escaped backslash followed by letters, so remove those backslashes first.
+		hasReplacement := func() bool {
+			return bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`))
+		}
+		if !hasOwnEncoding(v.Type()) && hasReplacement() {
 			return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 		}
 		return text, err

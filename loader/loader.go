@@ -84,22 +84,23 @@ func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, err
 // When the loop ends, the context of running fetches is cancelled. The loop
 // waits for them to return and releases batches that it didn't use.
 func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[T, error] {
-	plan := func(ctx context.Context, r *run[T], at *Error) error { return r.planEpochs(ctx, at, end) }
-	start := Error{Epoch: first, Step: skip} // not a failure: an Error without Err serves as a position
-	return l.loop(ctx, start, plan)
+	schedule := func(ctx context.Context, r *run[T], at *stepPosition) error { return r.planEpochs(ctx, at, end) }
+	return l.loop(ctx, stepPosition{Epoch: first, Step: skip}, schedule)
 }
 
-// A planner schedules the steps of one loop, by passing a task for each to r.send, in order.
-// r holds the loop's state and workers. at is the error to report if the planner fails: the planner
-// starts at its Epoch and Step, and keeps them pointing at the next step.
-type planner[T any] func(ctx context.Context, r *run[T], at *Error) error
+// A stepPosition identifies a step by its epoch and its index within that epoch.
+type stepPosition struct{ Epoch, Step int }
 
-// loop runs a planner and yields the resulting batches. first holds the epoch and index of the first step.
-func (l *Loader[T]) loop(ctx context.Context, first Error, plan planner[T]) iter.Seq2[T, error] {
+// A planner passes the steps of one range loop, in order, to the workers of r, which holds the loop's state.
+// It starts at *at and advances *at as it goes, so that the caller knows the failed step even after a panic.
+type planner[T any] func(ctx context.Context, r *run[T], at *stepPosition) error
+
+// loop runs a planner, beginning at step first, and yields the resulting batches.
+func (l *Loader[T]) loop(ctx context.Context, first stepPosition, schedule planner[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		workerCtx, cancel := context.WithCancel(ctx)
 		r := l.start(workerCtx) // starts the workers
-		r.goroutines.Go(func() { r.plan(workerCtx, first, plan) })
+		r.goroutines.Go(func() { r.plan(workerCtx, first, schedule) })
 		defer r.end() // runs after cancel; waits for the goroutines and releases unused batches
 		defer cancel()
 		err := r.deliver(ctx, workerCtx, yield) // runs the loop body for each batch

@@ -24,9 +24,9 @@ import (
 // Map retains such an item until the loop has used its result, and counts it toward cfg.PrefetchBytes.
 // Other items are dropped as soon as prepare returns.
 //
-// prepare may return a reference-counted item unchanged, or return the result of its Move method. If it returns
-// any other value whose Release releases the item, such as a modified copy or a struct that embeds the item,
-// it must call Retain first.
+// After the loop body, Map releases both the result and the item. It releases only once if prepare returned
+// the item itself, and returning the result of the item's Move method is safe too. But a modified copy, or a
+// struct that embeds the item, would release the item a second time, so prepare must call Retain first.
 //
 // To measure how long the loop waits, use a [Mapper].
 func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {
@@ -50,7 +50,7 @@ func NewMapper[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 
 // All yields the prepared items in the source's order, as [Map] does. Each loop calls the source again.
 func (m *Mapper[T]) All(ctx context.Context) iter.Seq2[T, error] {
-	return m.loader.loop(ctx, Error{}, m.plan) // the zero Error is the start position: epoch 0, step 0
+	return m.loader.loop(ctx, stepPosition{Epoch: 0, Step: 0}, m.plan)
 }
 
 // Stats returns the statistics of all loops so far. It may be called at any time. Wait includes
@@ -66,18 +66,18 @@ func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 // prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
 // It counts the items in at.Step, which is where a failure is reported.
 func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
-	return func(ctx context.Context, r *run[T], at *Error) error {
-		// waiting is a semaphore with one entry for each item that no worker has started on. The size of such
+	return func(ctx context.Context, r *run[T], at *stepPosition) error {
+		// unstarted is a semaphore with one entry for each item that no worker has started on. The size of such
 		// items is unknown, so their number stays limited by the initial prefetch depth, even if the depth grows.
-		waiting := make(chan struct{}, r.pacer.Settings.Depth+1)
-		awaitTask := func() (*task[T], error) {
+		unstarted := make(chan struct{}, r.pacer.Settings.Depth+1)
+		reserveTask := func() (*task[T], error) {
 			select {
-			case waiting <- struct{}{}:
+			case unstarted <- struct{}{}:
 			case <-ctx.Done():
 			}
 			return r.awaitTask(ctx) // fails if ctx is done
 		}
-		t, err := awaitTask()
+		reserved, err := reserveTask()
 		if err != nil {
 			return err
 		}
@@ -85,17 +85,17 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 			if err != nil {
 				return err
 			}
+			t := reserved
 			t.step.Index = at.Step
 			t.retain(item)
-			current := t // t is reassigned below
 			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) {
-				current.fetch = nil // drop this closure, so that the item can be garbage collected
-				<-waiting           // a worker has started on the item
+				t.fetch = nil // drop this closure, so that the item can be garbage collected
+				<-unstarted   // a worker has started on the item
 				return prepare(ctx, item)
 			}
 			r.send(t)
 			at.Step++
-			if t, err = awaitTask(); err != nil {
+			if reserved, err = reserveTask(); err != nil {
 				return err
 			}
 		}
@@ -127,16 +127,16 @@ func (t *task[T]) hasSeparateItem(value any) bool {
 // size returns the memory that a task uses for its result and its retained item. As in Config.sizeOf,
 // 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
 func (t *task[T]) size(cfg *Config, value any, itemSize int) int {
-	size := cfg.sizeOf(value)
+	resultSize := cfg.sizeOf(value)
 	switch {
 	case !t.hasSeparateItem(value):
-		return size
-	case size == 0 || size == pace.Scarce:
-		return size
-	case itemSize == pace.Scarce:
-		return itemSize
+		return resultSize
+	case resultSize == 0: // the total is unknown too
+		return 0
+	case resultSize == pace.Scarce || itemSize == pace.Scarce:
+		return pace.Scarce
 	}
-	return size + itemSize
+	return resultSize + itemSize
 }
 
 // release releases the result of a task, which may be nil, and its retained item. If they are the same,

@@ -175,7 +175,7 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			it.deliverOldest(ctx)
 		}
 		if err != nil && !it.done {
-			it.unreported = nil // the loop receives the error, so Close must not report it again
+			it.unreported = nil // startCopy may have saved err for Close, but the loop receives it after all
 			it.callBody(nil, err)
 		}
 	}
@@ -196,8 +196,8 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 //   - An error from the source or from step 1 is held back until the earlier batches are delivered.
 //   - An error from steps 2 to 4 is passed to the loop at once.
 //
-// If the loop has already ended, the error is saved in unreported, and Feeder.Close returns it. Source and
-// allocation errors that were held back are dropped instead: they concern a batch that the loop never asked for.
+// If the loop ends before it receives an error, Feeder.Close returns failures of copies and of synchronization.
+// A source error or a failed allocation is dropped: it concerns a batch that the loop never asked for.
 type iteration struct {
 	*Feeder
 	yield      func(*batch.Batch, error) bool
@@ -222,6 +222,7 @@ type pendingCopy struct {
 
 // copyAndDeliver starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
 // batch to the loop. It stops at the first error from the source or from starting a copy.
+// A panic in the source becomes an error too.
 func (it *iteration) copyAndDeliver(ctx context.Context, first, skip, end int) (err error) {
 	defer func() {
 		if it.inBody {
@@ -229,7 +230,7 @@ func (it *iteration) copyAndDeliver(ctx context.Context, first, skip, end int) (
 		}
 		if v := recover(); v != nil {
 			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
-			if it.done {
+			if it.done { // the source panicked while stopping, so only Close can report it
 				it.unreported = errors.Join(it.unreported, err)
 			}
 		}
@@ -317,7 +318,7 @@ func (it *iteration) deliverOldest(ctx context.Context) {
 		it.fail(stepError(b.Step, "failed to make the compute stream wait for the copy", err))
 		return
 	}
-	if err := it.awaitReadable(ctx, it.pending[0]); err != nil {
+	if err := it.awaitReadable(ctx, it.pending[0]); err != nil { // may replace b.Slab with a heap copy
 		it.fail(err)
 		return
 	}

@@ -173,14 +173,14 @@ func (h *Host) Queue(f func()) {
 // Run queues f as Queue does and waits until it has run. If f panics, Run
 // panics with the same value.
 func (h *Host) Run(f func()) {
-	end := make(chan any, 1)
-	h.queue(f, func(p any) { end <- p })
-	switch p := <-end; p {
-	case nil:
-	case errGoexit:
-		runtime.Goexit() // f may have called t.FailNow
-	default:
-		panic(p)
+	outcome := make(chan any, 1)
+	h.queue(f, func(panicked any) { outcome <- panicked })
+	panicked := <-outcome
+	if panicked == errGoexit {
+		runtime.Goexit() // f called Goexit, as t.FailNow does, so end the caller's goroutine too
+	}
+	if panicked != nil {
+		panic(panicked)
 	}
 }
 

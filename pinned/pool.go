@@ -75,12 +75,14 @@ func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
 // caller returns it with Put.
 //
-// Get never waits for a Put, and a slow allocation does not block other calls. It reuses a free slab of the
-// right size or allocates a new one. If the allocation fails, it uses a larger free slab, or else frees
-// smaller ones and retries.
+// Get never waits for a Put, and a slow allocation does not block other calls. It tries, in order:
 //
-// A pool without a limit also reuses a slab of up to twice the size instead of allocating. Once it has grown
-// to twice its peak usage, it reuses any larger slab, or else frees smaller ones before allocating.
+//  1. A free slab of the right size.
+//  2. In a pool without a limit, a free slab of up to twice that size. If allocating would take such a pool
+//     beyond twice its peak usage, Get accepts any larger slab, or else frees smaller ones.
+//  3. A new slab.
+//  4. Any free slab that is large enough.
+//  5. A new slab again, after freeing smaller ones.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
 		return nil, fmt.Errorf("pinned: invalid buffer size %d", n)
@@ -112,11 +114,10 @@ func (p *Pool) acquire(size int) (*slab, error) {
 		return s, nil
 	}
 	if unlimited := p.cfg.Limit == 0; unlimited {
-		next := p.nextFreeSize(size) // 0 if there is no larger free slab, for which take returns nil
-		atMostDouble := next/2 <= size
-		if atMostDouble || p.isOversized(size) {
-			if s := p.take(next); s != nil {
-				return s, nil
+		if larger := p.nextFreeSize(size); larger > 0 {
+			atMostDouble := larger/2 <= size
+			if atMostDouble || p.isOversized(size) {
+				return p.take(larger), nil
 			}
 		}
 		p.freeOutgrown(size)
@@ -326,6 +327,6 @@ func (p *Pool) withoutLock(size int, call func()) {
 func sizeClass(n int) int {
 	n = max(n, 1)
 	powerOfTwo := uint(1) << bits.Len(uint(n-1)) // n, rounded up
-	step := max(batch.Align, int(powerOfTwo/8))
+	step := max(batch.Align, int(powerOfTwo/8))  // a quarter of the way from powerOfTwo/2 to powerOfTwo
 	return (n + step - 1) / step * step
 }

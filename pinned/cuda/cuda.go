@@ -82,8 +82,8 @@ func Describe(ordinal int) (Info, error) {
 // function to Do. The Device uses the GPU's primary context, as NCCL and cuBLAS
 // do.
 type Device struct {
-	// A Device shuts down in two phases. Close sets closed, after which only cleanup requests are accepted.
-	// Once all memory is freed, which may be after Close, finishClose stops the device thread, closing ended.
+	// A Device shuts down in two phases. After Close, it only accepts requests that clean up.
+	// Once all memory is freed too, finishClose releases the GPU and stops the device thread.
 
 	info     Info
 	gpu      cu.Device
@@ -198,7 +198,13 @@ var errClosed = errors.New("cuda: the device is closed")
 // query results that are already available. It must not block, and must not
 // call methods of the Device. If f panics, Do panics with the same value. After
 // Close, Do fails.
-func (d *Device) Do(f func(t *Thread) error) error { return d.do(false, f) }
+func (d *Device) Do(f func(t *Thread) error) error { return d.do(onlyIfOpen, f) }
+
+// The values for the allowClosed argument of do.
+const (
+	onlyIfOpen   = false
+	evenIfClosed = true
+)
 
 // do implements Do. If allowClosed is true, it also works after Close, until the device thread exits.
 func (d *Device) do(allowClosed bool, f func(t *Thread) error) error {
@@ -216,7 +222,7 @@ func (d *Device) do(allowClosed bool, f func(t *Thread) error) error {
 		err      error
 		panicked any
 	}
-	end := make(chan result, 1)
+	outcome := make(chan result, 1)
 	d.requests <- func() {
 		r := result{panicked: errGoexit} // overwritten unless f calls runtime.Goexit
 		defer func() {
@@ -226,12 +232,12 @@ func (d *Device) do(allowClosed bool, f func(t *Thread) error) error {
 			if r.panicked == errGoexit {
 				d.replaceThread()
 			}
-			end <- r
+			outcome <- r
 		}()
 		r.err = f(&Thread{d})
 		r.panicked = nil
 	}
-	switch r := <-end; r.panicked {
+	switch r := <-outcome; r.panicked {
 	case nil:
 		return r.err
 	case errGoexit:
@@ -281,7 +287,7 @@ func (d *Device) Close() error {
 	d.waits.Wait()
 	var err error
 	if first {
-		err = d.do(true, (*Thread).drain) // waits for both streams
+		err = d.do(evenIfClosed, (*Thread).drain) // waits for both streams
 	}
 	return errors.Join(err, d.finishClose())
 }
@@ -289,7 +295,7 @@ func (d *Device) Close() error {
 // finishClose frees the remaining streams and modules of a closed Device. If no memory is in use, it also
 // releases the GPU and stops the device thread. Its error lists the resources that the caller has not freed.
 func (d *Device) finishClose() error {
-	leakErr := d.do(true, func(t *Thread) error {
+	leakErr := d.do(evenIfClosed, func(t *Thread) error {
 		err := t.freeSpare()
 		err = errors.Join(err, d.allocations.err())
 		for s := range d.allocations.streams {
@@ -300,7 +306,7 @@ func (d *Device) finishClose() error {
 		}
 		return err
 	})
-	if leakErr == errClosed {
+	if leakErr == errClosed { // an earlier call has already stopped the device thread
 		return nil
 	}
 	if leakErr != nil {
@@ -314,7 +320,7 @@ func (d *Device) finishClose() error {
 func (d *Device) stopIfUnused(leakErr error) error {
 	d.gate.Lock()
 	defer d.gate.Unlock()
-	released := make(chan error, 1)
+	releaseErr := make(chan error, 1)
 	gpuReleased := false
 	releaseIfUnused := func() {
 		var err error
@@ -324,14 +330,14 @@ func (d *Device) stopIfUnused(leakErr error) error {
 			err = d.release()
 			gpuReleased = err == nil
 		}
-		released <- err
+		releaseErr <- err
 	}
 	select {
 	case <-d.ended: // a concurrent call has already stopped the thread
 		return leakErr
 	case d.requests <- releaseIfUnused:
 	}
-	err := <-released
+	err := <-releaseErr
 	if gpuReleased {
 		close(d.requests)
 		<-d.ended

@@ -16,7 +16,7 @@ import (
 )
 
 // This file implements memory allocation and host-to-device copies. Driver calls run on the Device's
-// dedicated thread, through Device.Do, or through do(true, ...) if they must also work after Close.
+// dedicated thread, through Device.Do, or through do(evenIfClosed, ...) if they must also work after Close.
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // allocations tracks the resources that have been allocated and not yet freed.
@@ -143,7 +143,7 @@ func (d *Device) Free(m pinned.Mem) error {
 // runFree runs f, which frees a resource, on the device thread. If the Device is closed and that was
 // its last resource, it also releases the GPU.
 func (d *Device) runFree(f func(t *Thread) error) error {
-	if err := d.do(true, f); err != nil {
+	if err := d.do(evenIfClosed, f); err != nil {
 		return err
 	}
 	d.gate.RLock()
@@ -168,7 +168,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
 				len(src), d.info.Ordinal)
 		}
-		if err := t.reapCopies(false); err != nil { // makes the staging buffers of finished copies reusable
+		if err := t.reapCopies(copiesMayRun); err != nil { // makes the staging buffers of finished copies reusable
 			return err
 		}
 		if len(src) > 0 && !d.allocations.isPageLocked(src) {
@@ -236,8 +236,8 @@ type fence struct {
 func (f *fence) Wait(ctx context.Context) error {
 	// If the copy is still running, register as a waiter, so that its event is not reused.
 	var end *Event
-	err := f.d.do(true, func(t *Thread) error {
-		err := t.reapCopies(false)
+	err := f.d.do(evenIfClosed, func(t *Thread) error {
+		err := t.reapCopies(copiesMayRun) // if this copy has finished, it may clear f.end and set f.err
 		if finished := f.end == nil; finished || err != nil {
 			return cmp.Or(f.err, err)
 		}
@@ -245,7 +245,7 @@ func (f *fence) Wait(ctx context.Context) error {
 		f.waiting++
 		return nil
 	})
-	if end == nil {
+	if registered := end != nil; !registered {
 		return err
 	}
 
@@ -257,7 +257,7 @@ func (f *fence) Wait(ctx context.Context) error {
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
 			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())
 		}
-		err := t.reapCopies(false)
+		err := t.reapCopies(copiesMayRun)
 		return cmp.Or(f.err, err)
 	})
 	return cmp.Or(waitErr, copyErr)
@@ -272,6 +272,9 @@ func (f *fence) DelayCompute() error {
 		return t.Join(f.d.compute, f.end)
 	})
 }
+
+// copiesMayRun is the closing argument of reapCopies for all callers but Close: stop at the first running copy.
+const copiesMayRun = false
 
 // reapCopies removes finished copies from the list of fences, oldest first. It stores their results
 // and recycles their events and staging buffers.
