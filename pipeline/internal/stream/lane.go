@@ -312,8 +312,7 @@ func (l *lane) awaitNeed(ctx context.Context, session *readSession) error {
 // add appends a section to a read session, records its bookmark, and wakes the readers. It fails if the lane
 // already has a different bookmark for these rows. That is how a resume detects a change.
 //
-// afterLostFile means that the producer has skipped a missing file. The rows are then expected to differ, so
-// add accepts them, and drops the old bookmarks from here on.
+// afterLostFile means that the producer has skipped a missing file, which may explain such a difference.
 func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) error {
 	mark := l.markOf(sec)
 	l.mu.Lock()
@@ -322,13 +321,16 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		return context.Canceled
 	}
 	if known, ok := l.existingBookmark(sec); ok && !known.Agrees(mark) {
-		// Right after a resume, the stream may be checking for changes (change.go). If the bookmark records its
-		// undelivered rows, that check can restart the lane at them, so it gets the error even after a lost file.
-		isChecking := l.order.check.Load() != nil
-		checkCanRecover := known.Record != nil && isChecking
-		if !afterLostFile || checkCanRecover {
+		if !afterLostFile {
 			return l.stream.newMismatchError(sec, mark)
 		}
+		// Right after a resume, the stream checks for changes (change.go). Given the error, that check restarts
+		// the lane at the undelivered rows in the bookmark's record.
+		isChecking := l.order.check.Load() != nil
+		if isChecking && known.Record != nil {
+			return l.stream.newMismatchError(sec, mark)
+		}
+		// Accept the new rows, and drop the outdated bookmarks from here on.
 		l.marks = slices.DeleteFunc(l.marks, func(m bookmark.Bookmark) bool { return m.Before >= sec.before })
 	}
 	if sec.rows() > 0 {
@@ -336,7 +338,7 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		session.sections = append(session.sections, sec)
 	}
 	session.end = sec.end()
-	session.inFlight -= sec.reservations // 1, or 0 if the section has already been released
+	session.inFlight -= sec.reservations // 1, or 0 if release has already subtracted it
 	session.totalSections++
 	session.totalRows += sec.rows()
 	l.evict()

@@ -40,8 +40,8 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if s.Transform != nil {
 		return true
 	}
-	// r comes straight from the file reader, which omits a column whose type differs between files. If the first
-	// rows of the stream had the column, it does not count as absent, or fill values could replace real ones.
+	// r comes straight from the file reader, which also omits a column whose type differs between files. So a
+	// column that was in the stream's first rows may still have real values, which fill values must not replace.
 	wasInFirstRows := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
 	return !wasInFirstRows
 }

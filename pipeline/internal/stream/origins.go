@@ -64,7 +64,7 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 	locate := func(o origin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
 	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
-	// that the processor can overlap the cache misses.
+	// that the processor can overlap the cache misses. Until the second loop, origins holds internal references.
 	for i, p := range pieces {
 		origins[i].Row = unknownInput
 		if input := s.inputOf(p.result, p.row); input != unknownInput {

@@ -58,9 +58,9 @@ func (s *Stream) measure(sec *laneSection) error {
 		if err := s.checkKept(doc, length); err != nil {
 			return err
 		}
-		// A length that is already set belongs to the remainder of a document that was partly delivered before
-		// the run was resumed.
-		if doc.length == 0 {
+		// The remainder of a document that was partly delivered before a resume keeps its own length.
+		isWholeDocument := doc.length == 0
+		if isWholeDocument {
 			sec.pieces[i].length = length
 		}
 		sec.tokens += sec.pieces[i].length

@@ -57,9 +57,10 @@ func firstUnstartedPass(old []jump) (pass int) {
 func (o *order) redeal(old []jump, lane int) jump {
 	firstFreshPass := firstUnstartedPass(old)
 	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: firstFreshPass}}}
-	// Lay the lanes out as in the diagram above. From 2 lanes to 3, each old lane is 3 units wide, and each new
-	// lane 2 units, so both rows are 6 units wide. New lane 1 then covers units 2 and 3.
-	oldWidth, newWidth := o.Lanes, len(old)
+	// Lay the lanes out as in the diagram above. For both rows to be equally wide, a lane's width is the number of
+	// lanes in the other row. From 2 lanes to 3, old lanes are 3 wide and new ones 2, so new lane 1 covers [2, 4).
+	oldWidth := o.Lanes
+	newWidth := len(old)
 	first, end := lane*newWidth, (lane+1)*newWidth
 	for oldLane := first / oldWidth; oldLane*oldWidth < end; oldLane++ {
 		work := old[oldLane]
@@ -97,20 +98,8 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	case s.SelectsRows():
 		return partOfSelections(s, f)
 	}
-	// shareOfFile returns a stretch with a fraction of the rows that s has in one file.
-	shareOfFile := func(from bookmark.FileRow, f fraction) bookmark.Stretch {
-		part := s
-		part.From = from
-		part.EndFile = from.File + 1
-		// A share is a range of row hashes, which excludes Below values at the bottom and Above values at the
-		// top. s may already be limited to a share, so subdivide that range.
-		width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
-		first, end := f.cut(width)
-		part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
-		return part
-	}
 	if s.From.Row > 0 { // the remaining bytes of a partly read file are unknown, so divide it separately
-		parts = append(parts, shareOfFile(s.From, f))
+		parts = append(parts, shareOfFile(s, s.From, f))
 		s.From = bookmark.FileRow{File: s.From.File + 1}
 	}
 	starts := o.fileOffsets(s.Lanes, s.Lane, s.Pass) // the cumulative file sizes, starting with 0
@@ -127,7 +116,7 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 		if inFile.first >= inFile.end {
 			continue
 		}
-		part := shareOfFile(bookmark.FileRow{File: i}, inFile)
+		part := shareOfFile(s, bookmark.FileRow{File: i}, inFile)
 		// Merge consecutive whole files into one stretch.
 		last := len(parts) - 1
 		followsWholeFile := last >= 0 && parts[last].Share.IsAll()
@@ -140,8 +129,23 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	return parts
 }
 
-// partOfSelections returns a fraction of a stretch that has selections. It divides the pending rows of
-// each window.
+// shareOfFile returns a stretch with a fraction of the rows that s has in one file, starting at from.
+//
+// A share selects the rows whose hashes lie in a range. It excludes the lowest Below and the highest Above hashes.
+// s may already be limited to a share, which is then subdivided. If there were 100 hashes, the second half of
+// {Below: 20, Above: 40} would be {Below: 40, Above: 40}.
+func shareOfFile(s bookmark.Stretch, from bookmark.FileRow, f fraction) bookmark.Stretch {
+	part := s
+	part.From = from
+	part.EndFile = from.File + 1
+	width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
+	first, end := f.cut(width)
+	part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
+	return part
+}
+
+// partOfSelections returns a fraction of a stretch that is restricted to selected rows. It divides the
+// undelivered rows of each shuffle window.
 func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
 	var windows []bookmark.Selection
 	for _, w := range s.Windows {
@@ -170,6 +174,7 @@ func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 		if part := u.Slice(first, end); part.Size() > 0 {
 			parts = append(parts, part)
 		}
+		// Make the range relative to the next unit.
 		first -= u.Size()
 		end -= u.Size()
 	}

@@ -34,16 +34,16 @@ const (
 // Yields are compared in two ways. Once a group has been read completely, its exact count is used. To warn
 // sooner, the rows per byte are also estimated from the part that has been read.
 type groupYield struct {
-	stored int64 // the bytes of the group's files
+	storedBytes int64 // the size of the group's files
 
 	// These fields are for the estimate.
-	rows  int     // the rows that the read session has made in this pass
-	size  int64   // the decoded bytes that were read for them
-	share float64 // the fraction of the group that these rows represent, up to 1
+	rows         int     // the rows that the read session has made in this pass
+	decodedBytes int64   // the size of the input that was read for them
+	share        float64 // the fraction of the group that these rows represent, up to 1
 
 	// These fields are for the exact count.
-	least    int  // a lower bound for the rows of the whole group
-	complete bool // whether the pass has ended, so that least is the exact count
+	minRows  int  // a lower bound for the rows of the whole group
+	complete bool // whether the pass has ended, so that minRows is the exact count
 }
 
 // isFarBelow reports whether y yields far fewer rows per byte than the other group.
@@ -53,22 +53,22 @@ func (y groupYield) isFarBelow(other groupYield) bool {
 
 // countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
 func (y groupYield) countIsFarBelow(other groupYield) bool {
-	if !y.complete || other.least < significantRows {
+	if !y.complete || other.minRows < significantRows {
 		return false
 	}
 	const noiseMargin = significantRows / 4
-	expected := float64(y.least) * float64(other.stored) / float64(y.stored) // other's rows at the rate of y
-	return float64(other.least) >= unevenCounts*expected+noiseMargin
+	expected := float64(y.minRows) * float64(other.storedBytes) / float64(y.storedBytes) // other's rows at the rate of y
+	return float64(other.minRows) >= unevenCounts*expected+noiseMargin
 }
 
 // estimateIsFarBelow compares the rows per byte of both groups, as estimated from the parts read so far.
 func (y groupYield) estimateIsFarBelow(other groupYield) bool {
-	if y.size == 0 || other.size == 0 {
+	if y.decodedBytes == 0 || other.decodedBytes == 0 {
 		return false
 	}
-	rate := float64(y.rows) / float64(y.size)
-	otherRate := float64(other.rows) / float64(other.size)
-	expected := otherRate * float64(y.size) // the rows of y at the rate of other
+	rate := float64(y.rows) / float64(y.decodedBytes)
+	otherRate := float64(other.rows) / float64(other.decodedBytes)
+	expected := otherRate * float64(y.decodedBytes) // the rows of y at the rate of other
 	if other.rows < significantRows/3 || expected < significantRows {
 		return false
 	}
@@ -110,11 +110,11 @@ func (all *groupYields) record(group int, y groupYield) bool {
 // is ready to use.
 type passCounter struct {
 	groupYield
-	from      bookmark.Position // the position of the first counted section
-	before    int               // the rows of the lane before that section
-	starts    []int64           // the cumulative sizes of the files of the pass
-	fromStart bool              // whether least counts from the start of the pass
-	recorded  int64             // the size at the last comparison
+	from          bookmark.Position // the position of the first counted section
+	before        int               // the row of the lane from which minRows counts
+	starts        []int64           // the cumulative sizes of the files of the pass
+	fromStart     bool              // whether minRows counts from the start of the pass
+	comparedBytes int64             // decodedBytes at the last comparison
 }
 
 // startPass resets the counter for the pass that sec belongs to. It first reports the previous pass, if any.
@@ -126,7 +126,7 @@ func (l *lane) startPass(counter *passCounter, sec *laneSection) {
 	}
 	starts := l.order.fileOffsets(l.order.Lanes, l.number, sec.Pass)
 	*counter = passCounter{from: sec.Position, before: sec.before, starts: starts, fromStart: hasPreviousPass}
-	counter.stored = starts[len(starts)-1]
+	counter.storedBytes = starts[len(starts)-1]
 	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle.
 	if sec.Pass == 0 && !l.order.changed.Load() {
 		counter.fromStart = true
@@ -144,20 +144,20 @@ func (l *lane) countRowsOfPass(counter *passCounter, sec *laneSection) {
 		l.startPass(counter, sec)
 	}
 	counter.rows += sec.rows()
-	counter.size += sec.size
-	counter.least = sec.end() - counter.before
+	counter.decodedBytes += sec.size
+	counter.minRows = sec.end() - counter.before
 	currentFile := sec.until.File
 	openedBytes := counter.starts[currentFile+1] - counter.starts[counter.from.File]
-	counter.share = float64(min(openedBytes, maxExtrapolation*counter.size)) / float64(counter.stored)
-	// A comparison visits all groups, so repeat it only after size has grown by a sixteenth.
-	if counter.size > counter.recorded+counter.recorded/16 {
+	counter.share = float64(min(openedBytes, maxExtrapolation*counter.decodedBytes)) / float64(counter.storedBytes)
+	// A comparison visits all groups, so repeat it only after decodedBytes has grown by a sixteenth.
+	if counter.decodedBytes > counter.comparedBytes+counter.comparedBytes/16 {
 		l.compareGroups(counter)
 	}
 }
 
 // compareGroups records the yield of the lane's current group, and warns if it is far from another group's.
 func (l *lane) compareGroups(counter *passCounter) {
-	counter.recorded = counter.size
+	counter.comparedBytes = counter.decodedBytes
 	group := (l.number + counter.from.Pass) % l.order.Lanes
 	if l.order.groupYields.record(group, counter.groupYield) {
 		l.stream.warnOfRepeats()
@@ -187,13 +187,13 @@ func (s *Stream) CompareBookmarks() {
 		// The bytes that the lane has read are only known to the nearest file. The low estimate of its yield
 		// assumes that the current file was read completely, and the high estimate that none of it was.
 		//
-		// Both are recorded as if they were separate groups. Only high is marked complete, which lets it count
-		// as too small. So a lane causes a warning only if even its high estimate is far below another yield.
+		// Both are recorded as if they were separate groups. A lane should cause a warning only if even its high
+		// estimate is too small. So only high is marked complete, which countIsFarBelow requires of the smaller side.
 		earlierPassBytes := int64(mark.Pass) * starts[len(starts)-1]
-		low := groupYield{stored: earlierPassBytes + starts[mark.Until.File+1], least: mark.End()}
-		high := groupYield{stored: earlierPassBytes + starts[mark.File], least: mark.Before, complete: true}
+		low := groupYield{storedBytes: earlierPassBytes + starts[mark.Until.File+1], minRows: mark.End()}
+		high := groupYield{storedBytes: earlierPassBytes + starts[mark.File], minRows: mark.Before, complete: true}
 		isUneven := all.record(2*l.number, low)
-		if !isUneven && high.stored > 0 {
+		if !isUneven && high.storedBytes > 0 {
 			isUneven = all.record(2*l.number+1, high)
 		}
 		if isUneven {

@@ -42,10 +42,10 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		stretch := order.stretchAt(s.backlog, order.Lanes, s.lane.number, from)
 		windows, err := s.readStretch(ctx, stretch, from)
 
-		// If the file was replaced by one that ends before from.Row, continue with the next file. That is not
-		// possible if the saved state expects rows at this exact position.
-		expectsRows := from == start.Position && !start.IsJump()
-		if errors.Is(err, fault.ErrShortened) && !expectsRows {
+		// If the file was replaced by one that ends before from.Row, continue with the next file, unless the
+		// start bookmark describes rows at this exact position. A jump is a bookmark without rows.
+		maySkipFile := from != start.Position || start.IsJump()
+		if errors.Is(err, fault.ErrShortened) && maySkipFile {
 			nextFile := bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1}
 			windows, err = s.readStretch(ctx, stretch, nextFile)
 		}
@@ -85,7 +85,7 @@ func (s *scheduler) readStretch(ctx context.Context, stretch bookmark.Stretch, f
 
 	var firstHistograms histograms // used only to warn about files that are sorted by class
 	for {
-		// Do not load a window until the lane needs its rows.
+		// Do not load a window until the lane needs its rows. The next task to start uses this reservation.
 		if err := s.reserveSection(ctx); err != nil {
 			return windows, err
 		}

@@ -137,9 +137,9 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
 	sec.windows = []sectionWindow{{spans: w.Spans, taken: taken, later: w.picked.Slice(end, bookmark.Samples)}}
 	for i, r := range results {
-		sec.bytes += r.bytes() - r.addedBytes // columns that were added late do not count: see optional.go
-		if i >= wholeBatches {
-			s.addRest(sec, w.partial[i-wholeBatches], r)
+		sec.bytes += r.bytes() - r.addedBytes    // columns that were added late do not count: see optional.go
+		if unit := i - wholeBatches; unit >= 0 { // one of the extra batches
+			s.addRest(sec, w.partial[unit], r) // appends to sec.pieces
 			continue
 		}
 		s.trace(r) // record which input produced each document

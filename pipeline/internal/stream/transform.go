@@ -123,6 +123,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 	r := &result{origins: c.origins}
 	finished := make(chan error, 1)
 	go func() { // a separate goroutine, since the transform may call runtime.Goexit
+		// This error remains only if the transform neither returns nor panics.
 		err := errors.New("the transform called runtime.Goexit")
 		defer func(began time.Time) {
 			if p := recover(); p != nil {
@@ -203,8 +204,9 @@ func isWellFormed(c batch.Column) bool {
 
 // conformColumns puts the columns of a result into the stream's order, so that later code can find them by index.
 // It fails if a required column is missing or has a different type.
-// With packing, the order is: the tokens, the other per-token columns, and the columns of Packing.Keep.
-// An extra column is then dropped. Without packing, it is an error.
+//
+// With packing, the order is: the tokens, the other per-token columns, and the columns of Packing.Keep. Any other
+// column is dropped. Without packing, an extra column is an error.
 func (s *Stream) conformColumns(r *result) error {
 	isUnprocessed := s.Transform == nil && s.packing == nil
 	if r.rows() == 0 || isUnprocessed {

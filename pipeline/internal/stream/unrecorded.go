@@ -18,50 +18,56 @@ import (
 
 // jumpWithoutRecords returns the jump of a lane whose bookmarks have no records, or that has no bookmarks.
 func (l *lane) jumpWithoutRecords(ctx context.Context, st bookmark.Start, marks bookmark.List) (jump, error) {
-	// The lane has delivered all rows below passed, and none from reached on.
-	passed, reached := st.Delivered(l.number, marks)
-	next, err := l.nextWindowStart(ctx, marks, reached)
+	// Rows may be delivered out of order. The lane has delivered all rows below contiguousEnd, and none from
+	// deliveredEnd on.
+	contiguousEnd, deliveredEnd := st.Delivered(l.number, marks)
+	next, err := l.nextWindowStart(ctx, marks, deliveredEnd)
 	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump skips an unknown number of documents
-	return jump{Backlog: bookmark.Backlog{Next: next}, before: passed, losses: unknownLoss}, err
+	return jump{Backlog: bookmark.Backlog{Next: next}, before: contiguousEnd, losses: unknownLoss}, err
 }
 
 // nextWindowStart returns the start of the first window that has no delivered rows, so that a jump to it
-// repeats nothing. reached is the number of the row after the lane's highest delivered one.
-func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached int) (bookmark.Position, error) {
-	last, ok := marks.At(reached - 1) // the last bookmark at or before the highest delivered row
-	if !ok && len(marks) > 0 {        // no row was delivered since a jump
-		return marks[0].Position, nil
+// repeats nothing. deliveredEnd is the number of the row after the lane's highest delivered one.
+func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
+	if len(marks) == 0 { // assume that the lane is in its first window
+		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), noMinRows)
 	}
-	if !ok { // there are no bookmarks, so assume that the lane is in its first window
-		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), 0)
+	last, ok := marks.At(deliveredEnd - 1) // the last bookmark at or before the highest delivered row
+	if !ok {
+		return marks[0].Position, nil // no row was delivered since a jump
 	}
 	if last.IsJump() { // the bookmark only marks the target of an earlier jump
 		return last.Position, nil
 	}
-	// The lane may have delivered rows beyond its last bookmark. Their windows must be skipped as well.
-	rowsBeyond := reached - last.End()
-	isPacked := last.Length > 0
-	extraWindows, minRows := 0, 0
-	if rowsBeyond > 0 && isPacked {
-		// Assume that each window yields as many rows as the bookmarked one, and add a margin of 25%.
-		extraWindows = 1 + rowsBeyond*5/4/last.Rows
-	} else if rowsBeyond > 0 {
-		// Without packing, assume that those rows are within 1024 input rows of the bookmark, which starts at
-		// row Offset of its window. If the window ends sooner than that, the next one is skipped too.
-		minRows = last.Offset + 1024
+	rowsBeyond := deliveredEnd - last.End()
+	if rowsBeyond <= 0 {
+		return l.endOfBookmarkedWindow(ctx, last)
 	}
-	// Until is the end of the bookmarked window.
-	next := bookmark.Position{Pass: last.Pass, File: last.Until.File, Row: last.Until.Row}
-	var err error
-	// Read the bookmarked window again if its end is unknown, or if its size must be checked.
-	if !last.HasWindowEnd() || minRows > 0 {
-		next, err = l.skipWindow(ctx, last.Position, last.Length, minRows)
+	// The lane has delivered rows beyond its last bookmark. Their windows must be skipped as well.
+	if isPacked := last.Length > 0; !isPacked {
+		// Assume that those rows are within 1024 input rows of the bookmark, which starts at row Offset of its
+		// window. If the window ends sooner than that, the next one is skipped too.
+		return l.skipWindow(ctx, last.Position, last.Length, last.Offset+1024)
 	}
+	// Assume that each window yields as many packed rows as the bookmarked one, and add a margin of 25%.
+	extraWindows := 1 + rowsBeyond*5/4/last.Rows
+	next, err := l.endOfBookmarkedWindow(ctx, last)
 	for ; extraWindows > 0 && err == nil; extraWindows-- {
-		next, err = l.skipWindow(ctx, next, last.Length, 0)
+		next, err = l.skipWindow(ctx, next, last.Length, noMinRows)
 	}
 	return next, err
 }
+
+// endOfBookmarkedWindow returns the position after the window of mark. It reads the window only if necessary.
+func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark) (bookmark.Position, error) {
+	if mark.HasWindowEnd() {
+		return bookmark.Position{Pass: mark.Pass, File: mark.Until.File, Row: mark.Until.Row}, nil
+	}
+	return l.skipWindow(ctx, mark.Position, mark.Length, noMinRows)
+}
+
+// noMinRows makes skipWindow skip exactly one window.
+const noMinRows = 0
 
 // skipWindow reads the window that begins at a position, and returns the position after it. length
 // is the packed length before the change, on which the size of the window depends. If the window
@@ -89,7 +95,7 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, length, m
 		_ = read.Close() // it was only read
 		next := bookmark.Position{Pass: from.Pass, File: until.File, Row: until.Row}
 		if rows < minRows {
-			return l.skipWindow(ctx, next, length, 0)
+			return l.skipWindow(ctx, next, length, noMinRows)
 		}
 		return next, nil
 	}

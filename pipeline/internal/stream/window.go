@@ -31,7 +31,7 @@ import (
 type window struct {
 	*shards.Window
 	order *order
-	start bookmark.Position // the position of the first section to make
+	start bookmark.Position // where in the files the first section to make begins
 	// rows has the rows of the table that belong to the lane's share, in shuffled order. The position of a
 	// row is its index here.
 	rows      []int
@@ -254,13 +254,13 @@ func (s *Stream) rowName(o origin) string {
 	return fmt.Sprintf("row %d of %s", row, file)
 }
 
-// locateRow returns the file that has a row, without secrets, and the number of the row there. In a
-// directory of images, o.file is only the first of several files that are read together.
+// locateRow returns the file that has a row, without secrets, and the number of the row there.
 func (s *Stream) locateRow(o origin) (file string, row int) {
-	first := s.files.Path(o.file)
+	listedFile := s.files.Path(o.file)
 	actualFile, actualRow := s.files.Locate(o.file, o.row)
-	if redact.Path(actualFile) != first {
+	// In a directory of images, o.file is only the first of several files that are read together.
+	if redact.Path(actualFile) != listedFile {
 		return redact.Path(actualFile), actualRow
 	}
-	return first, o.row
+	return listedFile, o.row
 }

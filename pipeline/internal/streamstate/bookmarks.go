@@ -59,9 +59,8 @@ func (b Bookmarks) String() string {
 // stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
 const stateBytes = 60_000
 
-// spareBytes is the part of stateBytes that may not be spent on the highest level of detail, which helps
-// least. It is reserved because a cursor grows after the stream changes: it must then also list the leftover
-// rows.
+// spareBytes is the part of stateBytes that must remain free when bookmarks get the highest level of detail, which
+// helps least. A cursor needs this space after the stream changes, when it must also list the leftover rows.
 const spareBytes = 36_000
 
 // Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,
@@ -101,7 +100,7 @@ func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 		}
 		slices.SortStableFunc(cheapestFirst, func(i, j int) int { return cmp.Compare(costs[i], costs[j]) })
 		for _, i := range cheapestFirst {
-			if costs[i] <= max(0, freeBytes) {
+			if costs[i] <= 0 || costs[i] <= freeBytes { // freeBytes may be negative
 				freeBytes -= costs[i]
 				chosen[i] = choices[i].Forms[detail]
 			}
@@ -132,8 +131,11 @@ func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 // Bookmarks parses the output of Bookmarks.String, and validates it against the state's sources.
 func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	for word := range strings.FieldsSeq(text) {
-		b.OwnOnly = b.OwnOnly || word == ownWord
-		if word == ownWord || strings.HasPrefix(word, countPrefix) {
+		if word == ownWord {
+			b.OwnOnly = true
+			continue
+		}
+		if strings.HasPrefix(word, countPrefix) {
 			continue
 		}
 		source, rest, _ := strings.Cut(word, ":")

@@ -72,40 +72,46 @@ func (n *Next) updateLanes(d Data, component Component) {
 	n.restarts = append(n.restarts, component.ID)
 }
 
-// renumber adapts the run's next stage to changed numbers of lanes. It sets next.Split, the factor by which
-// the number of slots grows, and next.Restarts, the streams whose row numbering starts over. savedSources is
-// the number of sources in the saved state.
+// splitFactor returns the factor by which the number of slots grows after updateLanes has changed some streams.
 //
-// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. renumber picks the
+// A rank reads all lanes of its slots, so more lanes help only if there are enough slots. splitFactor picks the
 // smallest factor that distributes the new lanes evenly, up to one slot per row of the global batch.
 // For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
-func (n *Next) renumber(d Data, next *sampler.EndlessStage, savedSources int) {
+func (n *Next) splitFactor(d Data) int {
 	slotsDivideBatch := d.Global%n.Slots == 0
 	isSuitable := func(slots int) bool {
 		if slotsDivideBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
 			return false
 		}
-		isUneven := func(id int) bool { return slots%n.Sources[id].Lanes != 0 }
-		return !slices.ContainsFunc(n.restarts, isUneven)
+		for _, id := range n.restarts {
+			if slots%n.Sources[id].Lanes != 0 {
+				return false
+			}
+		}
+		return true
 	}
 	factor := 1
 	for factor < d.Global/n.Slots && !isSuitable(n.Slots*factor) {
 		factor++
 	}
-	if factor > 1 {
-		next.Split = factor
-	}
-	next.Restarts = n.restarts
-	if n.Slots*factor > n.firstSlots() {
+	return factor
+}
+
+// streamsToRestart returns the sorted IDs of the streams whose row numbering starts over. newSlots is the number of
+// slots after the split, and savedSources the number of sources in the saved state.
+func (n *Next) streamsToRestart(newSlots, savedSources int) []int {
+	ids := slices.Clone(n.restarts) // the streams that updateLanes has changed
+	if newSlots > n.firstSlots() {
 		// Restart the newly added streams too, so that they use the current slots rather than the initial ones.
 		for id := savedSources; id < len(n.Sources); id++ {
 			isStream := n.Sources[id].Lanes > 0
 			if isStream {
-				next.Restarts = append(next.Restarts, id)
+				ids = append(ids, id)
 			}
 		}
 	}
-	slices.Sort(next.Restarts)
+	slices.Sort(ids)
+	return ids
 }
 
 // chooseSlots returns State.Slots: the largest divisor of the global batch up to laneLimit, or 1

@@ -111,7 +111,7 @@ func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 func (l *listing) folderOf(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
-	if !slices.ContainsFunc(files, inFolder) {
+	if !slices.ContainsFunc(files, inFolder) { // the data has moved
 		return common
 	}
 	if d := l.compare(within(common, files)); len(d.others) == 0 { // relative to common, no file is new

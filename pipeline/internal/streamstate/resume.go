@@ -17,8 +17,8 @@ import (
 // last stage and starts a new one. A position is a pair {epoch, rows consumed in that epoch}.
 //
 // The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows
-// from each slot. Such a stage works with any suitable batch size, and its Global is 0. Otherwise the stage is
-// tied to one batch size, which it stores in Global.
+// from each slot. Such a stage suits any batch size that is a multiple of the number of slots, and its Global
+// is 0. Otherwise the stage is tied to one batch size, which it stores in Global.
 //
 // A stage records the positions at which it began (From) and ended (To). It renumbers if it changes the number
 // of slots or restarts the row numbers of a stream, which happens when the stream's number of lanes changes.
@@ -47,20 +47,27 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 		return n, err
 	}
 	// Describe the current settings as a stage, and compare it with the last saved one.
-	next := n.stage(d)
+	newStage := n.stage(d)
 	savedMix := n.mix(n.last(), n.Length)
-	currentMix := n.mix(next, d.length())
+	currentMix := n.mix(newStage, d.length())
 	n.Changes = append(n.Changes, savedMix.Changes(currentMix)...)
-	n.renumber(d, &next, len(s.Sources)) // may set next.Split, the factor by which the slots multiply
-	n.Slots *= max(1, next.Split)
-	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
-	isUnlimited, savedEpoch := d.length() == 0, at[0]
-	if isUnlimited && savedEpoch > 0 {
+	mixChanged := n.Length != d.length() || !slices.Equal(n.weights(n.last()), newStage.Weights)
+
+	// A stream with a new number of lanes may require more slots.
+	factor := n.splitFactor(d)
+	newStage.Restarts = n.streamsToRestart(n.Slots*factor, len(s.Sources))
+	if factor > 1 {
+		newStage.Split = factor
+		n.Slots *= factor
+	}
+
+	isUnlimited := d.length() == 0
+	if savedEpoch := at[0]; isUnlimited && savedEpoch > 0 {
 		return n, errors.New("the saved state is past epoch 0, but a stream without an epoch length has only one " +
 			"epoch; set an epoch length")
 	}
 	n.Length = d.length()
-	at = n.startStage(d, c.Tail, next, at, changed)
+	at = n.updateStages(d, c.Tail, newStage, at, mixChanged)
 	step := n.last().Step(d.Global, at)
 	n.At = runstate.EpochPosition{Epoch: at[0], Position: step * d.Global}
 	return n, nil
@@ -99,50 +106,60 @@ func (s State) weights(stage sampler.EndlessStage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }
 
-// startStage ends the last stage at the given position, appends next, and returns the position of the next step.
-// changed means that the weights or the epoch length differ.
-//
-// If the settings are unchanged, the last stage simply continues in two cases: if it is tied to the current batch
-// size and the position needs no rounding (see firstRow), or if neither stage is tied to a batch size.
-func (n *Next) startStage(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
+// updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
+// the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
+func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at [2]int, mixChanged bool) [2]int {
 	epoch, row := at[0], at[1]
 	last := n.last()
-	changed = changed || next.Length != last.Length || next.Renumbers()
+	settingsChanged := mixChanged || newStage.Length != last.Length || newStage.Renumbers()
 	tiedToSameBatch := last.Global == d.Global && d.firstRow(tail, row) == row
-	if !changed && tiedToSameBatch {
-		return at
+	if !settingsChanged && tiedToSameBatch {
+		return at // the last stage continues
 	}
 	if n.lastStageIsUnused(at) {
-		// Remove it, reopen the stage before it, and try again from where that stage ended.
-		n.Stages = n.Stages[:len(n.Stages)-1]
-		previous := &n.Stages[len(n.Stages)-1]
-		at = previous.To
-		previous.To = [2]int{}
-		weightsChanged := !slices.Equal(n.weights(*previous), next.Weights)
-		return n.startStage(d, tail, next, at, weightsChanged)
+		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
+		// that resume, and decide as if it had never happened.
+		previousEnd := n.removeLastStage()
+		weightsChanged := !slices.Equal(n.weights(n.last()), newStage.Weights)
+		return n.updateStages(d, tail, newStage, previousEnd, weightsChanged)
 	}
 	startRow := row
-	if n.mustTieToBatch(d, tail, next, row) {
-		next.Global = d.Global
+	if n.mustTieToBatch(d, tail, newStage, row) {
+		newStage.Global = d.Global
 		startRow = d.firstRow(tail, row)
 	}
-	neitherIsTied := last.Global == 0 && next.Global == 0
-	if !changed && neitherIsTied {
-		return at
+	bothSuitAnyBatch := last.Global == 0 && newStage.Global == 0
+	if !settingsChanged && bothSuitAnyBatch {
+		return at // the last stage continues
 	}
-	if startRow < next.Length {
-		next.From = [2]int{epoch, startRow}
+	if startRow < newStage.Length {
+		newStage.From = [2]int{epoch, startRow}
 	} else {
-		next.From = [2]int{epoch + 1, 0}
+		newStage.From = [2]int{epoch + 1, 0}
 	}
-	last.To = at
+	n.appendStage(newStage, at)
+	return newStage.From
+}
+
+// removeLastStage removes the last stage, and reopens the one before it. It returns where that one had ended.
+func (n *Next) removeLastStage() (previousEnd [2]int) {
 	n.Stages = n.Stages[:len(n.Stages)-1]
-	hasEffect := last.To != last.From || last.Renumbers()
-	if hasEffect {
-		n.Stages = append(n.Stages, last)
+	previous := &n.Stages[len(n.Stages)-1]
+	previousEnd = previous.To
+	previous.To = [2]int{}
+	return previousEnd
+}
+
+// appendStage ends the last stage at lastEnd, and appends newStage. A last stage without effect is replaced instead.
+func (n *Next) appendStage(newStage sampler.EndlessStage, lastEnd [2]int) {
+	last := &n.Stages[len(n.Stages)-1]
+	hasEffect := lastEnd != last.From || last.Renumbers()
+	if !hasEffect {
+		*last = newStage
+		return
 	}
-	n.Stages = append(n.Stages, next)
-	return next.From
+	last.To = lastEnd
+	n.Stages = append(n.Stages, newStage)
 }
 
 // lastStageIsUnused reports whether the last stage was added in this epoch for a batch size with which no step was taken.
@@ -157,32 +174,32 @@ func (n *Next) lastStageIsUnused(at [2]int) bool {
 	return isTied && isEmpty && addedInThisEpoch
 }
 
-// mustTieToBatch reports whether the next stage, starting at the given row, must be tied to the batch size.
-// That is the case if the batch does not divide evenly among the slots, or if the stage starts in the middle
-// of a step.
-func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, next sampler.EndlessStage, row int) bool {
-	if d.Global%n.Slots != 0 {
+// mustTieToBatch reports whether newStage, starting at the given row, must be tied to the batch size.
+func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+	if d.Global%n.Slots != 0 { // the batch does not divide evenly among the slots
 		return true
 	}
-	if row%d.Global == 0 {
+	if row%d.Global == 0 { // the stage starts at a step boundary
 		return false
 	}
-	// A start in the middle of a step is harmless if the epoch is over, unless the slots are being split.
-	epochEnd := next.Length
+	// The stage starts in the middle of a step, such as at row 40 with a global batch size of 32. That matters
+	// if the slots are being split, or if the epoch has rows left.
+	epochEnd := newStage.Length
 	if tail == sampler.Drop && n.last().Global == 0 {
-		lastStepRows := next.Length % d.Global
+		lastStepRows := newStage.Length % d.Global
 		epochEnd -= lastStepRows % max(1, d.World) // the rows that do not divide among the ranks are dropped
 	}
-	return row < epochEnd || next.Split > 1
+	return newStage.Split > 1 || row < epochEnd
 }
 
 // firstRow returns the row at which a stage with a new global batch size begins. If the last step of an epoch
-// may be dropped or is split into batches, it must have the same size in every epoch. The position is then
-// rounded up to a whole step. This skips no data, and only makes the current epoch shorter.
-func (d Data) firstRow(tail sampler.Tail, position int) int {
+// may be dropped or is split into batches, it must have the same size in every epoch. The row is then rounded up
+// to a whole step: 40 becomes 64 for a global batch size of 32. This skips no data, since each source continues
+// where it was. It only makes the current epoch shorter.
+func (d Data) firstRow(tail sampler.Tail, row int) int {
 	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
 	if d.Set.Endless() || !needsFixedLastStep {
-		return position
+		return row
 	}
-	return (position + d.Global - 1) / d.Global * d.Global
+	return (row + d.Global - 1) / d.Global * d.Global
 }

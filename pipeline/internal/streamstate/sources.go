@@ -137,7 +137,7 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 func (n *Next) matchSources(d Data) error {
 	sources := d.Sources()
 	ids := n.findSavedIDs(d, sources)
-	n.Mixed = nil // the state lists the IDs only if an unnamed source's index differs from its ID
+	hasMovedUnnamedSource := false
 	for i, source := range sources {
 		var err error
 		if ids[i] < 0 {
@@ -150,8 +150,12 @@ func (n *Next) matchSources(d Data) error {
 		}
 		ids[i] = n.Components[i].ID // a new source has now received its ID
 		if source.Name == "" && ids[i] != i {
-			n.Mixed = ids // shares the slice, so it also gets the IDs that are assigned later
+			hasMovedUnnamedSource = true
 		}
+	}
+	n.Mixed = nil
+	if hasMovedUnnamedSource { // otherwise each source's name or index identifies it
+		n.Mixed = ids
 	}
 	return nil
 }
@@ -223,6 +227,8 @@ func (n *Next) updateFacts(source view.Source, saved *Source, facts string) erro
 // assigned to the same lanes as before. It restores missing files and the original sizes of replaced files,
 // and records each newly replaced file as a change. It returns an error if there are new files, or more
 // missing files than Options.SkipBad allows.
+//
+// It modifies files, and updates saved.Resized.
 func (n *Next) originalFiles(source view.Source, saved *Source, files []shards.StreamFile) ([]shards.StreamFile, error) {
 	const original, lastSeen = 0, 1 // the two sizes in an entry of resized
 	resized := map[string][2]int64{}
@@ -254,6 +260,7 @@ func (n *Next) originalFiles(source view.Source, saved *Source, files []shards.S
 
 	// Add the new replacements, and then report each file whose size differs from the last one seen.
 	for _, f := range diff.resized {
+		// The old size is still the last one seen, so that the next loop reports the change.
 		resized[f.name] = [2]int64{original: f.then, lastSeen: f.then}
 	}
 	for i, f := range files {

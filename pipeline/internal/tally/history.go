@@ -68,7 +68,8 @@ type record struct {
 type streak struct {
 	start  subtotal // the counts before the first step
 	folded subtotal // a later subtotal, which includes the old records that were freed to save memory
-	offset []int    // for each source, what to add to Plan.Taken to get Count.All; negative after skipped steps
+	// offset is Count.All minus Plan.Taken for each source. After 10 skipped steps of 8 rows each, it is -80.
+	offset []int
 }
 
 // subtotal is the counts at a position.
@@ -101,13 +102,13 @@ func (h *History) Record(at Position, share Counts) {
 	}
 }
 
-// fold frees the records that are older than a serial number, after adding them to the last streak's subtotal.
-func (h *History) fold(serial int) {
+// fold frees the records with serial numbers below keepFrom, after adding them to the last streak's subtotal.
+func (h *History) fold(keepFrom int) {
 	folded := &h.streaks[len(h.streaks)-1].folded
 	folded.Counts = slices.Clone(folded.Counts)
 	for {
 		r, ok := h.records[folded.Position]
-		if !ok || r.serial >= serial {
+		if !ok || r.serial >= keepFrom {
 			break
 		}
 		folded.add(r.Counts)
@@ -115,13 +116,13 @@ func (h *History) fold(serial int) {
 	}
 	// Old records after the folded position stay a little longer, since workers finish out of order.
 	maps.DeleteFunc(h.records, func(at Position, r record) bool {
-		isFolded := at.Before(folded.Position) && r.serial < serial
-		isExpired := r.serial < serial-h.Ahead
+		isFolded := at.Before(folded.Position) && r.serial < keepFrom
+		isExpired := r.serial < keepFrom-h.Ahead
 		return isFolded || isExpired
 	})
 }
 
-// At returns the counts before the step at a position.
+// At returns the counts before the step at a position. It may advance the known position of the training loop.
 func (h *History) At(at Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -203,7 +204,7 @@ func (h *History) Jump(from, to Position) {
 func (h *History) Deliver(at Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.jump(h.reached, at)
+	h.jump(h.reached, at) // does nothing if this is the expected step
 	h.reached = h.After(at)
 }
 

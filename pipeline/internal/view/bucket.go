@@ -106,17 +106,17 @@ func (t *table) openLengths(column string) error {
 	chooseErr := t.chooseTokens(column, columns, isCandidate)
 	if chooseErr == nil {
 		column = t.tokenColumn
-	}
-	i := columnIndex(t.Columns(), column)
-	if chooseErr == nil && isList(t.Columns()[i]) {
-		return nil
+		if chosen := t.Columns()[columnIndex(t.Columns(), column)]; isList(chosen) {
+			return nil
+		}
 	}
 	// With Options.Whole, a list may appear as a generic value. If that is possible here, reopen the column without
 	// that option.
+	i := columnIndex(t.Columns(), column)
 	isTextOrImage := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
 	mayBeHiddenList := t.opts.Whole && column != "" && !isTextOrImage
 	if !mayBeHiddenList {
-		return chooseErr
+		return chooseErr // nil if a column was chosen
 	}
 	lists, err := t.openLists(column)
 	if err == nil {

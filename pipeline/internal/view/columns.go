@@ -15,6 +15,8 @@ import (
 
 // This file checks that all sources of a dataset have compatible columns, and finds a common type and a padding
 // value for each column of the batches.
+//
+// r.whole is Options.Whole. With it, a nested value carries its own type, and structs are rebuilt from their fields.
 
 // describeColumn returns the name and type of a column, for messages.
 func describeColumn(c shards.Column) string {
@@ -100,9 +102,11 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 			}
 			r.Columns[commonIndex] = common
 			// All tables that have class names for this column must have the same ones.
-			if first := firstWithClasses[c.Name]; first == nil && c.Classes != nil {
+			switch first := firstWithClasses[c.Name]; {
+			case c.Classes == nil:
+			case first == nil:
 				firstWithClasses[c.Name] = t
-			} else if c.Classes != nil {
+			default:
 				classes := first.offeredColumns()[first.columns[commonIndex]].Classes
 				if conflict(c.Classes, classes) {
 					got := fmt.Sprintf("the classes %q in column %q", c.Classes[:min(20, len(c.Classes))], c.Name)

@@ -21,7 +21,7 @@ func Concat(children []*Set) (*Set, error) {
 	totalTokens := 0.0 // stays 0 unless the children are packed
 	for _, child := range children {
 		s.length += child.Len()
-		totalTokens += float64(child.tokensPerRow * float64(child.Len()))
+		totalTokens += float64(child.tokensPerRow * float64(child.Len())) // the conversion prevents a fused multiply-add
 	}
 	s.tokensPerRow = totalTokens / float64(max(1, s.length)) // the average per packed row
 	if slices.ContainsFunc(children, (*Set).isWeightedOrMixed) {
@@ -68,7 +68,7 @@ type concatOrder struct {
 	sampler.Order // orders the positions of all children's epochs, laid end to end
 	set           *Set
 	starts        []int           // the first position of each child's epoch
-	draws         []sampler.Order // nil for a child that doesn't draw
+	draws         []sampler.Order // the order of each weighted or mixed child; nil for a plain child
 }
 
 // newConcatOrder returns the concatOrder of s. orderer creates the order that the user has chosen.

@@ -60,7 +60,12 @@ func (t *table) startsEmpty(column string) bool {
 	}
 	defer b.Release()
 	lists := cellsOf(b.Column(column))
-	return !slices.ContainsFunc(rows, func(k int) bool { return !isEmptyList(&lists, reopened.Columns()[0], k) })
+	for _, row := range rows {
+		if !isEmptyList(&lists, reopened.Columns()[0], row) {
+			return false
+		}
+	}
+	return true
 }
 
 // isEmptyList reports whether row k of lists, the data of column c, is an empty list.

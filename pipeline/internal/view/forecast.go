@@ -71,7 +71,7 @@ type forecast struct {
 }
 
 const (
-	// A span ends after this many steps, or with the step that exceeds this many rows.
+	// A span ends at the next multiple of spanSteps, or with the step that takes it past spanRows rows.
 	spanSteps, spanRows = 64, 1 << 16
 	// The span cache is limited to this many spans and rows. For small steps, that slightly exceeds how far a
 	// table prefetches.
@@ -149,7 +149,7 @@ func (f *forecast) newSpan(epoch, first int) *forecastSpan {
 	add := func(table, row int) {
 		needed := &span.tables[table]
 		needed.rows = append(needed.rows, row)
-		needed.steps = append(needed.steps, uint8(span.end-first))
+		needed.steps = append(needed.steps, uint8(span.end-first)) // span.end is the step being added
 		span.rows++
 	}
 	for step := range f.steps(epoch, first) {

@@ -74,6 +74,7 @@ func (t *table) openNumbers(column string) (Table, error) {
 	opts.MaxLength = 0
 	opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
+	// Keep only the fill values that apply to this column: its own, and the default "*".
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && name != column })
 	numbers, err := t.open(opts)
 	switch {
@@ -144,9 +145,9 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	return t, rows
 }
 
-// readNumbers reads rows of flat, a table opened by openNumbers, and stores their values in to.
-func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []float64) error {
-	if own, ok := flat.(*ownTable); ok {
+// readNumbers reads rows of numbers, a table opened by openNumbers, and stores their values in to.
+func (t *table) readNumbers(ctx context.Context, numbers Table, rows []int, to []float64) error {
+	if own, ok := numbers.(*ownTable); ok {
 		// Custom data may have bad rows, which skipLength counts against Options.SkipBad. The batch contains only
 		// the good ones, and its row k is rows[indexes[k]].
 		return own.readGood(ctx, rows, t.skipLength, func(b *batch.Batch, indexes []int) {
@@ -155,7 +156,7 @@ func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []fl
 			}
 		})
 	}
-	b, err := flat.Read(ctx, batch.Step{Samples: rows})
+	b, err := numbers.Read(ctx, batch.Step{Samples: rows})
 	if err != nil {
 		return fmt.Errorf("pipeline: %s: failed to read the row lengths: %w", t.name, err)
 	}

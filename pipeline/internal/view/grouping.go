@@ -57,8 +57,9 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 		Lengths:  s.lengthsFunc(),
 		Stored:   func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
-	// A table has more units than shards if it is an array of equally long rows that is fetched in slices. Plan it
-	// by slice. Stored lengths describe whole shards, so they do not apply.
+	// A unit is the data that is fetched at once, normally one or more shards. An array of equally long rows is
+	// fetched in slices, and so has more units than shards. Plan it by slice. Stored lengths describe whole shards,
+	// so they do not apply.
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 {
 		cfg.Shards = s.sizes.Units
 		cfg.Stored = nil
@@ -118,7 +119,7 @@ func (s *Set) lengthsFunc() func(ctx context.Context, first, end int) ([]int, er
 }
 
 // lengthsIn returns the number of tokens in each row from first to end-1. For each leaf, units lists the first
-// row of each unit (a group of shards that are fetched together).
+// row of each unit (the data that is fetched at once). It is unused if s is itself a leaf, that is, a single table.
 func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]int) ([]int, error) {
 	if t := s.table; t != nil {
 		if t.isOwn() {
@@ -217,13 +218,14 @@ func (t *table) chooseTokens(name string, columns []shards.Column, fits func(sha
 		}
 	}
 	t.tokenColumn = name
+	expected := cmp.Or(name, inputIDs)
 	switch {
 	case slices.Contains(lists, name): // the user's choice is valid
-	case slices.Contains(all, cmp.Or(name, inputIDs)+" binary"):
+	case slices.Contains(all, expected+" binary"):
 		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
-			"bytes); store tokens as uint16 or wider", t.name, cmp.Or(name, inputIDs))
-	case t.hasTensors(cmp.Or(name, inputIDs)):
-		return fmt.Errorf("pipeline: %s: column %q contains arrays with inconsistent shapes; "+shapeAdvice, t.name, cmp.Or(name, inputIDs))
+			"bytes); store tokens as uint16 or wider", t.name, expected)
+	case t.hasTensors(expected):
+		return fmt.Errorf("pipeline: %s: column %q contains arrays with inconsistent shapes; "+shapeAdvice, t.name, expected)
 	case name != "":
 		return fmt.Errorf("pipeline: dataset %s has no token list column named %q; available columns: %q", t.name, name, all)
 	case slices.Contains(lists, inputIDs):

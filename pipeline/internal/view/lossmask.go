@@ -77,7 +77,13 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 			continue
 		}
 		for _, mask := range g.tables[s.table].masks {
-			if err := r.applyMask(mask, segmentTargets, g, s); err != nil {
+			var err error
+			if mask.applied {
+				err = applyMask(mask, segmentTargets, g, s)
+			} else {
+				err = r.checkSuspectedMask(mask, segmentTargets, g, s)
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -85,9 +91,24 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 	return nil
 }
 
-// applyMask applies a mask to the labels of one segment. For a mask that is only suspected, it warns instead.
-func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) error {
-	if !m.applied && r.warned.Done("mask") {
+// applyMask applies a mask to the labels of one segment, the part of a document that lies in one packed row.
+func applyMask(m lossMask, targets []int64, g *gather, s segment) error {
+	column := g.tableColumn(s.table, m.column)
+	values, err := g.valuesOf(&column, s)
+	if err != nil {
+		return err
+	}
+	for k, target := range targets {
+		if target != ignoredLabel && isZero(values[k*column.itemBytes:][:column.itemBytes]) {
+			targets[k] = ignoredLabel
+		}
+	}
+	return nil
+}
+
+// checkSuspectedMask warns if a column that looks like a loss mask would exclude some labels of a segment.
+func (r *Reader) checkSuspectedMask(m lossMask, targets []int64, g *gather, s segment) error {
+	if r.warned.Done("mask") {
 		return nil
 	}
 	column := g.tableColumn(s.table, m.column)
@@ -99,12 +120,10 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 	for k, target := range targets {
 		switch {
 		case target == ignoredLabel: // already excluded
-		case !isZero(values[k*column.itemBytes:][:column.itemBytes]):
-			keepsSome = true
-		case m.applied:
-			targets[k] = ignoredLabel
-		default:
+		case isZero(values[k*column.itemBytes:][:column.itemBytes]):
 			wouldExcludeSome = true
+		default:
+			keepsSome = true
 		}
 	}
 	if !wouldExcludeSome {
