@@ -34,7 +34,8 @@ func (s stepSplitter) accumulates() bool { return s.Batches > 1 }
 // stepOf returns the optimizer step that contains the batch with the given index.
 func (s stepSplitter) stepOf(index int) int { return index / max(1, s.Batches) }
 
-// stepsOf returns an upper bound on the number of optimizer steps that consecutive batches belong to.
+// stepsOf returns an upper bound on the number of optimizer steps that consecutive batches belong to. It adds one
+// because they may begin in the middle of a step: with 3 batches per step, batches 2 to 4 belong to two steps.
 func (s stepSplitter) stepsOf(batches int) int {
 	if !s.accumulates() {
 		return batches
@@ -67,14 +68,16 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 		from = indexInStep * len(samples) / s.Batches
 		to = (indexInStep + 1) * len(samples) / s.Batches
 	} else { // the short step at the end of the epoch
-		// A rank with fewer rows than batches repeats its last row, as padding.
+		// No batch may be empty, so a rank with fewer samples than batches repeats its last sample, as padding.
 		missing := max(0, s.lastBatches-len(samples))
-		samples = slices.Concat(samples, slices.Repeat(samples[len(samples)-1:], missing))
+		lastSample := samples[len(samples)-1:]
+		samples = slices.Concat(samples, slices.Repeat(lastSample, missing))
 		from = s.startInShortStep(indexInStep, len(samples))
 		to = s.startInShortStep(indexInStep+1, len(samples))
 	}
-	firstPadding := max(from, step.Rows()) // the samples from step.Rows() on are padding
-	padded := max(0, to-firstPadding)
+	// The step's real samples come first, and the rest are padding. With 5 real samples, samples[4:8] has 3 of padding.
+	realSamples := step.Rows()
+	padded := max(0, to-max(from, realSamples))
 	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
 }
 
@@ -83,7 +86,7 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 // are divided into 4, 1 and 1.
 func (s stepSplitter) startInShortStep(indexInStep, rows int) int {
 	batchesLeft := s.lastBatches - indexInStep
-	if batchesLeft == 0 {
+	if batchesLeft == 0 { // the caller asks where the last batch ends
 		return rows
 	}
 	return min(indexInStep*s.size, rows-batchesLeft)

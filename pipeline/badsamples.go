@@ -26,7 +26,8 @@ import (
 // A sample is "bad" if it fails individually (batch.SampleError), as a corrupt image does. It counts once, and
 // the step is read again with the next allowed sample: see [Pipeline.Replacements].
 //
-// With Config.DropBad, samples of both kinds are left out instead: see dropbad.go.
+// With Config.DropBad, samples of both kinds are left out instead: see dropbad.go. They are also left out during
+// evaluation, which must not see a sample twice. skipping.EachOnce recognizes the context of an evaluation.
 //
 // The choice of replacement must not depend on the rank or on the order in which failures are found. To ensure
 // this, read restarts a step if any goroutine has discovered a lost shard in the meantime.
@@ -100,41 +101,53 @@ func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.L
 	return s.replacer.Replace(step, lost, func() (*view.Allowed, error) { return s.allowed.of(ctx, step) })
 }
 
-// readGood reads a step, and replaces or drops its bad samples. The retrying is done by batch.ReplaceBadFrom, which
-// takes three callbacks: one that reads a step, one that lists the replacements for a sample, and one that counts a
-// bad sample.
+// readGood reads a step, and replaces or drops its bad samples.
 func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
 	if s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
 		return s.batches.read(ctx, step)
 	}
-	isEvaluation := skipping.EachOnce(ctx)
-	drops := s.cfg.DropBad && !isEvaluation // evaluation has its own way of dropping, which leaves no batch empty
-	var allowed *view.Allowed
-	// read returns a SampleError only for a sample that should be skipped. It also sets allowed at that point,
-	// so that steps without bad samples never compute it.
-	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
-		b, err := s.readUnlessKnownBad(ctx, step, lost)
-		bad, ok := errors.AsType[*batch.SampleError](err)
-		if !ok {
+	if isEvaluation := skipping.EachOnce(ctx); s.cfg.DropBad && !isEvaluation {
+		return s.readDropping(ctx, step, func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+			b, _, err := s.tryRead(ctx, step, lost)
 			return b, err
-		}
-		isLost := s.reader.Loss(err) != nil
-		outOfRange := bad.Sample >= s.reader.Rows()
-		isTransient := fault.IsPassing(err)
-		if isLost || outOfRange || isTransient {
-			return nil, notBadSample{err}
-		}
-		if drops {
-			return nil, err
-		}
-		var failure error
-		if allowed, failure = s.allowed.of(ctx, step); failure != nil {
-			return nil, notBadSample{failure}
-		}
-		return nil, err
+		})
 	}
-	if drops {
-		return s.readDropping(ctx, step, read)
+	return s.readWithReplacements(ctx, step, lost)
+}
+
+// tryRead reads a step once. skippable reports whether err is a batch.SampleError whose sample should be replaced
+// or dropped. Any other SampleError is wrapped in notBadSample, so that the sample is not skipped.
+func (s *skipper) tryRead(ctx context.Context, step batch.Step, lost *view.Losses) (b *batch.Batch, skippable bool, err error) {
+	b, err = s.readUnlessKnownBad(ctx, step, lost)
+	bad, ok := errors.AsType[*batch.SampleError](err)
+	if !ok {
+		return b, false, err
+	}
+	isNewLoss := s.reader.Loss(err) != nil // skipper.read records the loss, and restarts the step
+	outOfRange := bad.Sample >= s.reader.Rows()
+	isTransient := fault.IsPassing(err)
+	if isNewLoss || outOfRange || isTransient {
+		return nil, false, notBadSample{err}
+	}
+	return nil, true, err
+}
+
+// readWithReplacements reads a step with batch.ReplaceBadFrom, which retries until all samples are good. It takes
+// three callbacks: one reads a step, one lists the replacements for a sample, and one counts a bad sample. During
+// evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
+func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
+	// allowed has the rows that may serve as replacements. Most steps need none, so read sets it only on finding a
+	// bad sample. The other callbacks run after that.
+	var allowed *view.Allowed
+	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+		b, skippable, readErr := s.tryRead(ctx, step, lost)
+		if skippable {
+			var err error
+			if allowed, err = s.allowed.of(ctx, step); err != nil {
+				return nil, notBadSample{err}
+			}
+		}
+		return b, readErr
 	}
 	replacements := func(_, sample int) iter.Seq[int] {
 		candidates := allowed.After(sample)
@@ -211,7 +224,8 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 		return nil
 	}
 	cfg, lost := &s.cfg, s.losses.Load()
-	if limit := max(cfg.SkipBad, lost.SkipBad); s.bad+lost.Rows >= limit {
+	limit := max(cfg.SkipBad, lost.SkipBad) // the source of a lost shard may have a higher SkipBad of its own
+	if s.bad+lost.Rows >= limit {
 		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
 	}
 	s.bad++

@@ -24,9 +24,11 @@ import (
 // follow tells the tables which rows the plan will read, so that they fetch shards ahead of the loop and
 // evict those that are needed last. It also checks the size of the cache.
 //
-// If the cache can't hold the first steps of one source, follow fails. With Config.Select or the order
-// "sequential", as for a test set, it only warns, and the tables go on without looking ahead. It also
-// warns if the cache is too small for all sources and local ranks together.
+// There are two checks:
+//
+//  1. The cache must be able to hold the first steps of each source. Otherwise follow fails for training data. For
+//     what may be a test set, it warns, and the tables go on without looking ahead.
+//  2. The cache should suffice for all sources and local ranks together. Otherwise follow warns.
 func (d *openData) follow(p *plan) error {
 	d.warnOfOrder(p)
 	advisor := newCacheAdvisor(d, p)
@@ -39,11 +41,12 @@ func (d *openData) follow(p *plan) error {
 		advisor.check()
 		return nil
 	}
-	if d.cfg.Select == nil && d.cfg.Order != "sequential" {
-		return err
+	mayBeTestSet := d.cfg.Select != nil || d.cfg.Order == "sequential"
+	if mayBeTestSet {
+		d.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
+		return nil
 	}
-	d.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
-	return nil
+	return err
 }
 
 // cacheAdvisor compares the cache size limit with the data that all sources and local ranks read at the same
@@ -52,7 +55,7 @@ type cacheAdvisor struct {
 	data    *openData
 	sampler sampler.Distributed
 	tables  []footprint.Table // one entry per table in view.Set.Tables; nil if the table does not use the cache
-	fetched []footprint.Table // the non-nil entries of tables
+	fetched []footprint.Table // the non-nil entries of tables; the first one is asked about the cache itself
 
 	warnedPeak atomic.Int64 // the cacheDemand.peak that check has warned of, or 0
 	// firstShortage measures and explains the demand once, when a table first runs out of cache space. By then
@@ -95,8 +98,8 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 func (a *cacheAdvisor) warn(problem string) {
 	demand, explanation := a.firstShortage()
 	warnedPeak := a.warnedPeak.Load()
-	hasGrown := demand.peak > warnedPeak+warnedPeak/4
-	if problem != footprint.Slow || hasGrown {
+	alreadyWarned := problem == footprint.Slow && demand.peak <= warnedPeak+warnedPeak/4
+	if !alreadyWarned {
 		a.data.cfg.Warn(problem + ": " + explanation)
 	}
 }
@@ -132,7 +135,8 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 		var nexts []func() (batch.Step, bool) // for each rank, a function that returns its next step
 		firstRank := d.Rank - d.Rank%ranks
 		endRank := min(firstRank+ranks, max(1, d.World))
-		for d.Rank = firstRank; d.Rank < endRank; d.Rank++ { // d is a copy
+		for rank := firstRank; rank < endRank; rank++ {
+			d.Rank = rank // d is a copy
 			next, stop := iter.Pull(d.Batches().Epoch(0, 0))
 			defer stop()
 			nexts = append(nexts, next)
@@ -167,7 +171,7 @@ func (a *cacheAdvisor) explain(demand cacheDemand) string {
 // if there is one.
 func (a *cacheAdvisor) advice(demand cacheDemand) string {
 	size := demand.recommendedSize(demand.peak)
-	if size <= demand.budget.Bytes {
+	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
 		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
 	}
 	if order := a.fittingOrder(demand); order != "" {

@@ -127,11 +127,12 @@ type Config struct {
 
 	// Workers is the number of batches that are read at once. 0 means this rank's share of GOMAXPROCS.
 	Workers int
-	// Prefetch is the number of batches that are read ahead of the training loop. 0 means two per worker, or up
-	// to 32 if batches are small. For images, the default is limited to 1 GiB or 4 batches, whichever is more.
+	// Prefetch is the number of batches that are read ahead of the training loop. 0 chooses it automatically:
 	//
-	// The default doubles, up to 16 per worker, whenever the training loop waits for data although workers have
-	// been idle. It stays fixed for a [Stream], a pinned.Pool with a limit, or a custom allocator.
+	//   - It starts at two per worker, or up to 32 if batches are small. For images, it starts at no more than 1 GiB
+	//     or 4 batches, whichever is more.
+	//   - It doubles, up to 16 per worker, whenever the training loop waits for data although workers have been idle.
+	//   - It does not grow with a [Stream], a pinned.Pool with a limit, or a custom allocator.
 	Prefetch int
 	// PrefetchBytes is the memory limit up to which the default Prefetch may grow. 0 means 256 MiB.
 	PrefetchBytes int

@@ -128,12 +128,12 @@ func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	if err := run.checkRanks(); err != nil {
 		return nil, err
 	}
-	all := run.rows()                                                  // by source ID
-	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step) // the rows consumed, by source and lane
+	all := run.rows() // by source ID; the loop below fills in the remaining fields
+	rowsByLane := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 { // the source is a stream
-			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), passed[id])
+			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), rowsByLane[id])
 			all[id].Passes = summary.Passes
 			all[id].LeftOut = summary.LeftOut
 			all[id].TooLong = summary.TooLong
@@ -183,22 +183,24 @@ func (r savedRun) checkRanks() error {
 
 // rows returns the rows, the tokens and the padding of each source.
 func (r savedRun) rows() []Consumption {
-	// Start with the row counts that follow from the position alone. If the ranks saved their own counts, use those
-	// instead: bring them up to the position, and add them up by taking the share of rank 0 of 1.
+	// The position alone determines the rows of each source, but not its tokens. The ranks' saved counts have both.
 	counts := tally.Unrecorded(r.taken(r.at))
 	if len(r.counts) > 0 {
-		r.counts.CatchUp(r.at, r.taken)
-		counts = r.counts.ShareOf(0, 1)
+		r.counts.CatchUp(r.at, r.taken) // updates, in place, any counts that are older than the position
+		const rank, world = 0, 1        // the share of a sole rank is the sum over all saved ranks
+		counts = r.counts.ShareOf(rank, world)
 	}
+	betweenOptimizerSteps := r.within <= 0
 	all := make([]Consumption, len(counts))
 	for id, count := range counts {
-		all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
-		// If a rank's counts were lost, fall back to All, the row count that follows from the position alone.
-		if count.Lost {
+		hasAllRanks := !count.Lost
+		switch {
+		case hasAllRanks:
+			all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
+		case betweenOptimizerSteps: // fall back to All, the row count that follows from the position
 			all[id] = Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}
-		}
-		if count.Lost && r.within > 0 { // All would include the undelivered rest of the optimizer step
-			all[id].Rows = unknown
+		default: // All would include the undelivered rest of the optimizer step
+			all[id] = Consumption{Rows: unknown, Tokens: unknown, Padding: unknown}
 		}
 	}
 	return all

@@ -23,9 +23,12 @@ import (
 type counter struct {
 	*tally.History // stores the counts, and provides Steps, Position, Record, Deliver and Resume
 	data           *openData
-	plan           *plan
-	inUse          atomic.Pointer[plan]       // the loader's equivalent of plan, whose cache of recent steps is reused
-	latest         atomic.Pointer[epochSteps] // computes the steps that are not in that cache
+
+	// plan is the plan that the counter was created for, and inUse is the one that the loader reads. They have the
+	// same steps, but may be different objects after Resume. Only inUse has the loader's recent steps in its cache.
+	plan   *plan
+	inUse  atomic.Pointer[plan]
+	latest atomic.Pointer[epochSteps] // computes the steps that are not in that cache
 
 	uncounted  atomic.Pointer[stepRange] // the steps that recount must count, or nil
 	recounting sync.Mutex                // held while recount counts them
@@ -40,7 +43,7 @@ func newCounter(data *openData, p *plan) *counter {
 	batchesPerStep := max(1, p.splitter.Batches)
 	// taken returns the number of rows drawn from each source before a position.
 	taken := func(at tally.Position) []int {
-		optimizerStep := divideUp(at.Step, batchesPerStep)
+		optimizerStep := divideUp(at.Step, batchesPerStep) // a step that has begun counts in full
 		return p.stream.rank.Taken(at.Epoch, optimizerStep)
 	}
 	history := tally.New(tally.Plan{
@@ -124,7 +127,8 @@ func (c *counter) recount(ctx context.Context) error {
 
 // record adds the counts of a planned step to the history. For packed data, it first waits for the rows.
 func (c *counter) record(ctx context.Context, step batch.Step) error {
-	if slices.Contains(step.Samples, -1) { // the step precedes the run's last change, so its samples are unknown
+	const unknownSample = -1 // the plan cannot compute the samples of steps before the run's last change
+	if slices.Contains(step.Samples, unknownSample) {
 		return nil
 	}
 	if c.data.set.Packed() {
@@ -132,15 +136,15 @@ func (c *counter) record(ctx context.Context, step batch.Step) error {
 			return err
 		}
 	}
-	share, err := c.shareOf(ctx, step)
+	share, err := c.countsOf(ctx, step)
 	if err == nil {
 		c.Record(tally.Position{Epoch: step.Epoch, Step: step.Index}, share)
 	}
 	return err
 }
 
-// shareOf returns the rows, tokens and padding that a step has from each source.
-func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
+// countsOf returns the rows, tokens and padding that a step has from each source.
+func (c *counter) countsOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
 	run := c.plan.stream
 	share := make(tally.Counts, len(run.Sources))
 	// With a single unpacked source, there is no need to look at the samples.
@@ -192,12 +196,12 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 	if c == nil {
 		return func() *counter { return nil }, nil
 	}
-	nextStart := next.cursor(0, 0) // two plans have the same steps if their initial cursors are equal
+	initialCursor := next.cursor(0, 0) // two plans have the same steps if their initial cursors are equal
 	resumed := c
-	if c.plan.cursor(0, 0) != nextStart {
+	if c.plan.cursor(0, 0) != initialCursor {
 		resumed = newCounter(c.data, next)
 	}
-	counts, staleSince, err := resumed.savedCounts(saved, nextStart)
+	counts, staleSince, err := resumed.savedCounts(saved, initialCursor)
 	if err != nil {
 		return nil, err
 	}
@@ -216,12 +220,12 @@ func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step in
 	}, nil
 }
 
-// savedCounts returns this rank's share of the counts in saved. nextStart is the initial cursor of the plan that
+// savedCounts returns this rank's share of the counts in saved. initialCursor is the initial cursor of the plan that
 // continues the run.
 //
 // If the counts are older than the cursor, and this rank can count the missing steps again, staleSince is the
 // position of the first missing step. Otherwise it is nil.
-func (c *counter) savedCounts(saved, nextStart sampler.Cursor) (counts tally.Counts, staleSince *tally.Position, err error) {
+func (c *counter) savedCounts(saved, initialCursor sampler.Cursor) (counts tally.Counts, staleSince *tally.Position, err error) {
 	if saved == (sampler.Cursor{}) { // a new run has consumed nothing
 		return tally.Counts{}, nil, nil
 	}
@@ -235,14 +239,14 @@ func (c *counter) savedCounts(saved, nextStart sampler.Cursor) (counts tally.Cou
 	rank := c.data.cfg.Rank
 	world := max(1, c.data.cfg.World)
 	first := run.counts[0]
+	isStale := first.Since != nil
 	savedByThisRank := len(run.counts) == 1 && first.Rank == rank && first.World == world
-	sameSteps := saved.Order == nextStart.Order && saved.Global == nextStart.Global
-	if first.Since != nil && savedByThisRank && sameSteps {
-		staleSince = first.Since
-	} else {
-		run.counts.CatchUp(run.at, run.taken) // advances any stale counts without reading rows
+	sameSteps := saved.Order == initialCursor.Order && saved.Global == initialCursor.Global
+	if isStale && savedByThisRank && sameSteps { // recount will add the missing steps
+		return run.counts.ShareOf(rank, world), first.Since, nil
 	}
-	return run.counts.ShareOf(rank, world), staleSince, nil
+	run.counts.CatchUp(run.at, run.taken) // updates any stale counts in place, but only their row totals
+	return run.counts.ShareOf(rank, world), nil, nil
 }
 
 // savedRun is the parsed cursor of a run with streams.

@@ -16,16 +16,16 @@ import (
 // operations such as Split and Pack. Operations can be chained, and copy no data. Nothing is read until
 // [Dataset.Open], which also reports invalid arguments.
 //
-// Weighted and Mix draw different samples in each epoch, so call them last. Calling Select, Split or Weighted
-// after either of them freezes one draw for all epochs. So does calling Pack or Bucket after Weighted.
+// Weighted and Mix draw different samples in each epoch, so call them last. If Select, Split or Weighted follows
+// either of them, all epochs use the same draw. The same is true if Pack or Bucket follows Weighted.
 //
 // Select, Split and Weighted depend on row numbers, so they freeze the list of files. They use the list from the
 // original Dataset's last Open or, if it was never opened, from their own first Open. Files that are added later
 // are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
-	// open returns the top of the tree of views. common has the defaults for the options of all tables. use says how
-	// later operations will read the tables: view.Direct if they only renumber rows, and higher values if they copy,
-	// bucket or pack them.
+	// open opens the files and applies the operations. common has the defaults for the options of all tables. use says
+	// how later operations will read the tables: view.Direct if they only renumber rows, and higher values if they
+	// copy, bucket or pack them.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
 	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
@@ -41,8 +41,8 @@ func (d Dataset) Select(rows []int) Dataset {
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
 	d = freeze(d).refusingStreams("split", splitStreamsAdvice) // frozen once, for both sides
-	side := func(rest bool) Dataset {
-		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
+	side := func(isRest bool) Dataset {
+		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, isRest) })
 	}
 	return side(false), side(true)
 }
@@ -61,7 +61,7 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 	if sizes != nil {
 		sharedSizes.Store(&sizes)
 	}
-	side := func(rest bool) Dataset {
+	side := func(isRest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) {
 			if sharedSizes.Load() == nil {
 				units, err := s.Units()
@@ -70,7 +70,7 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 				}
 				sharedSizes.CompareAndSwap(nil, &units)
 			}
-			return s.SplitShards(fraction, seed, *sharedSizes.Load(), rest)
+			return s.SplitShards(fraction, seed, *sharedSizes.Load(), isRest)
 		})
 	}
 	return side(false), side(true)
@@ -253,16 +253,16 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 		}
 		return compose(parts, need, operation)
 	}
-	open := func(common shards.Options, use view.Use) (*view.Set, error) {
+	open := func(common shards.Options, laterNeed view.Use) (*view.Set, error) {
 		parts := make([]*view.Set, len(sets))
-		// Each runs in parallel, but delivers the datasets' warnings in order.
+		// The datasets open in parallel, but their warnings are delivered in order.
 		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 			if sets[i].open == nil {
 				return errors.New("pipeline: Dataset is not initialized; create it with Files, Own or Stream")
 			}
 			opts := common
 			opts.Context = ctx
-			parts[i], err = sets[i].open(opts, max(use, need))
+			parts[i], err = sets[i].open(opts, max(laterNeed, need))
 			return err
 		})
 		var set *view.Set

@@ -45,14 +45,16 @@ const noSample = -1
 // readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped. read reads a step, and
 // returns a batch.SampleError for a sample that should be dropped.
 func (s *skipper) readDropping(ctx context.Context, step batch.Step, read func(context.Context, batch.Step) (*batch.Batch, error)) (*batch.Batch, error) {
+	// If all samples are bad, ReplaceBadFrom asks padding for a row, and calls readKept with only that row.
+	padding := func(_, _ int) iter.Seq[int] { return slices.Values([]int{noSample}) }
 	readKept := func(ctx context.Context, kept batch.Step) (*batch.Batch, error) {
 		allDropped := kept.Padded == 1 && slices.Equal(kept.Samples, []int{noSample})
 		if allDropped {
-			kept = batch.Step{Epoch: kept.Epoch, Index: kept.Index}
+			emptyStep := batch.Step{Epoch: kept.Epoch, Index: kept.Index}
+			return read(ctx, emptyStep)
 		}
 		return read(ctx, kept)
 	}
-	padding := func(_, _ int) iter.Seq[int] { return slices.Values([]int{noSample}) }
 	causes := map[int]error{}
 	report := func(bad *batch.SampleError) error {
 		causes[bad.Sample] = s.causeOf(bad)

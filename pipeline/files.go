@@ -35,7 +35,7 @@ type files struct {
 	path   string
 	opts   shards.Options
 	latest *snapshot // the latest listing; shared with the frozen copies
-	kept   *snapshot // the listing that it always reads; nil unless it is frozen
+	kept   *snapshot // nil in the original; in a frozen copy, its listing, which may be unset until the first Open
 }
 
 // dataset wraps f as a Dataset.
@@ -70,9 +70,9 @@ func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 	}
 	// A frozen copy stores its listing only where there is none yet.
 	f.latest.CompareAndSwap(nil, &listing)
-	storedListing := f.kept.CompareAndSwap(nil, &listing)
-	listedFiles := opts.Snapshot == nil
-	if listedFiles && !storedListing {
+	isFirstListing := f.kept.CompareAndSwap(nil, &listing)
+	madeNewListing := opts.Snapshot == nil
+	if madeNewListing && !isFirstListing {
 		// A concurrent open stored its listing first, and may have seen other files. Retry with that listing.
 		set.Close()
 		return f.open(common, use)

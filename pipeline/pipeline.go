@@ -39,9 +39,10 @@ type Pipeline struct {
 	batches batchReader
 	active  activeReads // lets Close cancel running reads
 
-	// The columns of streams are found in a separate step, describeStreams, which may run after Open has returned.
-	describing  sync.Mutex           // held while Describe runs that step
-	undescribed *switchableAllocator // the tables' allocator while that step is pending, and otherwise nil
+	// Finding the columns of streams (describeStreams) may have to wait until after Open. Until then, undescribed
+	// keeps the tables' allocator, which describeStreams may switch. It is nil once the columns are known.
+	undescribed *switchableAllocator
+	describing  sync.Mutex // held while Describe calls describeStreams
 }
 
 // Opening.
@@ -136,8 +137,8 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// restrict applies Config.Select. For a Config.Sampler, it fixes one draw of Weighted or Mix, so that a
-// sample number means the same row in each epoch.
+// restrict applies Config.Select. It also prepares the dataset for a Config.Sampler, for which a sample number must
+// mean the same row in each epoch: Weighted and Mix, which normally draw new rows per epoch, then draw only once.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
@@ -297,28 +298,32 @@ func (p *Pipeline) defaultPrefetch() int {
 	if p.set.Packed() { // its batches are large, but quickly made
 		targetBytes = 32 << 20
 	}
-	batches := max(2*p.cfg.Workers, min(32, batchesIn(targetBytes)))
+	const mostSmallBatches = 32
+	batches := min(mostSmallBatches, batchesIn(targetBytes))
+	batches = max(batches, 2*p.cfg.Workers) // keep all workers busy, even if batches are large
+	// The only possible processors are the image decoder and Config.Transform.
 	onlyDecodesImages := len(p.batches.processors) > 0 && p.cfg.Transform == nil
-	if onlyDecodesImages { // one batch of images already keeps all cores busy
-		batches = min(batches, max(4, batchesIn(1<<30)))
+	if onlyDecodesImages { // one batch of images already keeps all cores busy, so save memory
+		imageLimit := max(4, batchesIn(1<<30))
+		batches = min(batches, imageLimit)
 	}
 	return batches
 }
 
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
-	const unknown = 1 << 19 // the fallback estimate: roughly one decoded image
+	const imageBytes = 1 << 19 // roughly one decoded image; also the estimate for rows of unknown size
 	table := p.firstTable()
 	columnsPending := p.undescribed != nil
 	if table == nil || p.hasBuckets() || columnsPending {
-		return unknown
+		return imageBytes
 	}
 	bytes, ragged := 8, false
 	for _, c := range p.columns {
 		bytes += c.RowBytes()
 		ragged = ragged || c.Ragged()
 		if c.Kind == "size" { // this column accompanies images of varying size
-			bytes += unknown
+			bytes += imageBytes
 		}
 	}
 	if ragged { // variable-length columns have no fixed size, so add the average stored size of a row

@@ -113,7 +113,7 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	return p, nil
 }
 
-// splitSteps applies Config.Accumulation to a new plan, which then gives batches instead of optimizer steps.
+// splitSteps applies Config.Accumulation. It sets p.splitter, and converts p.steps and p.batches.Size to batches.
 //
 // An epoch consists of full optimizer steps, and possibly one short step with the remaining samples. All ranks must
 // divide the short step into the same number of batches. For example, take 60 samples, 2 ranks, a batch size of 4 and
@@ -126,20 +126,25 @@ func (p *plan) splitSteps(c Config, endless bool) {
 	d := p.sampler
 	batchesPerStep := c.Accumulation
 	world := max(1, c.World)
-	shortStepRows := d.Order.Len() % d.Global // the samples in the short optimizer step that ends the epoch
-	p.splitter = stepSplitter{fullSteps: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, batchesPerStep), sampler: d}
-	optimizerSteps := p.steps
-	keepsShortStep := !c.DropLast || optimizerSteps > p.splitter.fullSteps // DropLast keeps a step that padding has filled
-	if keepsShortStep {
+	fullSteps := d.Order.Len() / d.Global
+	shortStepRows := d.Order.Len() % d.Global // for all ranks together
+	rankHasShortStep := p.steps > fullSteps   // p.steps still counts optimizer steps
+	p.splitter = stepSplitter{fullSteps: fullSteps, size: divideUp(p.batches.Size, batchesPerStep), sampler: d}
+
+	// Even with DropLast, the rank has the short step if padding has filled it.
+	if rankHasShortStep || !c.DropLast {
+		// So that all ranks agree, assume the worst case: the most rows of any rank, in the smallest batches of any.
 		smallestShare := sampler.PerRank(d.Global, world, world-1) // the last rank's rows in a full step
 		smallestBatch := divideUp(smallestShare, batchesPerStep)
-		p.splitter.lastBatches = min(batchesPerStep, divideUp(p.mostRows(shortStepRows), smallestBatch))
+		batchesNeeded := divideUp(p.mostRows(shortStepRows), smallestBatch)
+		p.splitter.lastBatches = min(batchesPerStep, batchesNeeded)
 	}
-	if d.Tail == sampler.Uneven && optimizerSteps == p.splitter.fullSteps {
+	if d.Tail == sampler.Uneven && p.steps == fullSteps {
 		// This rank has no row in the short step, so it needs padding to get as many batches as the others.
 		p.splitter.sampler.Tail = sampler.Pad
 	}
-	p.steps = p.splitter.fullSteps*batchesPerStep + p.splitter.lastBatches
+
+	p.steps = fullSteps*batchesPerStep + p.splitter.lastBatches
 	p.batches.Size = p.splitter.size
 	p.splitter.Shape = accumulation.Shape{Batches: batchesPerStep, Ranks: world}
 	if !endless {
@@ -157,8 +162,8 @@ func (p *plan) mostRows(rows int) int {
 	if p.stream == nil {
 		return divideUp(rows, world)
 	}
-	// Streams divide the global batch into slots (see sampler.Endless). Rounding can give a rank one extra row
-	// if the ranks' shares are unequal, or do not line up with the slots.
+	// Streams divide the global batch into a fixed number of shares, called slots (see sampler.Endless). Rounding can
+	// give a rank one extra row if the ranks' shares are unequal, or do not line up with the slots (3 ranks, 8 slots).
 	unequalShares := p.sampler.Global%world != 0
 	misalignedSlots := p.stream.Slots%world != 0 && world%p.stream.Slots != 0
 	if unequalShares || misalignedSlots {
@@ -201,16 +206,18 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
 	}
+	var optimizerStepAt func(index int) batch.Step
 	switch {
 	case p.stream != nil:
-		at = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
-	case p.splitter.accumulates():
-		at = p.splitter.sampler.StepAt(epoch)
+		optimizerStepAt = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
+	case p.splitter.accumulates(): // its copy of the sampler may add padding: see splitSteps
+		optimizerStepAt = p.splitter.sampler.StepAt(epoch)
 	default:
-		at = p.sampler.StepAt(epoch)
+		optimizerStepAt = p.sampler.StepAt(epoch)
 	}
+	at = optimizerStepAt
 	if p.splitter.accumulates() {
-		at = p.splitter.batchesAt(at)
+		at = p.splitter.batchesAt(optimizerStepAt)
 	}
 	if p.stream != nil {
 		at = p.recent.keeping(at)

@@ -3,7 +3,6 @@ package pipeline
 import (
 	"context"
 	"iter"
-	"slices"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -24,11 +23,16 @@ type allowedRows struct {
 	warned once.Keys
 }
 
-// allowedEpoch is a cache entry with the rows that a sampler allows in an epoch. Its key is external and epoch.
+// allowedEpoch is a cache entry with the rows that a sampler allows in an epoch.
 type allowedEpoch struct {
+	key  allowedKey
+	rows *view.Allowed
+}
+
+// allowedKey identifies a sampler and an epoch.
+type allowedKey struct {
 	external *skipping.Sampler // a sampler outside the pipeline, such as Python's, or nil
 	epoch    int               // always 0 without Config.Sampler
-	rows     *view.Allowed
 }
 
 // limitedOrder is a sampling order that forms groups of samples with a size limit, such as tokens per batch.
@@ -43,42 +47,46 @@ const keptEpochs = 4
 //  2. Config.Sampler, whose samples may differ in each epoch.
 //  3. The dataset itself, which allows all selected rows except those with a weight of 0.
 func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed, err error) {
-	var entry allowedEpoch
+	var key allowedKey
 	var externalSamples skipping.Bits
 	if external := skipping.SamplerOf(ctx); external != nil {
 		if externalSamples, err = external.Allowed(ctx, step.Index); err != nil {
 			return nil, err
 		}
 		if len(externalSamples) > 0 {
-			entry.external = external
+			key.external = external
 		}
 	}
 	// An empty Config.Sampler is only a placeholder for an external one.
 	hasConfigSampler := a.cfg.Sampler != nil && a.plan.Load().sampler.Order.Len() > 0
 	if hasConfigSampler {
-		entry.epoch = step.Epoch
+		key.epoch = step.Epoch
 	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	sameKey := func(e allowedEpoch) bool { return e.external == entry.external && e.epoch == entry.epoch }
-	if i := slices.IndexFunc(a.recent, sameKey); i >= 0 {
-		return a.recent[i].rows, nil
+	for _, cached := range a.recent {
+		if cached.key == key {
+			return cached.rows, nil
+		}
 	}
-	var sampled *view.Allowed // stays nil in case 3
-	if entry.external != nil {
+	var bySampler *view.Allowed
+	if key.external != nil {
 		samplesAfter := skipping.From(externalSamples.From).After // iterates over the bitset
-		sampled = a.sampled(externalSamples.Has, samplesAfter)
+		bySampler = a.fromSampler(externalSamples.Has, samplesAfter)
 	} else if hasConfigSampler {
-		sampled = a.ofConfigSampler(step.Epoch)
+		bySampler = a.ofConfigSampler(step.Epoch)
 	}
-	// The reader handles case 3, and expands any buckets into their rows.
-	if entry.rows, err = a.reader.Allowed(ctx, sampled); err != nil {
+	// The reader expands any buckets into their rows. Given nil, it returns the rows that the dataset itself allows.
+	rows, err := a.reader.Allowed(ctx, bySampler)
+	if err != nil {
 		return nil, err
 	}
-	evicted := max(0, len(a.recent)+1-keptEpochs)
-	a.recent = append(a.recent[evicted:], entry)
-	return entry.rows, nil
+	if len(a.recent) == keptEpochs {
+		a.recent = a.recent[1:]
+	}
+	a.recent = append(a.recent, allowedEpoch{key: key, rows: rows})
+	return rows, nil
 }
 
 // ofConfigSampler returns the samples that Config.Sampler allows in an epoch.
@@ -86,7 +94,7 @@ func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
 	allEpochs := a.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
 	after := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
-	sampled := a.sampled(has, after)
+	sampled := a.fromSampler(has, after)
 	if order, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
 		sampled.Limit = order.Limit()
 	}
@@ -108,9 +116,9 @@ func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)
 }
 
-// sampled builds a view.Allowed from a sampler's functions: has tests a sample, and after yields its replacements.
+// fromSampler builds a view.Allowed from a sampler's functions: has tests a sample, and after yields its replacements.
 // Replacements beyond the end of the dataset are left out.
-func (a *allowedRows) sampled(has func(int) bool, after func(int) iter.Seq[int]) *view.Allowed {
+func (a *allowedRows) fromSampler(has func(int) bool, after func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < a.set.Len() }
 	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(after(sample), exists) }}
 }

@@ -18,7 +18,7 @@ import (
 // resumer finds the plan and the position that continue a saved run. It changes nothing in the
 // pipeline: Pipeline.Resume adopts its result.
 //
-// The entry point is continueBatches, which handles gradient accumulation. It calls continuation, which
+// The entry point is continueBatches, which handles gradient accumulation. It calls resumeAtBoundary, which
 // chooses one of three methods:
 //
 //   - resumeSame, if the dataset is unchanged and the options alone determine the order;
@@ -30,7 +30,7 @@ type resumer struct {
 }
 
 // continueBatches returns the plan that continues a run, and the position in it. Both c and at count batches, so
-// it converts them to and from the optimizer steps that continuation counts.
+// it converts them to and from the optimizer steps that resumeAtBoundary counts.
 func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	// For example, with 3 batches per optimizer step (shape.Batches), a cursor after 7 batches becomes a saved
 	// cursor after 2 optimizer steps, and 1 extra batch.
@@ -39,29 +39,34 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 		return nil, c, err
 	}
 	if extraBatches > 0 {
-		next, at, err = r.continueStep(c, saved, shape)
+		next, at, err = r.resumeMidStep(c, saved, shape)
 	} else {
-		next, at, err = r.continuation(saved)
+		next, at, err = r.resumeAtBoundary(saved)
 	}
-	betweenAccumulatedSteps := extraBatches == 0 && shape.Batches > 1
-	globalChanged := saved.Global != r.fresh.sampler.Global
-	if err != nil && betweenAccumulatedSteps && globalChanged {
-		err = fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, shape.Batches)
-	}
-	if err != nil || !next.splitter.accumulates() {
+	if err != nil {
+		// An error about a changed global batch size may name steps, which the user would mistake for batches.
+		betweenAccumulatedSteps := extraBatches == 0 && shape.Batches > 1
+		globalChanged := saved.Global != r.fresh.sampler.Global
+		if betweenAccumulatedSteps && globalChanged {
+			err = fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, shape.Batches)
+		}
 		return next, at, err
+	}
+	if !next.splitter.accumulates() {
+		return next, at, nil
 	}
 	if at.Epoch != saved.Epoch { // the run continues with the next epoch
 		extraBatches = 0
 	}
-	at.Step = min(at.Step*next.splitter.Batches+extraBatches, next.steps)
+	batchesDone := at.Step*next.splitter.Batches + extraBatches
+	at.Step = min(batchesDone, next.steps) // the last optimizer step of an epoch may have fewer batches
 	return next, at, nil
 }
 
-// continueStep resumes in the middle of an optimizer step. saved and shape come from splitCursor(c). The
+// resumeMidStep resumes in the middle of an optimizer step. saved and shape come from splitCursor(c). The
 // interrupted step must consist of the same batches as before, so the accumulation settings and the dataset must
 // be unchanged.
-func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
+func (r resumer) resumeMidStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
 	// Find the optimizer step's boundaries, in batches, to suggest them in error messages.
 	stepStart := saved.Step * shape.Batches
 	stepEnd := stepStart + shape.Batches
@@ -81,12 +86,12 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 			problem, savedSettings, currentSettings, advice)
 	}
 	if !r.cfg.AllowChanges {
-		return r.continuation(saved)
+		return r.resumeAtBoundary(saved)
 	}
 	// Changes cannot take effect within an optimizer step, so continue with a copy that disallows them.
 	strict := resumer{new(*r.openData), r.fresh}
 	strict.cfg.AllowChanges = false
-	next, at, err := strict.continuation(saved)
+	next, at, err := strict.resumeAtBoundary(saved)
 	if err != nil {
 		return nil, c, fault.Optionf("%s, and Config.AllowChanges applies only between optimizer steps, so the run cannot resume: %w; "+
 			"if the dataset has changed, %s", problem, err, advice)
@@ -94,8 +99,8 @@ func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape)
 	return next, at, nil
 }
 
-// continuation returns the plan that continues a run, and the position in it.
-func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+// resumeAtBoundary returns the plan that continues a run, and the position in it. Both cursors count optimizer steps.
+func (r resumer) resumeAtBoundary(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	if c == (sampler.Cursor{}) {
 		return r.fresh, c, nil
 	}
@@ -134,6 +139,8 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	d := r.fresh.sampler
 	globalChanged := c.Global > 0 && c.Global != d.Global
+	// With 10 rows, a global batch of 4 and DropLast, the epoch is over after 8 rows. It must stay over even if a new
+	// global batch of 2 would make a full step of the other 2.
 	if globalChanged && r.onlyDroppedRowsRemain(c, d.Order.Len()) {
 		c.Epoch, c.Step = c.Epoch+1, 0
 	}
@@ -172,7 +179,7 @@ func withinEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
 	return c
 }
 
-// resumeRunState is continuation for a run whose state is stored as JSON, or whose data has
+// resumeRunState implements resumeAtBoundary if the cursor records the history of the order, or the dataset has
 // changed.
 func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	saved, err := runstate.Parse(c.Order)
@@ -252,17 +259,22 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
 	fullSteps := length / c.Global
 	remainder := length % c.Global
-	tailDropsRest := c.Tail == sampler.Drop && remainder < max(1, r.cfg.World)
-	dropsRest := r.dropsShortStep(c, length) || tailDropsRest
-	endsWithFullStep := remainder == 0 || (dropsRest && fullSteps > 0)
-	if c.Step > fullSteps || (c.Step == fullSteps && endsWithFullStep) {
+	tailDropsRemainder := c.Tail == sampler.Drop && remainder < max(1, r.cfg.World) // less than one row per rank
+	dropsRemainder := r.dropsShortStep(c, length) || tailDropsRemainder
+	endsWithFullStep := remainder == 0 || (dropsRemainder && fullSteps > 0)
+	epochIsOver := c.Step > fullSteps
+	if endsWithFullStep {
+		epochIsOver = c.Step >= fullSteps
+	}
+	if epochIsOver {
 		return runstate.EpochPosition{Epoch: c.Epoch + 1}
 	}
 	return runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
 }
 
 // dropsShortStep reports whether Config.DropLast omits the incomplete last step of an epoch, under the cursor's
-// global batch size. The step is kept if padding completes it.
+// global batch size. The step is kept if padding completes it: with 4 ranks and a global batch of 8, a remainder of
+// 7 rows is padded to 8 and kept, while one of 3 rows is padded to 4 and dropped.
 func (r resumer) dropsShortStep(c sampler.Cursor, length int) bool {
 	world := max(1, r.cfg.World)
 	remainder := length % c.Global
@@ -271,7 +283,7 @@ func (r resumer) dropsShortStep(c sampler.Cursor, length int) bool {
 	return r.cfg.DropLast && !filled
 }
 
-// resumeStreams is continuation for data with streams. Package streamstate explains its steps.
+// resumeStreams implements resumeAtBoundary for data with streams: see package streamstate.
 func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	saved, err := streamstate.Parse(c.Order)
 	if err != nil {
@@ -288,9 +300,9 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	keepsLanes := func(id int) string { return r.laneChangeObstacle(id, c, saved, marks, counts) }
+	whyLanesMustStay := func(id int) string { return r.laneChangeObstacle(id, c, saved, marks, counts) }
 	data := r.cfg.runData(r.set)
-	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: keepsLanes}, c)
+	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: whyLanesMustStay}, c)
 	if err == nil {
 		err = r.checkChanges(next.Changes)
 	}

@@ -39,9 +39,11 @@ type Stats struct {
 // fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
 // waited less than 5% of the time. A wait that is still in progress is included.
 func (s Stats) Bottleneck() (stage, advice string) {
-	// The diagnosis normally uses the recent measurements in s.Pace. s is a copy, so it can be adjusted first.
+	// The diagnosis uses the recent measurements in s.Pace. If there are too few, fill it in from the totals since
+	// Open. s is a copy, so the caller does not see these changes.
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
-	if s.Pace.Gaps == 0 && tooFewRecentSteps { // fall back to the totals
+	noWaitBetweenEpochs := s.Pace.Gaps == 0
+	if tooFewRecentSteps && noWaitBetweenEpochs {
 		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in s.Wait.
 		s.Wait = max(s.Wait, s.Pace.Stalled)
 		s.Pace.Wait = s.WaitShare()
@@ -83,9 +85,9 @@ const manyRows = 32
 //
 // Any other cause is treated as a shortage of CPU time.
 func (s Stats) adviceFor(cause pace.Cause, stage string) string {
-	// needed estimates the number of workers that would eliminate the wait.
-	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
-	// The rows in flight are the workers times the average batch size, which is Samples/Steps.
+	// Estimate the workers that would eliminate the wait: if the loop waits half of the time, twice as many.
+	neededWorkers := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
+	// The rows in flight are Workers * Samples/Steps. Both sides are multiplied by Steps to avoid the division.
 	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
 	switch {
 	case cause == pace.Gaps:
@@ -102,8 +104,8 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 		return "increase Config.Workers and Streaming.Lanes"
 	case cause == pace.Waiting && stage == "gather" && manyRowsInFlight:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
-	case cause == pace.Waiting && s.Pace.Room < needed: // the prefetch depth does not allow that many workers
-		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*needed)
+	case cause == pace.Waiting && s.Pace.Room < neededWorkers: // the prefetch depth does not allow that many workers
+		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*neededWorkers)
 	case cause == pace.Waiting && s.auto:
 		return fmt.Sprintf("workers are added automatically, so if their number stays at %d, "+
 			"use faster storage or increase Config.Workers", s.Pace.Workers)
@@ -158,10 +160,13 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	downloadShare := min(1, float64(tables.Sum(timing.Downloading))/float64(max(1, tables.Sum(timing.Filling))))
 	cacheWait := opening + blocked
 	estimate := time.Duration(downloadShare * float64(cacheWait))
-	// Clamp the estimate so that neither part decreases.
+	// Neither part may decrease. If the last report was 3s of download and 5s of decoding, and the total is now 10s,
+	// the download must be between 3s and 5s.
+	minDownload := t.cacheDownload
 	maxDownload := cacheWait - t.cacheDecode
-	t.cacheDownload = min(max(t.cacheDownload, estimate), maxDownload)
+	t.cacheDownload = min(max(minDownload, estimate), maxDownload)
 	t.cacheDecode = cacheWait - t.cacheDownload
+
 	s := Stats{Stats: loop, Download: t.cacheDownload}
 	s.Wait += opening
 	s.Images = t.images.Sum()

@@ -22,8 +22,8 @@ import (
 //   - A lane is a sequence of a stream's files that are read one at a time.
 //   - A slot is a share of the global batch. Several slots may draw rows from the same lane.
 //   - A bookmark is the saved file position from which a lane can resume.
-//   - A lane's "passed" rows are those that all of its slots have moved beyond. Its "reached" rows extend to its
-//     fastest slot.
+//   - Slots may use a lane's rows out of order. After rows 0 to 5 and 7, the lane has "passed" 6 rows and "reached"
+//     8, and row 7 is "ahead".
 //   - A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 type streamPlan struct {
 	streamstate.Run
@@ -54,8 +54,8 @@ func (s *streamPlan) totalWeight() (sum int) {
 }
 
 // slack returns how many rows of a lane may lie between the slowest and the fastest of its slots.
-// That is the present distance, which changes of the global batch may have increased, plus four
-// rows for each slot.
+// That is the present distance, which changes of the global batch may have increased, plus a margin of
+// four rows for each of the lane's slots, and two more.
 func (s *streamPlan) slack(id int, start bookmark.Start) int {
 	apart := 0
 	for lane, passed := range start.Passed {
@@ -69,16 +69,18 @@ func (s *streamPlan) slack(id int, start bookmark.Start) int {
 // cursor, which limits how detailed the bookmarks can be.
 func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) string {
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
+	// A partly delivered step is excluded from passed, but included in taken and ahead. All are by source and lane.
 	passed := s.rank.Passed(epoch, step)
-	next := step    // the first step from which no row has been delivered
-	taken := passed // the rows before that step, by source and lane
+	taken := passed
+	firstUntouchedStep := step
 	if begun {
-		next++
-		taken = s.rank.Passed(epoch, next)
+		firstUntouchedStep = step + 1
+		taken = s.rank.Passed(epoch, firstUntouchedStep)
 	}
-	ahead := s.rank.Ahead(epoch, next) // later rows that were delivered early, by faster slots
-	var choices []streamstate.Choice   // each bookmark in several forms, which differ in size and detail
-	upToDate := map[int]bool{}         // the IDs of the streams that provide new bookmarks
+	ahead := s.rank.Ahead(epoch, firstUntouchedStep)
+
+	var choices []streamstate.Choice // each bookmark in several forms, which differ in size and detail
+	upToDate := map[int]bool{}       // the IDs of the streams that provide new bookmarks
 	for source, component := range s.streams() {
 		id := component.ID
 		// Call IsUnchecked before Changed, because the background check for changes may finish in between.
@@ -137,16 +139,18 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 		Stale:     slices.ContainsFunc(counts, func(saved tally.RankCounts) bool { return saved.Since != nil }),
 	}
 	hasAllCounts := hasCounts && !coverage.LacksRank && !coverage.Stale
-	if hasAllCounts { // every rank has reported its changes, so no stream remains "possibly changed"
+	// Allowed lists the streams that may have changed unnoticed, in the lanes of other ranks.
+	if hasAllCounts { // every rank has reported its changes, so no doubt remains
 		s.loaded.Allowed = nil
 	}
 	isThisRank := func(saved tally.RankCounts) bool { return saved.Rank == cfg.Rank && saved.World == max(1, cfg.World) }
 	usesOtherRanksCursor := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isThisRank)
+	needsOnlyOwnBookmarks := marks.OwnOnly && !usesOtherRanksCursor
 	for _, component := range s.streams() {
 		id := component.ID
 		start := bookmark.Start{Marks: marks.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
-		start.OwnOnly = marks.OwnOnly && !usesOtherRanksCursor // whether bookmarks of other ranks are unnecessary
-		start.Deals = len(s.Sources[id].EarlierLanes)          // how often the number of lanes has changed
+		start.OwnOnly = needsOnlyOwnBookmarks
+		start.Deals = len(s.Sources[id].EarlierLanes) // how often the number of lanes has changed
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
 		start.Coverage = coverage
 		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
@@ -156,12 +160,12 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 		start = start.RewindToBookmarks() // matters if steps were skipped after the state was saved
 		changedBefore := slices.Contains(marks.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
-		if changedBefore {
+		if changedBefore { // a change can leave row numbers that are never requested, and so never bookmarked
 			start.Coverage.Tolerance = s.slack(id, start)
 		}
 		s.starts[id] = start
-		allowedBefore := slices.Contains(s.loaded.Allowed, id)
-		if err := checkStart(start, changedBefore, allowedBefore); err != nil {
+		mayHaveChanged := slices.Contains(s.loaded.Allowed, id)
+		if err := checkStart(start, changedBefore, mayHaveChanged); err != nil {
 			return fmt.Errorf("sampler: cannot resume %s: %w", component.Label(), err)
 		}
 	}
@@ -170,10 +174,10 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 
 // checkStart fails if bookmarks that a stream requires are missing.
 //
-// changedBefore means that the stream changed at an earlier resume, and allowedBefore that it may have. If only
+// changedBefore means that the stream changed at an earlier resume, and mayHaveChanged that it may have. If only
 // start.Changed is set, the change is new: the packed length, a file or the number of lanes differs, and the
 // lanes have not handled that yet.
-func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
+func checkStart(start bookmark.Start, changedBefore, mayHaveChanged bool) error {
 	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
 		return nil
 	}
@@ -187,7 +191,7 @@ func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
 	case start.Changed:
 		reason = hasChanged
 		err = start.CanChange() // every lane must be able to switch to the changed stream exactly
-	case allowedBefore:
+	case mayHaveChanged:
 		reason = "the stream may have changed when the run was previously resumed"
 		start.OwnOnly = true // the bookmarks of this rank's lanes suffice
 		err = start.CanGoOn()

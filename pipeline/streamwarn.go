@@ -15,7 +15,7 @@ import (
 // to replay (read and transform again) its earlier rows.
 
 // seekStreams prepares the streams for an iteration that starts after skip batches of an epoch. It lets failed lanes
-// retry, and issues all warnings in this file. The last of them is about replays that are long or may be inexact.
+// retry. It warns of too few files, sorted data, shared lanes, and replays that are long or may be inexact.
 func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	plan := current.stream
 	if plan == nil {
@@ -47,7 +47,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		for lane := first; lane < end; lane++ {
 			rows := s.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
 			replayed += rows
-			if rows > 0 && start.Coverage.LacksRank && !start.OwnOnly {
+			if rows > 0 && start.LacksNeededRank() {
 				mayDiffer = true
 			}
 		}
@@ -98,7 +98,7 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 	plan := current.stream
 	sourceLanes := plan.Sources[component.ID].Lanes
 	globalBatch := current.sampler.Global
-	// The source fills only a share of each batch, so scale its lanes up to a whole batch.
+	// Scale the lanes up to a whole batch: 4 lanes for a quarter of the batch shuffle as well as 16 for all of it.
 	scaledLanes := sourceLanes * plan.totalWeight() / component.Weight
 	if !lanes.TooFew(scaledLanes, globalBatch) {
 		return
@@ -162,21 +162,22 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 // mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.
 const mostSharing = 4
 
-// lanesToShare returns the number of lanes to recommend. The candidates divide the number of ranks, give each lane
-// at most mostSharing ranks, and leave no lane of any stream without a file. It returns the largest candidate that
-// deals all files evenly. If there is none, it returns the smallest candidate, or 0 if there are no candidates.
-func lanesToShare(world int, streams []streamstate.Component) (fewest int) {
-	for sharing := 1; sharing <= mostSharing; sharing++ {
-		lanes := world / sharing
-		hasFewFiles := func(c streamstate.Component) bool { return len(c.Files) < lanes }
-		if world%sharing != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasFewFiles) {
+// lanesToShare returns the number of lanes to recommend, or 0 if none is possible. It tries 1 to mostSharing ranks
+// per lane, so 8, 4 and 2 lanes for 8 ranks. It returns the first number among which all files can be divided evenly,
+// or else the last possible one.
+func lanesToShare(world int, streams []streamstate.Component) int {
+	lastPossible := 0
+	for ranksPerLane := 1; ranksPerLane <= mostSharing; ranksPerLane++ {
+		lanes := world / ranksPerLane
+		hasTooFewFiles := func(c streamstate.Component) bool { return len(c.Files) < lanes }
+		if world%ranksPerLane != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasTooFewFiles) {
 			continue
 		}
 		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }
 		if !slices.ContainsFunc(streams, isUneven) {
 			return lanes
 		}
-		fewest = lanes
+		lastPossible = lanes
 	}
-	return fewest
+	return lastPossible
 }

@@ -91,8 +91,9 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	if out == in { // Transform has modified the batch in place
 		c.setStep(out, step, "Config.Transform")
 		rowsMoved := !slices.Equal(out.Samples, step.Samples)
-		if rowsMoved && reflect.DeepEqual(metadataOf(out), before) { // the metadata was not moved with the rows
-			out.Sources, out.Origins, out.Nulls = nil, nil, nil
+		metadataIsStale := rowsMoved && reflect.DeepEqual(metadataOf(out), before)
+		if metadataIsStale {
+			out.Sources, out.Origins, out.Nulls = nil, nil, nil // inheritMetadata fills only nil fields
 			inheritMetadata(out, before, step.Samples)
 		}
 		if err := view.CheckNulls(out, "Config.Transform"); err != nil {
@@ -116,7 +117,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 }
 
 // hasAmbiguousPadding reports whether step has padding rows that cannot be located in out, because out has
-// the same number of rows but not their sample numbers.
+// the same number of rows but not their sample numbers. Traits.Unnumbered marks a batch that was built without them.
 func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 	if !out.Traits.Unnumbered || step.Padded <= 0 {
 		return false
@@ -163,11 +164,11 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
 	}
-	alloc := c.Alloc
-	if alloc == batch.Heap { // no special memory is required, so let the batch stay where the program put it
-		alloc = nil
+	destination := c.Alloc
+	if destination == batch.Heap { // no special memory is required
+		destination = nil // tells Move that the batch may stay where the program put it
 	}
-	b, err := b.Move(alloc) // this also copies a batch that serves several steps
+	b, err := b.Move(destination) // this also copies a batch that user code returns for several steps
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: cannot use the batch from %s: %w", from, err)
 	}

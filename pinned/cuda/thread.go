@@ -175,7 +175,8 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 // Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
 func (d *Device) runOffThread(f func() error) <-chan error {
 	end := make(chan error, 1)
-	// Close takes the gate and then waits for d.waits, so it cannot miss a goroutine that starts here.
+	// Close sets d.closed under the lock d.gate, and then waits for the goroutines in d.waits. Holding the lock here
+	// ensures that it cannot miss the new one.
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	if d.closed {
@@ -244,8 +245,10 @@ func (t *Thread) Fill(s Stream, dst uintptr, value byte, n int) error {
 
 // drain waits for the Device's copy and compute streams, as part of Close.
 func (t *Thread) drain() error {
-	copies := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
-	compute := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
-	copyErr := t.reapCopies(true)           // cleans up the finished copies, and returns their first error
-	return cmp.Or(copies, compute, copyErr) // later errors only repeat the first
+	copyStreamErr := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
+	computeStreamErr := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
+	const closing = true
+	reapErr := t.reapCopies(closing) // cleans up the finished copies, and returns their first error
+	// Later errors only repeat the first.
+	return cmp.Or(copyStreamErr, computeStreamErr, reapErr)
 }

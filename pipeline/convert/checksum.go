@@ -21,8 +21,8 @@ import (
 // change it.
 var pieceBytes int64 = 256 << 20
 
-// fileBytes is the minimum size charged for a file in a piece, to account for the cost of opening it.
-const fileBytes = 64 << 10
+// minFileCost is the minimum size charged for a file in a piece, to account for the cost of opening it.
+const minFileCost = 64 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -53,7 +53,7 @@ func listingOf(files []shards.OriginFile) string {
 // sumsDir for the others to reuse. An empty sumsDir disables sharing.
 func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
 	pieces := piecesOf(files)
-	if len(pieces) < 2 {
+	if len(pieces) < 2 { // there is no work to divide, so disable sharing
 		sumsDir = ""
 	}
 	sums := make([]string, len(pieces))
@@ -83,7 +83,7 @@ func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 			last := len(pieces) - 1
 			pieces[last] = append(pieces[last], section{f, offset, size})
 			offset += size
-			bytesLeft -= max(size, fileBytes)
+			bytesLeft -= max(size, minFileCost)
 		}
 	}
 	return pieces

@@ -76,7 +76,8 @@ func (c *conversion) unifySchemas(ctx context.Context, a output.Attempt, parts [
 	if !c.plan.Typed {
 		return nil
 	}
-	return output.Fit(ctx, a, parts, false, c.shardRows)
+	const tensors = false // must match the argument of coltype.Fields in tableWriter.write
+	return output.Fit(ctx, a, parts, tensors, c.shardRows)
 }
 
 // write writes this part's output tables, skipping those that an earlier attempt has recorded as finished.
@@ -89,12 +90,12 @@ func (c *conversion) write(ctx context.Context, a output.Attempt, recorded outpu
 	}
 	if segments := len(recorded.Segments); segments > 0 && c.plan.Typed {
 		// Continue with the column types that the earlier attempt had reached.
-		var last output.Keys
-		if err := json.Unmarshal(recorded.Segments[segments-1], &last); err != nil {
+		var lastNote output.Keys // package output calls columns "keys"
+		if err := json.Unmarshal(recorded.Segments[segments-1], &lastNote); err != nil {
 			return fmt.Errorf("the progress records in %s are corrupt: %w; "+
 				"remove that path and run this part of the conversion again", recorded.Name, err)
 		}
-		c.columnTypes = last.Keys
+		c.columnTypes = lastNote.Keys
 	}
 	finished := min(len(tables), len(recorded.Segments))
 	if err := c.copy(ctx, a, tables[finished:]); err != nil {

@@ -144,10 +144,10 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.plan.Typed {
 		defer c.reader.Close()
 	}
-	// Also store the JSON keys that are not columns of batches. identify computes the hashes on which all parts must
-	// agree, and turns off Typed or HiddenKeys if the first part was written without them.
-	c.plan.HiddenKeys = true
+	c.plan.HiddenKeys = true // also store the JSON keys that are not columns of batches
 	if c.job.Parts > 1 || remote {
+		// Add the hashes on which all parts must agree to c.plan. This also turns off Typed or HiddenKeys if the first
+		// part was written without them.
 		if err := c.identify(ctx, opts); err != nil {
 			return nil, err
 		}

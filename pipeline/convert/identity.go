@@ -30,7 +30,8 @@ type identity struct {
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
-// identify completes c.plan. It hashes the contents of the local files only if that is necessary.
+// identify sets the options and the hashes in c.plan. If another part has started, it also adopts that part's format
+// (Typed and HiddenKeys). It hashes the contents of the local files only if that is necessary.
 func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	origin := c.table.Origin()
 	c.plan.Options = origin.Options
@@ -46,20 +47,20 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	}
 
 	first, sumsDir, err := c.firstPlan(ctx)
-	isFirstPart := first == (identity{})
-	if !isFirstPart { // write the same format as the first part
+	if err != nil {
+		return err
+	}
+	if isLaterPart := first != (identity{}); isLaterPart {
 		c.plan.Typed = c.plan.Typed && first.Typed
 		c.plan.HiddenKeys = first.HiddenKeys
-	}
-	switch {
-	case err != nil:
-		return err
-	case isFirstPart: // there is nothing to compare with, so hash the contents below
-	case first.Listing != c.plan.Listing:
-		return nil // Files stays empty, so identity.check refuses this part
-	case first.Stamp == c.plan.Stamp: // the very same files, unchanged
-		c.plan.Files = first.Files
-		return nil
+		if first.Listing != c.plan.Listing {
+			// The files differ, so do not hash them. identity.check will report the empty c.plan.Files as a mismatch.
+			return nil
+		}
+		if first.Stamp == c.plan.Stamp { // the very same files, unchanged
+			c.plan.Files = first.Files
+			return nil
+		}
 	}
 	contents, err := checksum(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
 	c.plan.Files = hashOf(c.plan.Listing, contents)

@@ -121,10 +121,10 @@ func (c *conversion) outputTables() (all []outputTable) {
 	for _, s := range c.splits {
 		totalShards += c.shardCount(s)
 	}
-	// This process writes shards first to end-1. The loop keeps both numbers relative to the current split.
-	// For example, the range [2, 4) misses a first split with 1 shard, and becomes [1, 3) for the second split.
-	first := totalShards * c.job.Part / c.job.Parts
-	end := totalShards * (c.job.Part + 1) / c.job.Parts
+	// The shards are numbered across all splits. This process writes those from partFirst to partEnd-1.
+	partFirst := totalShards * c.job.Part / c.job.Parts
+	partEnd := totalShards * (c.job.Part + 1) / c.job.Parts
+	earlierShards := 0 // the shards of the splits before s
 	for i := range c.splits {
 		s := &c.splits[i]
 		splitShards := c.shardCount(*s)
@@ -132,12 +132,15 @@ func (c *conversion) outputTables() (all []outputTable) {
 		if upload.IsURL(c.job.Out) {
 			shardsPerTable = 1
 		}
-		for shard := max(first, 0); shard < min(end, splitShards); shard += shardsPerTable {
-			endShard := min(shard+shardsPerTable, end, splitShards)
+		// Find this process's shards within s. The range is empty if it has none.
+		first := max(partFirst-earlierShards, 0)
+		end := min(partEnd-earlierShards, splitShards)
+		for shard := first; shard < end; shard += shardsPerTable {
+			endShard := min(shard+shardsPerTable, end)
 			endRow := min(endShard*c.shardRows, s.rows)
 			all = append(all, outputTable{split: s, segment: len(all), first: shard * c.shardRows, end: endRow})
 		}
-		first, end = first-splitShards, end-splitShards
+		earlierShards += splitShards
 	}
 	return all
 }
@@ -150,7 +153,8 @@ func (c *conversion) steps(tables []outputTable) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		index := 0
 		for _, t := range tables {
-			for first := t.first; first == t.first || first < t.end; first += c.stepRows {
+			loopEnd := max(t.end, t.first+1) // run once even if t is empty
+			for first := t.first; first < loopEnd; first += c.stepRows {
 				step := batch.Step{Index: index}
 				for row := first; row < min(first+c.stepRows, t.end); row++ {
 					step.Samples = append(step.Samples, t.split.at(row))

@@ -23,7 +23,8 @@ type tableWriter struct {
 	flat  *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
-// copy appends the rows of a step. If the table turns out to exist already, it discards this process's output.
+// copy appends the rows of a step. If the table turns out to exist already, it discards this process's output, and
+// later calls write nothing. They still read typed rows, because the progress record must list their column types.
 func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	if w.plan.Typed {
 		err = w.reader.Read(ctx, step, func(rows typed.Rows) error { return w.write(ctx, rows) })
@@ -40,13 +41,17 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 // write appends typed rows, widening the column types (w.columnTypes) if the rows require it.
 func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
-	if err == nil {
-		w.columnTypes, err = coltype.WidenKeys(w.columnTypes, types)
-	}
-	if err != nil || w.lostRace { // even if the other process has won, w.columnTypes is needed for the progress record
+	if err != nil {
 		return err
 	}
-	keys := coltype.Fields(w.columnTypes, false)
+	if w.columnTypes, err = coltype.WidenKeys(w.columnTypes, types); err != nil {
+		return err
+	}
+	if w.lostRace {
+		return nil
+	}
+	const tensors = false
+	keys := coltype.Fields(w.columnTypes, tensors)
 	// Create the writer for the first rows. Afterwards, update it in case the column types have widened.
 	if w.typed == nil {
 		w.typed, err = typed.Create(w.dir, typed.Config{Keys: keys, RowsPerShard: w.shardRows, Format: w.table.Traits().CombinedFormat()})

@@ -66,25 +66,25 @@ func (l library) probe() (inv Inventory, err error) {
 // inspect describes d, the GPU with index i. A failed query does not stop the others.
 func (l library) inspect(i int, d nvml.Device) GPU {
 	g := GPU{Index: i, NUMA: -1}
-	// ask runs a query, and records any failure in g.Missing. If function is not empty, the query only
-	// runs if NVML exports that function.
+	// ask runs a query, and records any failure in g.Missing. It first checks that NVML exports the named function.
+	const noCheck = "" // in place of a function that NVML always exports
 	ask := func(what, function string, query func() nvml.Return) {
 		code := nvml.ERROR_FUNCTION_NOT_FOUND
-		if function == "" || l.has(function) {
+		if function == noCheck || l.has(function) {
 			code = query()
 		}
 		if code != nvml.SUCCESS {
 			g.Missing = append(g.Missing, what+": "+code.Error())
 		}
 	}
-	ask("name", "", func() (code nvml.Return) { g.Name, code = d.GetName(); return code })
-	ask("UUID", "", func() (code nvml.Return) { g.UUID, code = d.GetUUID(); return code })
-	ask("memory", "", func() nvml.Return {
+	ask("name", noCheck, func() (code nvml.Return) { g.Name, code = d.GetName(); return code })
+	ask("UUID", noCheck, func() (code nvml.Return) { g.UUID, code = d.GetUUID(); return code })
+	ask("memory", noCheck, func() nvml.Return {
 		m, code := d.GetMemoryInfo()
 		g.Memory, g.Free = int(m.Total), int(m.Free)
 		return code
 	})
-	ask("PCI", "", func() nvml.Return {
+	ask("PCI", noCheck, func() nvml.Return {
 		p, code := d.GetPciInfo()
 		if code == nvml.SUCCESS {
 			g.PCI = fmt.Sprintf("%04x:%02x:%02x.0", p.Domain, p.Bus, p.Device)

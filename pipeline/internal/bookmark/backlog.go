@@ -43,9 +43,9 @@ func (s Stretch) SelectsRows() bool { return s.Windows != nil }
 func (s Stretch) SelectionEnd() FileRow { return s.Windows[len(s.Windows)-1].End() }
 
 // Share is one lane's part of a file that several lanes divide. Each row gets a pseudorandom 32-bit
-// number, and belongs to the share whose range has that number. For example, {Above: 1<<31} and {Below:
-// 1<<31} are the two halves of a file. The zero Share has all rows.
-type Share struct{ Below, Above int } // how many numbers lie below and above the range
+// number, and belongs to the share whose range has that number. The fields count the numbers that the range
+// excludes, so the zero Share has all rows, {Above: 1<<31} is the lower half, and {Below: 1<<31} the upper half.
+type Share struct{ Below, Above int }
 
 // ShareNumbers is how many numbers a row can get, and so the width of the zero Share.
 const ShareNumbers = 1 << 32
@@ -109,8 +109,10 @@ func (b Backlog) isLongerThan(other *Backlog) bool {
 // StoredWith returns the part of the backlog that a cursor must store with mark, the lane's first
 // bookmark. It drops the stretches and holes before mark, and returns nil if none are left.
 func (b Backlog) StoredWith(mark Bookmark) *Backlog {
-	b.Stretches = b.Stretches[max(0, b.IndexOf(mark.Position)):]
-	b.Holes = b.Holes.Within(mark.Before, Samples) // all holes from the bookmark's first row on
+	finished := max(0, b.IndexOf(mark.Position))
+	b.Stretches = b.Stretches[finished:] // b is a copy
+	firstRow := mark.Before
+	b.Holes = b.Holes.Within(firstRow, Samples) // Samples exceeds every row number
 	if len(b.Stretches) == 0 && len(b.Holes) == 0 {
 		return nil
 	}

@@ -58,10 +58,11 @@ type Bookmark struct {
 	Deal      int      // how often the number of lanes had changed when the bookmark was made
 	Losses    Losses   // the documents that the lane has left out before the section
 	OwnLosses Losses   // the documents that the section itself has left out
-	Record    *Record  // the section's undelivered input rows; nil for a jump, and while Contents is set
+	Record    *Record  // the section's undelivered input rows; nil for a jump
 	Backlog   *Backlog // set only in a lane's first bookmark, and only until the backlog is finished
 
-	Contents Contents // set for sections that this process has made recently; never stored
+	// Contents is set instead of Record for sections that this process has made recently. It is never stored.
+	Contents Contents
 }
 
 // Contents describes a section that this process has made. A record depends on the step at which the
@@ -166,7 +167,7 @@ func Parse(word string, length int) (b Bookmark, err error) {
 // documents that a change left out, so it marks the losses of their bookmarks as unknown.
 func (b Bookmark) AfterChange() Bookmark {
 	if !b.IsRecent {
-		b.Losses.Uncounted = 1
+		b.Losses.Uncounted = 1 // the number of changes that left out an unknown number of documents
 	}
 	return b
 }
@@ -180,9 +181,10 @@ func (b Bookmark) HasWindowEnd() bool { return b.Until != FileRow{} }
 // End returns the row of the lane that follows the bookmark's section.
 func (b Bookmark) End() int { return b.Before + b.Rows }
 
-// Agrees reports whether two bookmarks describe the same section. It ignores the hashes if one is
-// of StoredRows and the other of StoredWholeRows. A Python program switches between these when it
-// gains or loses a collator, and that changes no row.
+// Agrees reports whether two bookmarks describe the same section: the same start, size and hash.
+//
+// A Python program that gains or loses a collator switches between the row kinds StoredRows and StoredWholeRows.
+// That changes the hash but no row, so the hashes are ignored in this case.
 func (b Bookmark) Agrees(other Bookmark) bool {
 	kind, otherKind := b.Hash%RowKinds, other.Hash%RowKinds
 	isStored := func(kind int) bool { return kind == StoredRows || kind == StoredWholeRows }
