@@ -105,15 +105,20 @@ func (o *weighted) allowedFrom(sample int) int {
 		before = o.cumulative[min(sample, n)-1]
 	}
 	first := sort.Search(n, func(i int) bool { return o.cumulative[i] > before })
-	return skipping.Below(n)(first) // None if first is n
+	if first == n {
+		return skipping.None
+	}
+	return first
 }
 
 // allowedFrom returns the first sample at or after the given one that is not excluded.
 func (o *exclusion) allowedFrom(sample int) int {
 	i, _ := slices.BinarySearch(o.excluded, sample)
-	// Skip the run of consecutive excluded samples that starts at sample, if any.
+	// Skip the run of consecutive excluded samples that starts at sample, if any. For example, with sample 4 and
+	// the excluded samples 4 5 9, the run ends at k = 2, because 9 > 4+2. The result is then 6.
 	run := sort.Search(len(o.excluded)-i, func(k int) bool { return o.excluded[i+k] > sample+k })
-	return skipping.Below(o.all.Len())(sample + run)
+	sampleOrNone := skipping.Below(o.all.Len()) // returns None past the last sample
+	return sampleOrNone(sample + run)
 }
 
 // allowed returns the union of the allowed samples of the mixture's datasets. Their epochs do not line up

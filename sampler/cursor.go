@@ -96,9 +96,10 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if changes := d.changesSince(c); changes != nil {
 		return Cursor{}, errors.New("sampler: the saved state does not match the current run: " + strings.Join(changes, "; "))
 	}
-	// From here on, the names can only differ in the part that depends on the global batch size.
-	sameOrder := c.Order == d.name()
-	if n := d.Order.Len(); sameOrder && c.isPastEnd(n) {
+	// An order such as Streaming is laid out for one global batch size, which is part of its name.
+	// changesSince has ruled out any other difference between the names.
+	sameLayout := c.Order == d.name()
+	if n := d.Order.Len(); sameLayout && c.isPastEnd(n) {
 		return Cursor{}, fmt.Errorf("sampler: the saved state is at step %d of epoch %d, "+
 			"but an epoch has only %d steps with global batch size %d; "+
 			"resume from Cursor(%d, 0) to start the next epoch "+
@@ -109,7 +110,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if epochFinished := c.Step >= ceilDiv(end, c.Global); epochFinished {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
-	if c.Step > 0 && !sameOrder {
+	if c.Step > 0 && !sameLayout {
 		return Cursor{}, fault.OtherBatchf("sampler: the saved state is at step %d of epoch %d, "+
 			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
 			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
@@ -128,15 +129,15 @@ func (d Distributed) changesSince(c Cursor) []string {
 			changes = append(changes, fmt.Sprintf("%s changed from %v to %v", field, saved, current))
 		}
 	}
-	// The orders' names must match, apart from batchSizePart. That part must match too when resuming
-	// mid-epoch with the same global batch size. Resume itself handles a changed size.
+	// A difference in the orders' names counts as a change in two cases: if it lies outside batchSizePart, or if the
+	// run resumes mid-epoch with the same global batch size. Resume itself handles a changed size.
 	otherPartsDiffer := batchSizePart().ReplaceAllString(c.Order, "") != batchSizePart().ReplaceAllString(d.name(), "")
-	mustMatchExactly := c.Global == d.Global && c.Step > 0
+	midEpochWithSameSize := c.Global == d.Global && c.Step > 0
 	savedRows, rows := rowCounts(c.Order, d.name())
 	if savedRows != rows {
 		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
 			"use the same files and options as the original run, or start a new run", savedRows, rows))
-	} else if otherPartsDiffer || mustMatchExactly {
+	} else if otherPartsDiffer || midEpochWithSameSize {
 		compare("order", c.Order, d.name())
 	}
 	compare("seed", c.Seed, d.Seed)
@@ -149,10 +150,11 @@ func (d Distributed) changesSince(c Cursor) []string {
 func rowCounts(savedName, name string) (savedRows, rows string) {
 	saved := kindAndRows().FindStringSubmatch(savedName)
 	current := kindAndRows().FindStringSubmatch(name)
-	if saved == nil || current == nil || saved[1] != current[1] {
+	const kindGroup, rowsGroup = 1, 2
+	if saved == nil || current == nil || saved[kindGroup] != current[kindGroup] {
 		return "", ""
 	}
-	return saved[2], current[2]
+	return saved[rowsGroup], current[rowsGroup]
 }
 
 // isPastEnd reports whether c.Step is too large for an epoch of n samples, with any number of ranks.
@@ -163,6 +165,7 @@ func (c Cursor) isPastEnd(n int) bool {
 		return false
 	}
 	// It may also have counted micro-batches whose size divides Global, with or without a short last one.
+	// For example, 100 samples are 13 steps with Global 8, but 25 micro-batches of 4.
 	for microBatch := 1; microBatch <= min(c.Global/2, 1<<20); microBatch++ {
 		if c.Global%microBatch == 0 && (c.Step == n/microBatch || c.Step == ceilDiv(n, microBatch)) {
 			return false

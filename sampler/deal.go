@@ -60,12 +60,14 @@ func (d Distributed) rankPositions() rankPositions {
 }
 
 // firstRow returns the start of a rank's contiguous range within a step of n positions.
+// If the ranks' full batches are equal, the remainder of n is spread out: 4 ranks divide 6 positions as 2 1 2 1.
+// Otherwise it goes to the first ranks, which also have the larger full batches: 2 2 1 1.
 func (d Distributed) firstRow(n, rank int) int {
 	world := d.world()
 	if d.Global%world == 0 {
-		return mulDivCeil(rank, n, world) // rank*n/world, rounded up, spreads the remainder evenly over the ranks
+		return mulDivCeil(rank, n, world) // rank*n/world, rounded up
 	}
-	return n/world*rank + min(rank, n%world) // gives the remainder to the first ranks
+	return n/world*rank + min(rank, n%world)
 }
 
 func (own *rankPositions) len() int { return own.unpadded + own.padded }

@@ -56,6 +56,7 @@ func (o *Endless) Len() int { return o.stage().Length }
 func (o *Endless) String() string { return o.Name }
 
 // The next three methods implement slotted, so that Distributed treats Endless as a streaming order.
+// That interface calls each row of the global batch a slot, so slots returns Global rather than Slots.
 
 func (o *Endless) slots() int { return o.Global }
 func (o *Endless) even() bool { return false }
@@ -91,8 +92,10 @@ type EndlessRank struct {
 	rank, world int
 	tail        Tail
 
+	// A slot's rows from earlier stages are counted in one of two places: in rowsMixed if the current mixing drew
+	// them, and otherwise in the priorRows of their source.
 	mixing    mixing      // the mixing of the current stage
-	rowsMixed []int       // for each slot, the rows that earlier stages already drew with this same mixing
+	rowsMixed []int       // indexed by slot
 	sources   []numbering // for each source, the mapping from slots to its samples
 }
 
@@ -111,7 +114,8 @@ func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
 			m.sources = append(m.sources, source)
 		}
 	}
-	m.tree = weights.tree(seed, true)
+	const stridesByHeight = true // the more accurate kind of tree
+	m.tree = weights.tree(seed, stridesByHeight)
 	return m
 }
 
@@ -168,10 +172,10 @@ func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
 		for slot := range d.rowsMixed {
 			d.rowsMixed[slot] += stage.rowsSupplied(slots, slot, stage.To)
 		}
-		// If the next stage starts a new mixing, credit the rows drawn with this one to their sources.
+		// If the next stage starts a new mixing, move the counts from rowsMixed to each source's priorRows.
 		if !o.Stages[i+1].Continues(stage) {
-			credited := func(id int) []int { return d.sources[id].priorRows }
-			stage.mixing(seed, slots).add(credited, d.rowsMixed)
+			priorRowsOf := func(id int) []int { return d.sources[id].priorRows }
+			stage.mixing(seed, slots).add(priorRowsOf, d.rowsMixed)
 			clear(d.rowsMixed)
 		}
 	}
@@ -189,8 +193,8 @@ func (s EndlessSource) samples(seed uint64, slots int) func(slot, k int) int {
 		return slotSequencesOf(s.Order, seed, slots)
 	}
 	return func(slot, k int) int {
-		// In turn k, every slot requests one row. The grid divides those requests among the lanes,
-		// so what its methods call a slot is a lane here.
+		// In turn k, every slot requests its k-th row. A grid divides n items evenly among its "slots".
+		// Here the items are those requests, and they are divided among the lanes.
 		requests := grid{n: slots, slots: s.Lanes, turn: k}
 		lane := requests.slotOfRow(slot)
 		earlierInTurn := slot - requests.rowsBeforeSlot(lane)
@@ -231,10 +235,11 @@ func (d *EndlessRank) rowsBefore(g grid, rank int) int {
 	o := d.order
 	row := d.firstRow(rank)
 	if slotSharesRotate := o.stage().Global > 0; slotSharesRotate {
-		// The rank starts at slot row*Slots/Global, which may be fractional. Evaluate g.rowsBeforeSlot for that
-		// slot, with both terms multiplied by Slots to stay in integers.
-		scaled := mulDivCeil(row*o.Slots, g.n, o.Global) + g.turn*g.n
-		return ceilDiv(scaled, o.Slots) - g.edge(g.turn)
+		// The grid cuts an endless line of rows into shares of g.n/Slots. The step begins g.turn shares in,
+		// and the rank begins row*Slots/Global shares after that. Both offsets are in units of 1/Slots of a row.
+		stepOffset := g.turn * g.n
+		rankOffset := mulDivCeil(row*o.Slots, g.n, o.Global)
+		return ceilDiv(stepOffset+rankOffset, o.Slots) - g.edge(g.turn) // edge is stepOffset in whole rows
 	}
 	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
 	rowsPerSlot := o.Global / o.Slots
@@ -245,7 +250,7 @@ func (d *EndlessRank) rowsBefore(g grid, rank int) int {
 // Steps returns the number of steps in an epoch, which is the same on all ranks.
 func (d *EndlessRank) Steps() int {
 	o := d.order
-	if d.tail == Drop && o.Len()%o.Global < d.world {
+	if d.tail == Drop && o.Len()%o.Global < d.world { // drop a short step that has fewer rows than there are ranks
 		return o.Len() / o.Global
 	}
 	return ceilDiv(o.Len(), o.Global)
@@ -312,6 +317,8 @@ func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 	firstSlot /= parts
 	endSlot = ceilDiv(endSlot, parts)
 	// Slots rotate between adjacent lanes, so include the highest lane that the last slot ever reaches.
+	// Measured in 1/slots of a lane, the rank's range ends at endSlot*lanes, and a slot only lands on multiples of
+	// the gcd. For example, of 3 slots on 2 lanes, the first reaches lane (2-1)/3 = 0, and the second (4-1)/3 = 1.
 	lastLane := (endSlot*lanes - gcd(lanes, slots)) / slots
 	return firstSlot * lanes / slots, lastLane + 1
 }
@@ -345,14 +352,14 @@ func (s EndlessSource) laneRows(slots, turns int) []int {
 // the given step. Slots advance at slightly different rates, so a few later rows may have been read too.
 func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
-		bySource = append(bySource, d.passed(id, bySlot, nil))
+		bySource = append(bySource, d.lowWaterMarks(id, bySlot, nil))
 	}
 	return bySource
 }
 
-// passed implements Passed for source id, given the rows that each slot has read from it. If ahead is
+// lowWaterMarks implements Passed for source id, given the rows that each slot has read from it. If ahead is
 // not nil, it is called for each row at or above the low-water mark that was already read.
-func (d *EndlessRank) passed(id int, bySlot []int, ahead func(lane, row int)) []int {
+func (d *EndlessRank) lowWaterMarks(id int, bySlot []int, ahead func(lane, row int)) []int {
 	source := d.order.Sources[id]
 	var visit func(sample int)
 	if ahead != nil && source.Lanes > 0 {
@@ -364,12 +371,13 @@ func (d *EndlessRank) passed(id int, bySlot []int, ahead func(lane, row int)) []
 
 // Reached returns a high-water mark for each lane of each stream: one more than the highest row that any
 // rank read before the given step, or 0. Some rows between Passed and Reached are still unread.
+// For example, if rows 0, 1, 2 and 5 of a lane were read, Passed is 3 at most, and Reached is 6.
 func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
 		reached := make([]int, d.order.Sources[id].Lanes)
-		passed := d.passed(id, bySlot, func(lane, row int) { reached[lane] = max(reached[lane], row+1) })
-		for lane, rows := range passed {
-			reached[lane] = max(reached[lane], rows)
+		raiseReached := func(lane, row int) { reached[lane] = max(reached[lane], row+1) }
+		for lane, mark := range d.lowWaterMarks(id, bySlot, raiseReached) {
+			reached[lane] = max(reached[lane], mark) // for lanes in which no row was read ahead
 		}
 		bySource = append(bySource, reached)
 	}
@@ -381,7 +389,7 @@ func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 func (d *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
 		ahead := make([][]int, d.order.Sources[id].Lanes)
-		d.passed(id, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
+		d.lowWaterMarks(id, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
 		bySource = append(bySource, ahead)
 	}
 	return bySource
@@ -392,7 +400,7 @@ func (d *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 func (d *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(d.order.Sources))
 	for id, bySlot := range d.counts(epoch, step) {
-		rows[id] = d.sources[id].retiredRows + total(bySlot)
+		rows[id] = d.sources[id].retiredRows + total(bySlot) // retiredRows were read before a split or restart
 	}
 	return rows
 }

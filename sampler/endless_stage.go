@@ -6,13 +6,15 @@ import "slices"
 // It also determines how many rows each step takes from each slot. A slot is an independent sequence of
 // samples that fills a fixed share of every global batch. There are two modes:
 //
-// If Global is 0, every full step takes the same number of rows from each slot. The stage then works with
-// any global batch size that is a multiple of the slot count and divides the current position.
+// In the fixed mode (Global is 0), every full step takes the same number of rows from each slot. The stage then
+// works with any global batch size that is a multiple of the slot count and divides the current position.
 //
-// If Global is set, the stage only works with that batch size, which can be any number. A step takes
-// Global/slots rows from each slot, rounded up or down, and the extra rows rotate: 4 slots supply 6 rows as
+// In the rotating mode (Global is set), the stage only works with that batch size, which can be any number. A step
+// takes Global/slots rows from each slot, rounded up or down, and the extra rows rotate: 4 slots supply 6 rows as
 // 2 1 2 1, and then as 1 2 1 2. The stage's first step starts exactly at From. The steps of that partial
 // epoch are numbered backward from its end, so that the last step has the same index in every epoch.
+//
+// In both modes, an epoch may end with a short step, whose extra rows move to other slots in each epoch.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessStage struct {
@@ -32,19 +34,18 @@ type EndlessStage struct {
 	Restarts []int `json:"restarts,omitempty"`
 }
 
-// rotates reports whether the stage uses the second mode above, with a fixed Global and rotating extra rows.
+// rotates reports whether the stage uses the rotating mode.
 func (s EndlessStage) rotates() bool { return s.Global != 0 }
 
 // Renumbers reports whether the stage has a Split or Restarts.
 func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
 // Continues reports whether s keeps alternating between the sources where the previous stage left off.
+// That requires the same weights, slots and lanes, and at least one of the two stages in the rotating mode.
 // Otherwise the pattern restarts, which adds a rounding error to each source's share.
 func (s EndlessStage) Continues(before EndlessStage) bool {
-	if !s.rotates() && !before.rotates() {
-		return false
-	}
-	return slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
+	eitherRotates := s.rotates() || before.rotates()
+	return eitherRotates && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
 }
 
 // Position returns the {epoch, position} at which a step starts, for the given global batch size. A step past
@@ -78,24 +79,30 @@ func (s EndlessStage) shift(epoch int) int {
 // beginsAfter reports whether the stage starts later than the given {epoch, position}.
 func (s EndlessStage) beginsAfter(at [2]int) bool { return slices.Compare(at[:], s.From[:]) < 0 }
 
-// turn returns how far the extra rows have rotated by the given {epoch, position}. It increases by one
-// with each full step. Global must be set.
-func (s EndlessStage) turn(at [2]int) int {
+// fullStepCounter returns a counter that increases by one after each full step, for the rotating mode.
+// at is the {epoch, position} of a step. The counter starts at the position of From in steps, rounded up.
+//
+// For example, with Length 20, Global 6 and From {0, 10}, it starts at 2. The 10 remaining rows of epoch 0
+// make one full step, so the counter is 3 at {1, 0}, and 4 at {1, 6}.
+func (s EndlessStage) fullStepCounter(at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
 	epoch, pos := at[0], at[1]
 	firstEpoch, firstPos := s.From[0], s.From[1]
 	if epoch == firstEpoch {
-		return ceilDiv(pos, s.Global)
+		return ceilDiv(pos, s.Global) // the initial value, plus the steps since firstPos
 	}
+	initial := ceilDiv(firstPos, s.Global)
+	// These divisions round down, because a short last step does not count.
 	inFirstEpoch := (s.Length - firstPos) / s.Global
 	inWholeEpochs := (epoch - firstEpoch - 1) * (s.Length / s.Global)
-	return s.turn(s.From) + inFirstEpoch + inWholeEpochs + pos/s.Global
+	inThisEpoch := pos / s.Global
+	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
 }
 
 // grid returns how the rows of the step at the given {epoch, position} are divided among the slots.
-// A grid divides n rows evenly, and its turn says how far the extra rows have rotated.
+// A grid divides n rows evenly, and its turn field selects the slots that get the extra rows.
 func (s EndlessStage) grid(global, slots int, at [2]int) grid {
 	epoch, pos := at[0], at[1]
 	if rest := s.Length - pos; rest < global {
@@ -105,7 +112,7 @@ func (s EndlessStage) grid(global, slots int, at [2]int) grid {
 	if !s.rotates() {
 		return grid{n: global, slots: slots}
 	}
-	return grid{n: global, slots: slots, turn: s.turn(at) % slots}
+	return grid{n: global, slots: slots, turn: s.fullStepCounter(at) % slots}
 }
 
 // rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
@@ -113,8 +120,8 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
-	// inTurns returns the slot's total share if n rows are divided in each of the turns [first, end).
-	inTurns := func(n, first, end int) int {
+	// share returns the slot's total if n rows are divided among the slots once for each step or epoch in [first, end).
+	share := func(n, first, end int) int {
 		atFirst := grid{n: n, slots: slots, turn: first}
 		atEnd := grid{n: n, slots: slots, turn: end}
 		return atEnd.rowsInEarlierTurns(slot) - atFirst.rowsInEarlierTurns(slot)
@@ -122,16 +129,17 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
 	epoch, pos := at[0], at[1]
 	firstEpoch, firstPos := s.From[0], s.From[1]
 	if !s.rotates() {
-		// Count whole epochs, one turn each, and then adjust for the positions within the first and last.
-		return inTurns(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
+		// Count from the start of firstEpoch to the start of epoch. Then add the rows before pos, and subtract those
+		// before firstPos. Both positions are multiples of slots.
+		return share(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
 	}
-	rows := inTurns(s.Global, s.turn(s.From), s.turn(at)) // the full steps
-	if epoch > firstEpoch {
-		// Add the short last step of the first epoch, and then those of the later epochs.
-		rows += inTurns((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
-		rows += inTurns(s.Length%s.Global, firstEpoch+1, epoch)
+	inFullSteps := share(s.Global, s.fullStepCounter(s.From), s.fullStepCounter(at))
+	if epoch == firstEpoch {
+		return inFullSteps
 	}
-	return rows
+	inFirstShortStep := share((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
+	inLaterShortSteps := share(s.Length%s.Global, firstEpoch+1, epoch)
+	return inFullSteps + inFirstShortStep + inLaterShortSteps
 }
 
 // supports reports whether the stage can be read with the given global batch size.

@@ -40,7 +40,7 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	batchesPerBucket := max(1, int(math.Sqrt(total/float64(tokens))))
 
 	// Cut the sorted samples into buckets. A bucket's first sample is its longest, and sets its batch size.
-	o.classEnds = nil // will hold the end of each bucket
+	o.classEnds = nil // samples are shuffled within a class; replace the class per length with one per bucket
 	n := len(o.samples)
 	for next := 0; next < n; {
 		batchSize := tokens / max(1, lengths[o.samples[next]])
@@ -144,8 +144,9 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 
 // sortByLength sets o.samples and o.classEnds with a counting sort, longest first. It omits negative lengths.
 func (o *groups) sortByLength(lengths []int, longest int) {
-	// Count the samples of each length, and take running totals. After that, next[longest-n] is the
-	// index in o.samples for the next sample of length n.
+	// next[longest-n] is the index in o.samples for the next sample of length n. It starts at the number of longer
+	// samples, so store each count one entry later, and take running totals.
+	// For example, the lengths 2 2 1 give the counts [0 2 1 0], and then next = [0 2 3 3].
 	next := make([]int, longest+2)
 	for _, n := range lengths {
 		if n >= 0 {
@@ -165,7 +166,7 @@ func (o *groups) sortByLength(lengths []int, longest int) {
 		}
 	}
 	if len(o.samples) > 0 {
-		// Each entry now points to the end of its length. Lengths without samples are duplicates, so drop them.
+		// Each entry now marks the end of one length's samples. An unused length repeats the previous end, so drop it.
 		o.classEnds = slices.Compact(next[:longest+1])
 	}
 }
@@ -214,15 +215,15 @@ func (o *groups) members(seed uint64, epoch int) func(group int) []int {
 	keys := newRowKeys(&random)
 	return func(group int) []int {
 		samples := make([]int, o.groupStarts[group+1]-o.groupStarts[group])
-		var begin, end int  // range of the current class in o.samples
-		var shuffle network // permutes the current class
+		var begin, end int  // range of the current class in o.samples; empty at first
+		var shuffle network // a keyed permutation of the current class
 		for i := range samples {
 			index := o.groupStarts[group] + i
 			if o.indices != nil {
 				index = o.indices[index]
 			}
 			if index < begin || index >= end { // switch to the class that contains index
-				class, _ := slices.BinarySearch(o.classEnds, index+1)
+				class, _ := slices.BinarySearch(o.classEnds, index+1) // the first class that ends after index
 				begin, end = 0, o.classEnds[class]
 				if class > 0 {
 					begin = o.classEnds[class-1]

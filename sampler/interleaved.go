@@ -69,6 +69,8 @@ func (o *interleaved) lane(lane int) (first, end int) {
 // laneStarts returns the offset at which each lane starts. Lanes start at
 // different rows of their shards, evenly spread, so that they change shards one
 // after the other. It assumes that shards have equal lengths.
+//
+// For example, if 4 lanes each begin with a whole shard of 100 rows, they skip 0, 25, 50 and 75 rows.
 func (o *interleaved) laneStarts(lanes int) []int {
 	size := 0 // rows in the largest shard
 	for shard := range o.shards() {
@@ -146,7 +148,7 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 		s.boundaries[i+1].offset = s.boundaries[i].offset + o.shardSize(shard)
 	}
 	s.blockBits = bits.Len(uint(o.Len() / max(1, o.shards())))
-	s.lookup = make([]int32, o.Len()>>s.blockBits+2)
+	s.lookup = make([]int32, o.Len()>>s.blockBits+2) // one more for a partial block, and one for lookup[block+1]
 	i := 0
 	for block := range s.lookup {
 		blockStart := uint(block) << s.blockBits
@@ -192,9 +194,10 @@ func (s *interleavedEpoch) inverse(sample int) int {
 	row := shuffle.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
 	offset := s.boundaries[s.order.inverse(shard)].offset + row
 
-	// Find the lane that contains the offset. The first s.longer lanes have one extra row.
+	// Find the lane that contains the offset. First assume that it follows all the longer lanes, and subtract
+	// their extra rows.
 	lane := (offset - s.longer) / s.laneLen
-	if lane < s.longer {
+	if lane < s.longer { // it is one of the longer lanes after all
 		lane = offset / (s.laneLen + 1)
 	}
 	if offset < s.start[lane] { // the lane reads this row after wrapping around

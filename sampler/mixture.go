@@ -113,8 +113,10 @@ func (o *mixture) divideIntoRounds() error {
 	for _, c := range o.components {
 		c.perRound = o.roundLen / o.sum * c.Weight
 	}
-	// Count each dataset's samples in the incomplete last round.
-	lastRound := o.scheduleRound(o.n%o.roundLen, func(c *component) int { return c.perRound }, nil)
+	// Count each dataset's samples in the incomplete last round. The counts must be the same in every epoch, so
+	// take them from the start of a full round that is scheduled without randomness.
+	var noRandomness *rand.Rand
+	lastRound := o.scheduleRound(o.n%o.roundLen, func(c *component) int { return c.perRound }, noRandomness)
 	for _, pick := range lastRound {
 		o.components[pick.component].inLastRound++
 	}
@@ -246,15 +248,16 @@ type pick struct{ component, item int32 }
 
 // scheduleRound schedules the first n positions of a round in which each component c has count(c) samples.
 //
-// This is a scheduling problem with deadlines. To keep a component with share w within rounding of its
-// exact share, its j-th sample must be placed in the window [floor(j/w), ceil((j+1)/w)). Always choosing
-// the earliest deadline satisfies all windows (Baruah et al., Proportionate Progress, 1996), and that is
-// what scheduleRound does if random is nil.
-// For example, with share 1/3, sample 0 must be at positions 0 to 2, and sample 1 at positions 3 to 5.
+// To keep a component with share w within rounding of its exact share, its j-th sample must be placed in the
+// window [floor(j/w), ceil((j+1)/w)). For example, with share 1/3, sample 0 must be at positions 0 to 2, and
+// sample 1 at positions 3 to 5. The end of the window is the sample's deadline.
 //
-// Otherwise each sample gets a random target within its window, and the earliest target goes first, as long
-// as no other sample would miss its deadline. To check that, slack[d] counts the free positions before d
-// that are not needed by samples due by d.
+// Each sample has a target position, and the earliest target goes first. If random is nil, the target is the
+// deadline, which satisfies all windows (Baruah et al., Proportionate Progress, 1996). Otherwise it is a random
+// point in the window, and a sample has to wait if placing it would make another miss its deadline.
+//
+// To detect that, slack[d] counts the free positions before d that are not needed by samples due by d.
+// For example, if 3 samples are due by position 4, slack[4] is 1: only one less urgent sample fits before 4.
 func (o *mixture) scheduleRound(n int, count func(c *component) int, random *rand.Rand) []pick {
 	end := 0
 	for _, c := range o.components {
@@ -288,6 +291,7 @@ func (o *mixture) scheduleRound(n int, count func(c *component) int, random *ran
 }
 
 // chooseNext returns the sample to place at pos: the eligible one with the earliest target.
+// If a sample has to wait for more urgent ones, chooseNext raises its from field and chooses again.
 func chooseNext(pending []pendingSample, slack []int32, pos int) (best *pendingSample, component int) {
 	for {
 		best = nil
@@ -300,15 +304,15 @@ func chooseNext(pending []pendingSample, slack []int32, pos int) (best *pendingS
 				best, component = sample, i
 			}
 		}
-		// Placing best here uses up one position of slack for every earlier deadline.
-		d := pos + 1
-		for d < best.due && slack[d] > 0 {
-			d++
+		// Placing best here uses up one position of slack for every earlier deadline. Find the first that has none.
+		tightDeadline := pos + 1
+		for tightDeadline < best.due && slack[tightDeadline] > 0 {
+			tightDeadline++
 		}
-		if d >= best.due {
+		if tightDeadline >= best.due { // all of them have slack
 			return best, component
 		}
-		best.from = d // more urgent samples need all positions before d, so postpone this one
+		best.from = tightDeadline // more urgent samples need all positions before it
 	}
 }
 
@@ -324,7 +328,9 @@ type pendingSample struct {
 
 // allowedPositions returns the window [from, due) in which the component's item-th sample must be placed.
 func (sample *pendingSample) allowedPositions(item int) (from, due int) {
-	return item * sample.sum / sample.weight, min(((item+1)*sample.sum+sample.weight-1)/sample.weight, sample.end)
+	from = item * sample.sum / sample.weight
+	due = ((item+1)*sample.sum + sample.weight - 1) / sample.weight // rounded up
+	return from, min(due, sample.end)
 }
 
 // set advances to the given item, and chooses its window and target.

@@ -39,19 +39,21 @@ func (o slotMixture) slots() int { return o.global }
 
 func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := o.slotSequences(seed)
-	// The grid divides each epoch's o.n positions among the slots. It counts epochs as turns.
+	// The grid divides each epoch's o.n positions among the slots. The remainder goes to other slots in each epoch.
 	g := grid{n: o.n, slots: o.global, turn: epoch}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
 		slot := g.slotOfPosition(pos)
 		step := pos / g.slots
-		return at(slot, g.rowsInEarlierTurns(slot)+step)
+		inEarlierEpochs := g.rowsInEarlierTurns(slot)
+		return at(slot, inEarlierEpochs+step)
 	}
 }
 
 // slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
 func (o slotMixture) slotSequences(seed uint64) func(slot, k int) int {
-	tree := o.tree(seed, false)
+	const stridesByHeight = false // existing checkpoints rely on the resulting order
+	tree := o.tree(seed, stridesByHeight)
 	samples := make([]func(slot, k int) int, len(o.components))
 	for i, p := range o.components {
 		samples[i] = slotSequencesOf(p.Order, p.seed(seed), o.global)
@@ -107,9 +109,9 @@ type tree struct {
 // tree builds the mixing tree like a Huffman tree, by repeatedly joining the two lightest branches.
 // This keeps it shallow, which matters because every level adds a rounding error.
 //
-// Each inner node spreads its phases with one of the strides below. If byHeight is true, the node's height
-// selects the stride, so the nodes on a path use different ones. That is more accurate with many components.
-// slotMixture itself passes false, to keep the order that existing checkpoints rely on.
+// Each inner node has a stride: the distance between the phases of adjacent slots. If byHeight is true, the node's
+// height selects it from strides, so the nodes on a path use different ones. That is more accurate with many
+// components. Otherwise the order of the joins selects it.
 func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	var leaves []*branch
 	for i, p := range o.components {
@@ -136,20 +138,22 @@ func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 // The multiples of each, modulo 1, are evenly spread and uncorrelated with those of the others.
 var strides = [...]float64{0.6180340, 0.4142136, 0.7320508, 0.6457513, 0.3166248, 0.6055513, 0.3588989}
 
-// join returns a new parent for left and right. The phases of adjacent slots differ by about fraction of their range.
-func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PCG) *branch {
+// join returns a new parent for left and right. It cuts the range of phases into one interval per slot, and assigns
+// the intervals to the slots in jumps of about stride times that range. For example, with 5 slots and stride 0.618,
+// a jump is 3 intervals. From a random start of 0, the slots get the intervals 0, 3, 1, 4 and 2.
+func (o slotMixture) join(left, right *branch, stride float64, random *rand.PCG) *branch {
 	sum := left.weight + right.weight
 	global := o.global
 	start := int(random.Uint64() % uint64(global))
-	// The stride must be coprime to the number of slots, so that stepping by it visits every index once.
-	stride := int(math.Round(fraction * float64(global)))
-	for gcd(stride, global) != 1 {
-		stride++
+	// The jump must be coprime to the number of slots, so that every interval is visited once.
+	jump := int(math.Round(stride * float64(global)))
+	for gcd(jump, global) != 1 {
+		jump++
 	}
 	b := &branch{weight: sum, height: 1 + max(left.height, right.height), left: left, right: right}
 	b.phase = func(slot int) int {
-		index := (start + slot*stride) % global
-		return mulDiv(2*index+1, sum, 2*global) // (index + 0.5) / global, scaled to the weight
+		interval := (start + slot*jump) % global
+		return mulDiv(2*interval+1, sum, 2*global) // its midpoint: (interval + 0.5) / global * sum
 	}
 	b.phases = sync.OnceValue(func() []int32 {
 		phases := make([]int32, global)
@@ -187,7 +191,7 @@ func (b *branch) count(bySlot []int) {
 	if b.parent == nil {
 		return
 	}
-	b.parent.count(bySlot)
+	b.parent.count(bySlot) // bySlot now counts the parent's samples, of which b's part is kept below
 	for slot, phase := range b.parent.phases() {
 		taken := b.parent.fromLeft(int(phase), bySlot[slot])
 		if b == b.parent.left {
