@@ -63,16 +63,25 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 	if newRows == 0 {
 		return l
 	}
-	for other, files := range l.files { // sources may share their files, which count once
-		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
-			newRows = 0
-		}
+	totalRows := l.Rows
+	if !l.hasFileInOtherTable(t, lost) { // sources may share a file, whose rows count only once
+		totalRows += newRows
 	}
-	updated := &Losses{Rows: l.Rows + newRows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
+	updated := &Losses{Rows: totalRows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
 	updated.files = map[*table][]*shards.LostError{}
 	maps.Copy(updated.files, l.files)
 	updated.files[t] = append(slices.Clip(l.files[t]), lost)
 	return updated
+}
+
+// hasFileInOtherTable reports whether l already includes the lost file for a table other than t.
+func (l *Losses) hasFileInOtherTable(t *table, lost *shards.LostError) bool {
+	for other, files := range l.files {
+		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
+			return true
+		}
+	}
+	return false
 }
 
 // overlaps reports whether one of the rows of a table from first to end-1 is lost.
@@ -123,9 +132,12 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if !isLost(err) {
 		return plan, err
 	}
+	if cfg.Strategy == groups.Buckets {
+		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
+	}
 	// Stored lengths help only when packing a whole table shard by shard.
 	plansByShard := slices.Equal(cfg.Shards, s.sizes.Shards)
-	if t := s.table; t != nil && cfg.Strategy != groups.Buckets && plansByShard {
+	if t := s.table; t != nil && plansByShard {
 		counts, storedErr := t.lengths.StoredLengths(ctx, t.tokenColumn)
 		if storedErr != nil {
 			return nil, storedErr
@@ -134,9 +146,6 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 			cfg.Stored = func() (func(int) (map[int]int, error), error) { return counts, nil }
 			return groups.Open(ctx, cfg)
 		}
-	}
-	if cfg.Strategy == groups.Buckets {
-		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
 	}
 	return nil, fmt.Errorf("%w: cannot skip this file because packing requires the row lengths; restore the file. "+
 		"To make files skippable, store their lengths with write(), shardfeed convert or shardfeed index --lengths, "+

@@ -20,8 +20,8 @@ func (r *Reader) describeRows() error {
 	if err := r.matchRows(); err != nil {
 		return err
 	}
-	// All tables must be bucketed alike. t.tokenColumn is the column that t is bucketed by, the marker givenLengths, or
-	// "" without buckets. r.Tokens is that value for the first table.
+	// All tables must be bucketed alike. t.tokenColumn is the column that t is bucketed by, or "" without buckets. It is
+	// the marker givenLengths if the user supplies the lengths. r.Tokens is that value for the first table.
 	for _, t := range r.tables {
 		if (t.tokenColumn == givenLengths) != (r.Tokens == givenLengths) {
 			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
@@ -39,19 +39,23 @@ func (r *Reader) describeRows() error {
 			r.Columns[i].Shape = append([]int{-1}, c.Shape[1:]...)
 		}
 	}
-	pad := map[string]float64{} // the default padding value of each column
-	if r.set.buckets && !r.whole {
-		if err := r.describeBuckets(pad); err != nil {
+	if r.set.buckets && !r.whole { // with Options.Whole, rows are read individually and not padded
+		defaultPads, err := r.describeBuckets()
+		if err != nil {
 			return err
 		}
+		return r.setPads(defaultPads, isRagged)
 	}
-	return r.setPads(pad, isRagged)
+	noDefaultPads := map[string]float64{}
+	return r.setPads(noDefaultPads, isRagged)
 }
 
 // describeBuckets adapts the columns to what Hugging Face transformers models expect: int64 tokens and an
-// attention mask. It adds a default padding value for each ragged column to pad.
-func (r *Reader) describeBuckets(pad map[string]float64) error {
-	tokenColumn := r.Tokens // the column whose lengths determine the attention mask
+// attention mask. It returns the default padding value of each ragged column.
+func (r *Reader) describeBuckets() (map[string]float64, error) {
+	// The attention mask follows the lengths of the bucketed column. If the user supplies the lengths, it follows
+	// input_ids instead. If there is no such list either, no mask is added.
+	tokenColumn := r.Tokens
 	if i := columnIndex(r.Columns, inputIDs); tokenColumn == givenLengths && i >= 0 && isList(r.Columns[i]) {
 		tokenColumn = inputIDs
 	}
@@ -63,6 +67,7 @@ func (r *Reader) describeBuckets(pad map[string]float64) error {
 		}
 		r.addsMask = true
 	}
+	pad := map[string]float64{}
 	for i, c := range r.Columns {
 		if hasTokens(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
 			r.Columns[i].Type = batch.Int64
@@ -74,10 +79,10 @@ func (r *Reader) describeBuckets(pad map[string]float64) error {
 			}
 		}
 	}
-	return r.checkMasked(tokenColumn)
+	return pad, r.checkMasked(tokenColumn)
 }
 
-// merge copies the rows of several tables into one batch, and pads them.
+// merge copies the rows that g has read from several tables into one batch, and pads them.
 func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	if err := g.adapt(r.whole); err != nil {
 		return nil, err
@@ -138,10 +143,10 @@ func (r *Reader) copyNulls(b *batch.Batch, g *gather) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {
 			t := r.tables[ref.table]
-			wasNested := t.adapted != nil && (columnIndex(t.adapted, column) < 0 || t.nested[column] != nil)
-			if !wasNested { // a nested value contains its own nulls
-				b.SetNull(column, k, nulls[ref.row])
+			if t.adapted != nil && (columnIndex(t.adapted, column) < 0 || t.nested[column] != nil) {
+				continue // the column was absorbed into a nested value, or rebuilt as one, which contains its own nulls
 			}
+			b.SetNull(column, k, nulls[ref.row])
 		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 // normalized to "shares" that add up to 1, and then approximated by the integer weights that package sampler
 // uses.
 
-// Mix returns a set that draws length samples from several in each epoch, by weight. The weights
-// of packed sets are shares of tokens. names is nil, or has one for each child.
+// Mix returns a set that draws length samples per epoch from its children, by weight. A length of 0 selects the
+// default. The weights of packed sets are shares of tokens. names is nil, or has one entry per child.
 func Mix(children []*Set, names []string, weights []float64, length int) (*Set, error) {
 	if len(weights) != len(children) {
 		return nil, fmt.Errorf("pipeline: mix requires one weight per source, but got %d sources and %d weights",
@@ -27,7 +27,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 		}
 	}
 	for i, w := range weights {
-		if !(w >= 0) || math.IsInf(w, 1) {
+		if w < 0 || math.IsNaN(w) || math.IsInf(w, 1) {
 			return nil, fmt.Errorf("pipeline: source %d (%s) has invalid weight %v: must be finite and non-negative",
 				i, children[i].name, w)
 		} else if w > 0 && children[i].Len() == 0 {
@@ -160,7 +160,8 @@ func integerWeights(shares []float64) []int {
 	for scale := 1.0; bestError > 1e-12; scale++ {
 		sum, maxError := 0, 0.0
 		for i, share := range shares {
-			weights[i] = int(max(math.Ceil(share), math.Round(share*scale)))
+			atLeast := math.Ceil(share) // 1 for a positive share, and otherwise 0
+			weights[i] = int(max(atLeast, math.Round(share*scale)))
 			sum += weights[i]
 		}
 		if sum > 1<<16 {
@@ -169,7 +170,7 @@ func integerWeights(shares []float64) []int {
 		for i, share := range shares {
 			maxError = max(maxError, math.Abs(float64(weights[i])/float64(sum)-share))
 		}
-		if maxError < bestError-1e-13 {
+		if maxError < bestError-1e-13 { // keep the smaller weights if the gain is only floating-point noise
 			bestError = maxError
 			copy(best, weights)
 		}

@@ -49,12 +49,15 @@ func (r *Reader) nest(column string) (changed bool) {
 			someNested = someNested || len(f.path) > 0 || isNested(c)
 		}
 	}
-	// Then mark it in the tables that store it flattened.
+	if !someNested {
+		return false
+	}
+	// Then mark it in the tables that store it flattened: as several columns, as one field such as "top.a",
+	// or as a ragged array that stands for lists of lists.
 	for i, t := range tables {
 		first := t.Columns()[fields[i][0].column]
 		listsOfLists := isList(first) && first.Ragged() && len(first.Shape) > 1
-		isFlattened := len(fields[i]) > 1 || first.Name != top || listsOfLists
-		if someNested && isFlattened {
+		if len(fields[i]) > 1 || first.Name != top || listsOfLists {
 			t.nested[top] = fields[i]
 			changed = true
 		}
@@ -224,9 +227,12 @@ func (t *table) nestRow(fields []flatField, flat []batch.Column, nulls map[strin
 func (t *table) valueOf(c batch.Column, kind string, nulls []batch.Null, k int) (v value.Buffer) {
 	_, filled := t.fillOf(c.Name)
 	_, textFilled := t.opts.FillText[c.Name]
-	keepsNulls := nulls != nil && !filled && !textFilled
+	if nulls == nil || filled || textFilled { // there are no nulls, or a fill value has replaced them
+		v.Row(c, kind, k, nil)
+		return v
+	}
 	switch {
-	case !keepsNulls || !nulls[k].Any():
+	case !nulls[k].Any():
 		v.Row(c, kind, k, nil)
 	case nulls[k].Row: // the whole row is null
 		v.Null(kind)

@@ -63,9 +63,11 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 		i := columnIndex(t.stored, name)
 		isStored := i >= 0
 		isStoredList := isStored && isList(t.stored[i])
-		mayBeList := isStoredList || !t.fillHasOtherUse(name)
-		if !mayBeList || r.packs(name) {
-			continue
+		if !isStoredList && t.fillHasOtherUse(name) {
+			continue // an ordinary fill value for nulls
+		}
+		if r.packs(name) {
+			continue // already found
 		}
 		if !isStored && slices.Contains(keep.TokenTypes, name) { // the type of these columns is known without a search
 			t.addOptional(shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
@@ -91,16 +93,19 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 func (r *Reader) shareOptional(t *table) error {
 	for _, other := range r.tables {
 		for _, c := range other.offeredColumns()[1:] { // the tokens come first
-			// Skip labels and another source's private loss mask, columns that t already has, and kept columns.
-			isOthersMask := r.isOmittedLossMask(other, c.Name) && c.Name != t.lossMask
-			isForLabels := c.Name == labels || isOthersMask
-			if isForLabels || columnIndex(t.offeredColumns(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
-				continue
+			if c.Name == labels {
+				continue // a table without labels uses its tokens
+			}
+			if r.isOmittedLossMask(other, c.Name) && c.Name != t.lossMask {
+				continue // only masks the other source's labels, and is not in the batches
+			}
+			if columnIndex(t.offeredColumns(), c.Name) >= 0 || slices.Contains(r.keptColumns(), c.Name) {
+				continue // t has the column already, or Packing.Keep handles it
 			}
 			fill, otherHasFill := other.fills[c.Name]
 			disagrees := func(source *table) bool { return source.isOptional(c.Name) && source.fills[c.Name] != fill }
 			if otherHasFill && !slices.ContainsFunc(r.tables, disagrees) {
-				t.fills[c.Name] = fill
+				t.fills[c.Name] = fill // makes the column optional in t
 			}
 			if !t.isOptional(c.Name) {
 				continue
@@ -116,14 +121,14 @@ func (r *Reader) shareOptional(t *table) error {
 	return nil
 }
 
-// hasUnpackable reports whether the table stores the named column in a form that cannot be packed. Treating that
-// column as missing would silently discard its values.
+// hasUnpackable reports whether a column that the table does not pack is stored in a form that cannot be packed.
+// Treating that column as missing would silently discard its values.
 func (t *table) hasUnpackable(name string) bool {
 	i := columnIndex(t.stored, name)
 	if i < 0 {
 		return false
 	}
-	// Counted files already pack every column that they can, and the caller knows that this one is not packed.
+	// A table that is not a stream already packs every column that it can.
 	if t.stream == nil {
 		return true
 	}

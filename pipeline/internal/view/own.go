@@ -36,7 +36,11 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 			return nil, err
 		}
 	}
-	t := &table{name: name, opts: opts, use: max(use, Copied), alone: use == Direct, open: source.open}
+	t := &table{name: name, opts: opts, use: use, open: source.open}
+	if use == Direct { // custom data never builds the final batches itself
+		t.use = Copied
+		t.alone = true
+	}
 	t.Table = &ownTable{ownSource: source}
 	t.lengths = t.Table
 	return t.set(), nil
@@ -109,18 +113,7 @@ func (s *Set) discoverOwnColumns() error {
 		// Describe the children of a join in parallel.
 		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error { return s.children[i].discoverOwnColumns() })
 	}
-	// Collect the first selected rows of each table, until all tables have optionalSearchRows of them.
-	fixed := s.Fixed()
-	end := min(fixed.n, max(s.n, optionalSearchRows)) // Weighted may draw billions
-	for sample, fullTables := 0, 0; sample < end && fullTables < len(tables); sample++ {
-		leaf, row := fixed.find(sample)
-		if source := leaf.table.ownSource(); source != nil && len(source.first) < optionalSearchRows {
-			source.first = append(source.first, row)
-			if len(source.first) == optionalSearchRows {
-				fullTables++
-			}
-		}
-	}
+	s.recordFirstRows(len(tables))
 	for _, t := range tables {
 		if err := t.ownSource().findFields(t.opts); err != nil {
 			return err
@@ -134,10 +127,28 @@ func (s *Set) discoverOwnColumns() error {
 	return nil
 }
 
+// recordFirstRows appends the first rows that s selects to ownSource.first of their tables. It stops early once
+// tableCount tables have optionalSearchRows rows each.
+func (s *Set) recordFirstRows(tableCount int) {
+	fixed := s.Fixed()
+	// Weighted may draw billions of samples from s.n rows, so look at only the start of such a draw.
+	end := min(fixed.n, max(s.n, optionalSearchRows))
+	fullTables := 0
+	for sample := 0; sample < end && fullTables < tableCount; sample++ {
+		leaf, row := fixed.find(sample)
+		if source := leaf.table.ownSource(); source != nil && len(source.first) < optionalSearchRows {
+			source.first = append(source.first, row)
+			if len(source.first) == optionalSearchRows {
+				fullTables++
+			}
+		}
+	}
+}
+
 // findFields determines the columns from the first readable selected row. If there is none, it falls back to the
 // first rows of the data.
 func (s *ownSource) findFields(opts shards.Options) error {
-	// Try one more row than may be bad.
+	// Try one more row than may be bad. With SkipBad 2, these are 3 selected rows, and then rows 0, 1 and 2.
 	tries := min(max(0, opts.SkipBad), s.rows-1, optionalSearchRows) + 1
 	rows := slices.Concat(s.first[:min(tries, len(s.first))], rowRange(0, tries))
 	if len(s.first) == 0 { // no row is selected, but the columns must still be compared with the other sources

@@ -138,8 +138,11 @@ func (s *Set) WarnOfUnmeasured() {
 // warnOfChangedLengths warns, once for each table, if a row of own data has another length than its bucket was planned for.
 func (r *Reader) warnOfChangedLengths(g *gather) {
 	for i, t := range g.tables {
-		if !t.isOwn() || g.batches[i] == nil || columnIndex(t.Columns(), t.ownSource().bucketedBy) < 0 {
+		if !t.isOwn() || g.batches[i] == nil {
 			continue
+		}
+		if columnIndex(t.Columns(), t.ownSource().bucketedBy) < 0 {
+			continue // the lengths do not come from a column of the batch
 		}
 		lengths := lengthsInColumn(g.batches[i].Column(t.ownSource().bucketedBy))
 		for _, ref := range g.refs {
@@ -179,9 +182,10 @@ func lengthsInColumn(c batch.Column) []float64 {
 // there. Package groups knows only the row's number within the set.
 func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
-	hasCustomData := s.plannedLength != nil
-	renumbersRows := s.table == nil // in a leaf, the error already has the right row number
-	if !hasCustomData || !renumbersRows || !isBucketing {
+	if !isBucketing || s.plannedLength == nil { // only the lengths of custom data are in memory
+		return err
+	}
+	if s.table != nil { // in a leaf, the error already has the right row number
 		return err
 	}
 	sizeLimit := max(cfg.GivenSize, float64(cfg.Size)) // only one of the two is set

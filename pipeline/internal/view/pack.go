@@ -168,10 +168,13 @@ func (t *table) openTokens(column string) error {
 		t.leftOut = append(t.leftOut, positionIDs)
 	}
 	t.padding = newPaddingCheck(t)
+	if len(candidates) == 0 {
+		return t.reopenWith(slices.Concat(packed, kept))
+	}
 	// Open the candidates too, to test which have one value per token. Then reopen with only those that do.
 	originalNulls := t.opts.Nulls
-	t.opts.Nulls = originalNulls || len(candidates) > 0 // allow nulls for now, since those columns may be left out
-	if err := t.reopenWith(slices.Concat(packed, candidates, kept)); err != nil || len(candidates) == 0 {
+	t.opts.Nulls = true // allow nulls for now, since those columns may be left out
+	if err := t.reopenWith(slices.Concat(packed, candidates, kept)); err != nil {
 		return err
 	}
 	for _, name := range candidates {
@@ -192,9 +195,9 @@ func (t *table) openTokens(column string) error {
 	return t.reopenWith(slices.Concat(packed, kept))
 }
 
-// choosePacked sorts out the columns. packed lists the required ones: the tokens, and then the loss mask. others
-// lists the remaining list columns, which are packed if they turn out to have one value per token.
-func (t *table) choosePacked(column string, columns []shards.Column) (packed, others []string, err error) {
+// choosePacked sets t.tokenColumn, and sorts out the columns. packed lists the required ones: the tokens, and then the
+// loss mask. candidates lists the other list columns, which are packed if they turn out to have one value per token.
+func (t *table) choosePacked(column string, columns []shards.Column) (packed, candidates []string, err error) {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return slices.Contains(t.keep, c.Name) })
 	if err := t.chooseTokens(column, columns, hasTokens); err != nil {
 		return nil, nil, err
@@ -214,7 +217,7 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 		case matrix || slices.Contains([]string{t.tokenColumn, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
 			continue // these have a role of their own, or are never packed
 		case isList(asNumbers(c)):
-			others = append(others, c.Name)
+			candidates = append(candidates, c.Name)
 		case c.Kind == "image":
 			t.leftOutImages = append(t.leftOutImages, c.Name)
 		case c.Kind == "json" && isMeantAsArray(c.Name):
@@ -223,7 +226,7 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 			t.warnOfMask(c.Name, "the column contains JSON instead of numeric lists; store 0 and 1 instead of true and false")
 		}
 	}
-	return packed, others, nil
+	return packed, candidates, nil
 }
 
 const shapeAdvice = "store arrays that differ only in their first dimension (for example, squeeze arrays of shape (1, n) with [0])"
@@ -272,8 +275,7 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 			return true, nil
 		}
 	}
-	// Each row votes +1 if its lengths match, and -1 if they differ. The first chunk of rows normally decides. An
-	// optional column may be absent from all of them, so a tie then continues with the next chunk.
+	// Each row votes +1 if its lengths match, and -1 if they differ. The first chunk of rows normally decides.
 	chunkRows := max(16, min(shardRows[shard], 1024))
 	first := t.firstReadable()
 	head := tableToInspect(t.Table)
@@ -290,15 +292,20 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 				votes += keep.LengthVote(length, tokens[i])
 			}
 		}
-		undecided := votes == 0 && t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
-		if err != nil || !undecided {
+		if err != nil || votes != 0 {
 			return votes >= 0, err
+		}
+		// The vote is tied. A column from Options.Fill may be absent from this whole chunk, so the search continues.
+		// Any other column is accepted, as are the token type columns, which are known to be per-token.
+		if !t.isOptional(column) || slices.Contains(keep.TokenTypes, column) {
+			return true, nil
 		}
 		first += len(lengths)
 	}
 	// The search was inconclusive. If it covered only a selection of custom data, the column may be missing by
 	// chance. Accept it then, so that all selections get the same columns.
-	return head.Len() < min(t.Len(), optionalSearchRows), nil
+	searchedOnlySelection := head.Len() < min(t.Len(), optionalSearchRows)
+	return searchedOnlySelection, nil
 }
 
 // storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.

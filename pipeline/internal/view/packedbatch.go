@@ -207,7 +207,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	if err != nil {
 		return nil, err
 	}
-	kept := map[string][]keptValues{} // the values of each kept column, by segment
+	kept := map[string][]keptValues{} // the values of each kept column, by segment; filled by newPackedBatch
 	b, err := r.newPackedBatch(step, g, segments, kept)
 	if err != nil {
 		return nil, err
@@ -419,23 +419,25 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 	targets := batch.View[int64](column(labelsColumn))
 	boundaries := make([]int32, 1, len(segments)+1) // cu_seq_lens: 0, and then the end of each segment
 	rowOffsets := make([]int32, len(b.Samples)+1)
-	var longest []int64 // the positions 0, 1, 2, ... of the longest segment so far
-	start := 0          // the index of the segment's first token within the batch
+	// longestPositions holds 0, 1, 2, ... for the longest segment so far. Copying it is faster than counting.
+	var longestPositions []int64
+	start := 0 // the index of the segment's first token within the batch
 	for _, s := range segments {
 		segmentPositions := positions[start:][:s.length]
-		copied := copy(segmentPositions, longest) // copying is faster than counting
+		copied := copy(segmentPositions, longestPositions)
 		for k := copied; k < len(segmentPositions); k++ {
 			segmentPositions[k] = int64(k)
 		}
-		if len(segmentPositions) > len(longest) {
-			longest = segmentPositions
+		if len(segmentPositions) > len(longestPositions) {
+			longestPositions = segmentPositions
 		}
 		boundaries = append(boundaries, int32(start+s.length))
 		targets[start] = ignoredLabel
 		row := start / r.set.packing.Length
-		rowOffsets[row+1] = int32(len(boundaries))
+		rowOffsets[row+1] = int32(len(boundaries)) // the row's last segment sets the final value
 		start += s.length
 	}
+	maxLength := len(longestPositions)
 	perTokenColumns := len(r.pads)
 	firstKeptColumn := len(r.Columns) - len(r.kept)
 	for i := perTokenColumns; i < firstKeptColumn; i++ { // for each boundary column
@@ -446,7 +448,7 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 			copy(c.Offsets, rowOffsets)
 			copy(batch.View[int32](c), boundaries)
 		default: // max_length_q and max_length_k
-			repeat(c.Data, value.Of(batch.Int32, float64(len(longest))))
+			repeat(c.Data, value.Of(batch.Int32, float64(maxLength)))
 		}
 	}
 }

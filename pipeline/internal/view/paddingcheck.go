@@ -63,24 +63,25 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 	}
 }
 
-// suspects reports whether a document begins or ends with a run of a token that wasn't tried.
+// suspects reports whether a document begins or ends with a run of a token that is not in c.tried.
+// If so, it adds the token to c.tried, so that each token is suspected only once.
 func (c *paddingCheck) suspects(document []byte, tokenSize int) bool {
 	size := c.run * tokenSize
 	if len(document) < size {
 		return false
 	}
 	prefix, suffix := document[:size], document[len(document)-size:]
-	for _, run := range [2][]byte{suffix, prefix} {
-		// All tokens are the same if the run equals itself shifted by one token.
-		repeatsOneToken := bytes.Equal(run[tokenSize:], run[:size-tokenSize])
-		if repeatsOneToken && c.try(string(run[:tokenSize])) {
+	for _, edge := range [2][]byte{suffix, prefix} {
+		// All tokens are the same if the edge equals itself shifted by one token.
+		repeatsOneToken := bytes.Equal(edge[tokenSize:], edge[:size-tokenSize])
+		if repeatsOneToken && c.try(string(edge[:tokenSize])) {
 			return true
 		}
 	}
 	return false
 }
 
-// try marks a token as checked. It returns false if the token was checked before, or if the limit is reached.
+// try adds a token to c.tried. It returns false if the token is already there, or if the list is full.
 func (c *paddingCheck) try(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -186,13 +186,13 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if r.tables[0].use != Direct {
-		if r.set.buckets {
-			r.warnOfChangedLengths(g)
-		}
-		return r.merge(step, g)
+	if r.tables[0].use == Direct { // a selection from a single table, which has built the final batch
+		return takeOnlyBatch(g, step)
 	}
-	return takeOnlyBatch(g, step)
+	if r.set.buckets {
+		r.warnOfChangedLengths(g)
+	}
+	return r.merge(step, g)
 }
 
 // takeOnlyBatch returns the batch for a selection from a single table, without copying it. It takes the table's
@@ -200,13 +200,14 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 func takeOnlyBatch(g *gather, step batch.Step) (*batch.Batch, error) {
 	b := g.batches[0]
 	if !slices.Equal(b.Samples, g.rows[0]) { // the program's Read has dropped or moved rows
-		// If the returned numbers are unknown but their count is right, the rows are assumed to be in order.
 		samples := renumber(b.Samples, g.rows[0], step.Samples)
 		switch {
-		case samples != nil:
+		case samples != nil: // every returned row was requested
 			step.Samples = samples
 			step.Padded = b.Padded
-		case len(b.Samples) != len(step.Samples):
+		case len(b.Samples) == len(step.Samples):
+			// The returned numbers are unknown, but their count is right, so assume that the rows are in order.
+		default:
 			return nil, fmt.Errorf("pipeline: Data.Read returned samples %v, but %v were requested; "+
 				"it must return only requested samples", b.Samples, g.rows[0])
 		}

@@ -112,8 +112,8 @@ type candidatePool struct {
 	// group of shards that are fetched together.
 	units []int
 
-	drawn func(pos int) int // one draw of a weighted set, or nil
-	draws int               // the number of positions in drawn
+	drawn func(pos int) int // for a weighted set, the sample at each position of one epoch; otherwise nil
+	draws int               // the length of that epoch
 }
 
 // poolOf returns the candidatePool of a set, which it computes on first use.
@@ -138,7 +138,8 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 		return func(yield func(int) bool) {
 			scatter := sampler.Shuffled(pool.draws).Epoch(seed, epoch)
 			for try := range pool.draws {
-				if !yield(pool.drawn(scatter((sample + try) % pool.draws))) {
+				pos := scatter((sample + try) % pool.draws) // each sample starts at its own place in the shuffle
+				if !yield(pool.drawn(pos)) {
 					return
 				}
 			}
@@ -155,7 +156,7 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 		for try := range unitCount {
 			otherUnit := (unit + shift(try)) % unitCount
 			offset := sample - pool.units[unit]
-			other := (pool.units[otherUnit] + offset) % s.n
+			other := (pool.units[otherUnit] + offset) % s.n // spills into the following units if otherUnit is shorter
 			if r.Everywhere {
 				other = scatter(other)
 			}

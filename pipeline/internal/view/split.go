@@ -42,23 +42,26 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 // the first firstSize samples of shuffle. To save memory, only the smaller side is stored, and the
 // larger side is represented as its complement.
 func splitRows[T int | int32](s *Set, shuffle func(int) int, firstSize int, classes []int, rest bool) (*Set, string) {
-	var rows []T
-	n := s.Len()
-	switch {
-	case classes != nil:
-		rows = stratified[T](s, shuffle, firstSize, classes, rest)
-	case firstSize <= n/2:
-		rows = ascending[T](shuffle, 0, firstSize, n)
-	default:
-		rows = ascending[T](shuffle, firstSize, n, n)
-	}
-	restIsSmaller := firstSize > n/2
-	if classes != nil || rest == restIsSmaller { // rows is the requested side
+	if classes != nil {
+		rows := stratified[T](s, shuffle, firstSize, classes, rest)
 		return pickRows(s.freezeDrawFor("split"), rows), digest(rows)
 	}
-	// The larger side was requested. Its hash is computed from others, which yields the samples not in rows.
-	others := func(yield func(int) bool) {
-		for sample, omitted := 0, rows; sample < n; sample++ {
+	n := s.Len()
+	var smaller []T
+	var wantsSmaller bool
+	if firstSize <= n/2 {
+		smaller = ascending[T](shuffle, 0, firstSize, n)
+		wantsSmaller = !rest
+	} else {
+		smaller = ascending[T](shuffle, firstSize, n, n)
+		wantsSmaller = rest
+	}
+	if wantsSmaller {
+		return pickRows(s.freezeDrawFor("split"), smaller), digest(smaller)
+	}
+	// larger yields the samples that are not in smaller, so that they can be hashed without being stored.
+	larger := func(yield func(int) bool) {
+		for sample, omitted := 0, smaller; sample < n; sample++ {
 			if len(omitted) > 0 && int(omitted[0]) == sample {
 				omitted = omitted[1:]
 			} else if !yield(sample) {
@@ -66,7 +69,7 @@ func splitRows[T int | int32](s *Set, shuffle func(int) int, firstSize int, clas
 			}
 		}
 	}
-	return omitRows(s.freezeDrawFor("split"), rows), digestOf(others)
+	return omitRows(s.freezeDrawFor("split"), smaller), digestOf(larger)
 }
 
 // ascending returns the samples at positions begin to end-1 of a shuffle of n samples. It sorts them with a

@@ -41,14 +41,16 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 			s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
 	}
 	// Collect the shards of the requested side, and merge adjacent ones into runs.
-	restIsSmaller := fraction > 0.5
-	wantsSmallerSide := rest == restIsSmaller
+	wantsSmallerSide := fraction <= 0.5
+	if rest {
+		wantsSmallerSide = !wantsSmallerSide
+	}
 	var firsts, counts []int // the start and length of each run of consecutive samples on the requested side
 	for i, first := range starts(units)[:len(units)] {
 		if inSmallerSide[i] != wantsSmallerSide {
 			continue
 		}
-		if i == 0 || inSmallerSide[i-1] != wantsSmallerSide {
+		if startsRun := i == 0 || inSmallerSide[i-1] != inSmallerSide[i]; startsRun {
 			firsts = append(firsts, first)
 			counts = append(counts, 0)
 		}
@@ -94,7 +96,7 @@ func holdOut(units []int, want int, seed uint64) (best []bool, got int) {
 				held[i], sum = true, sum+units[i]
 			}
 		}
-		if sum == 0 { // each unit is more than twice too large
+		if sum == 0 { // every unit has at least 2*want samples, so none brought the sum closer
 			return smallest(units, shuffled), slices.Min(units)
 		}
 		if best == nil || distance(sum, want) < distance(got, want) {

@@ -22,25 +22,25 @@ func (r *Reader) matchTimes() error {
 		return nil
 	}
 	units := make([]map[string]time.Duration, len(tables)) // by table and column; positive only for time columns
-	finest := map[string]int{}                             // the table with the finest unit, by column
+	finestIndex := map[string]int{}                        // by column, the index of the table with the finest unit
 	for i, t := range tables {
 		units[i] = t.batchTraits().Units
 		for name, unit := range units[i] {
 			if unit <= 0 || !t.reads(name) {
 				continue
 			}
-			if best, ok := finest[name]; !ok || unit < units[best][name] {
-				finest[name] = i
+			if best, ok := finestIndex[name]; !ok || unit < units[best][name] {
+				finestIndex[name] = i
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(finest)) {
-		finestTable := tables[finest[name]]
-		finestUnit := units[finest[name]][name]
+	for _, name := range slices.Sorted(maps.Keys(finestIndex)) {
+		finestTable := tables[finestIndex[name]]
+		finestUnit := units[finestIndex[name]][name]
 		for i, t := range tables {
 			unit := units[i][name]
 			switch {
-			case unit == finestUnit || !t.reads(name):
+			case unit == finestUnit || !t.reads(name): // nothing to convert
 			case unit <= 0:
 				r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
 					"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
@@ -99,7 +99,7 @@ func (t *table) fillOf(column string) (fill float64, ok bool) {
 // scale converts a time column to the common unit. On failure, row is the offending row.
 func (t *table) scale(c batch.Column) (_ batch.Column, row int, err error) {
 	factor := t.scales[c.Name]
-	if factor == 0 {
+	if factor == 0 { // matchTimes has set no factor for this column
 		return c, 0, nil
 	}
 	fill, _ := t.fillOf(c.Name)
