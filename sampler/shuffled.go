@@ -143,10 +143,11 @@ var pairsByWidth = func() (p [65]uint8) {
 // Small numbers require more rounds to look random. If two inputs differ only in r, and their l values
 // happen to collide in every round, the outputs have the same difference as the inputs. This bias adds about
 // n^(2-pairs) per epoch to a chi-square test of such differences. Keeping the total below 1 over 2^20
-// epochs requires 2 + 20/width pairs.
+// epochs requires 2 + 20/width pairs, or 2 + 10/half, where half is the number of bits in r.
+// For example, a million samples have a width of 20 and get 3 pairs.
 func pairs(width int) int {
 	half := max(1, width/2)
-	return 2 + (10+half-1)/half
+	return 2 + (10+half-1)/half // the division rounds up
 }
 
 // forward applies the permutation to a number. tweak is XORed into the keys, so that one set of keys

@@ -37,6 +37,8 @@ func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
 //
 //	turn 0:  2 1 2 1
 //	turn 1:  1 2 1 2
+//
+// In the names of its methods, a "row" is one of the n samples.
 type grid struct{ n, slots, turn int }
 
 // edge returns the sum of the first i shares of the infinite sequence, which is i*n/slots rounded up.
@@ -51,6 +53,7 @@ func (g grid) rowsInEarlierTurns(slot int) int { return g.edge(slot+g.turn) - g.
 
 // slotOfRow returns the slot that gets the i-th sample, if the samples are listed slot by slot.
 // With the shares 2 1 2 1, samples 0 to 5 belong to slots 0 0 1 2 2 3.
+// Multiplying by slots/n and rounding down inverts edge: it finds the share that contains a sample.
 func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.n) - g.turn }
 
 // shortStep returns the grid of the extra samples alone. They form the epoch's short last step.
@@ -93,6 +96,7 @@ func (g grid) size(slot int) int { return g.edge(slot+g.turn+1) - g.edge(slot+g.
 // locate finds a slot's k-th sample, counted across turns. It returns the grid of that turn and the step within it.
 func (g grid) locate(slot, k int) (_ grid, step int) {
 	// Over the turns, the slot gets the consecutive shares slot, slot+1, ... Find the one that contains sample k.
+	// With the shares 2 1 2 1, slot 1 gets 1 sample and then 2, so k = 2 is in share 2: turn 1, step 1.
 	share := mulDiv(g.edge(slot)+k, g.slots, g.n)
 	g.turn = share - slot
 	return g, k - g.rowsInEarlierTurns(slot)

@@ -11,7 +11,8 @@ import (
 // Stage is a period of a run during which the mixture stays the same. See [Staged].
 type Stage struct {
 	// Epoch and Position specify where the previous stage ended. They are unset in the first stage.
-	// If Position is Length or more, this stage starts with the next epoch.
+	// This stage starts at the same place. If its epochs are too short for that (Position is Length
+	// or more), it starts with the next epoch.
 	Epoch, Position int
 	// Length is the number of samples in an epoch. In the last stage, 0 means the total length of the sources.
 	Length int
@@ -116,19 +117,21 @@ const maxTime = 1 << 61
 
 // setStages validates the stages, and sets o.stages and o.name. current is the mixture of the last stage.
 func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
-	rows := map[int]int{} // latest row count seen for each source of the last stage, by ID
+	// rows has a key for the ID of each source of the last stage. The value is its row count in the
+	// stages visited so far, which must never decrease.
+	rows := map[int]int{}
 	for _, s := range stages[len(stages)-1].Sources {
 		rows[s.ID] = 0
 	}
 	digest := sha256.New() // hashes the history, so that different histories get different names
 	for i, given := range stages {
-		next := stage{mixture: current, alone: given.Alone && i == 0}
+		built := stage{mixture: current, alone: given.Alone && i == 0}
 		if i < len(stages)-1 {
-			if next.mixture, err = pastMixture(given); err != nil {
+			if built.mixture, err = pastMixture(given); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintln(digest, given.Epoch, given.Position, next.n, next.alone)
+		fmt.Fprintln(digest, given.Epoch, given.Position, built.n, built.alone)
 		for _, s := range given.Sources {
 			fmt.Fprintln(digest, s.ID, s.Weight)
 			before, present := rows[s.ID]
@@ -143,19 +146,21 @@ func (o *staged) setStages(stages []Stage, current *mixture) (err error) {
 				return fmt.Errorf("sampler: source %d has a positive weight in mixture stage %d, but contains no samples", s.ID, i)
 			}
 			rows[s.ID] = s.Rows
-			next.sources = append(next.sources, s)
+			built.sources = append(built.sources, s)
 		}
 		if i > 0 {
 			if err := o.stages[i-1].endAt(given); err != nil {
 				return err
 			}
-			next.start = given.Epoch*next.n + min(given.Position, next.n)
+			// Each stage measures time with its own epoch length. If that changes from 100 to 50 at position 70
+			// of epoch 2, the previous stage ends at time 270, and this one starts at 150, which is its epoch 3.
+			built.start = given.Epoch*built.n + min(given.Position, built.n)
 		}
-		if given.Epoch >= maxTime/next.n {
+		if given.Epoch >= maxTime/built.n {
 			return fmt.Errorf("sampler: mixture stage %d cannot start at epoch %d: "+
-				"the epoch must be less than %d", i, given.Epoch, maxTime/next.n)
+				"the epoch must be less than %d", i, given.Epoch, maxTime/built.n)
 		}
-		o.stages = append(o.stages, next)
+		o.stages = append(o.stages, built)
 	}
 	o.name = fmt.Sprintf("staged/1(%v, %d stages %.8x)", o.fresh, len(stages), digest.Sum(nil))
 	return nil
@@ -199,17 +204,19 @@ func (o *staged) even() bool     { return o.evenly }
 func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 	last := o.last()
 	epoch = int(uint(epoch) % uint(max(1, maxTime/last.n))) // wrap around to stay below maxTime
-	first := last.start - epoch*last.n                      // the first position that lies in the last stage
-	var before func(pos int) int
-	if first > 0 {
-		before = o.fresh.Epoch(seed, epoch)
+
+	// The last stage starts at this position of the epoch. It is negative if the stage started in an earlier epoch.
+	stageStart := last.start - epoch*last.n
+	var freshSample func(pos int) int
+	if stageStart > 0 {
+		freshSample = o.fresh.Epoch(seed, epoch)
 	}
 	schedule, sample := o.read(seed)
 	draws := schedule.epoch(epoch)
 	return func(pos int) int {
 		checkPosition(pos, last.n)
-		if pos < first {
-			return before(pos)
+		if pos < stageStart {
+			return freshSample(pos)
 		}
 		return sample(draws(pos))
 	}
@@ -218,9 +225,9 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 // slotSequences implements slotted. It converts a slot's k-th sample to a time, and then proceeds like Epoch.
 func (o *staged) slotSequences(seed uint64) func(slot, k int) int {
 	last := o.last()
-	var before func(slot, k int) int
+	var freshSample func(slot, k int) int
 	if last.start > 0 {
-		before = slotSequencesOf(o.fresh, seed, o.global)
+		freshSample = slotSequencesOf(o.fresh, seed, o.global)
 	}
 	schedule, sample := o.read(seed)
 	return func(slot, k int) int {
@@ -228,7 +235,7 @@ func (o *staged) slotSequences(seed uint64) func(slot, k int) int {
 		g, step := grid{n: last.n, slots: o.global}.locate(slot, k)
 		time := g.turn*g.n + g.position(slot, step) // g.turn is the epoch
 		if time < last.start {
-			return before(slot, k)
+			return freshSample(slot, k)
 		}
 		return sample(schedule.(slotSchedule).at(time))
 	}

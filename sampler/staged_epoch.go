@@ -13,7 +13,8 @@ type unreadEpoch struct {
 	n     int                          // total number of samples in all runs
 }
 
-// A run stands for the n consecutive samples (slot, first) to (slot, first+n-1).
+// A run stands for the n consecutive samples (slot, first) to (slot, first+n-1). Its slot is the one that
+// the samples originally belonged to, even after rebalance has moved the run to a different slot's list.
 type run struct{ slot, first, n int }
 
 // newUnreadEpoch returns an epoch in which each slot reads its own samples, in the range [first, end) from span.
@@ -94,17 +95,18 @@ func (e unreadEpoch) find(slot, i int) (from, k int) {
 
 // splitRuns splits runs after the first n samples. If there are fewer, tail is empty.
 func splitRuns(runs []run, n int) (head, tail []run) {
-	whole := 0
-	for whole < len(runs) && runs[whole].n <= n {
-		n -= runs[whole].n
+	whole := 0   // number of runs that go to head in full
+	missing := n // number of samples that head still requires
+	for whole < len(runs) && runs[whole].n <= missing {
+		missing -= runs[whole].n
 		whole++
 	}
-	if n <= 0 || whole == len(runs) {
+	if missing <= 0 || whole == len(runs) {
 		return runs[:whole], runs[whole:]
 	}
-	r := runs[whole]
-	head = slices.Concat(runs[:whole], []run{{r.slot, r.first, n}})
-	tail = slices.Concat([]run{{r.slot, r.first + n, r.n - n}}, runs[whole+1:])
+	cut := runs[whole] // the split falls inside this run
+	head = slices.Concat(runs[:whole], []run{{slot: cut.slot, first: cut.first, n: missing}})
+	tail = slices.Concat([]run{{slot: cut.slot, first: cut.first + missing, n: cut.n - missing}}, runs[whole+1:])
 	return head, tail
 }
 

@@ -58,6 +58,9 @@ func (q sourceQueue) from(index int) sourceQueue {
 
 // afterSlots returns what remains of an untouched queue after each slot has read its first read[slot] samples
 // independently, as in a slotMixture. The slots may be in different epochs, so several can be partly read.
+//
+// For example, if two slots have 10 samples per epoch each and read is [7, 12], the queue starts with
+// slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.
 func (q sourceQueue) afterSlots(read []int) sourceQueue {
 	// ahead returns how far a slot has read past the start of an epoch. It is negative if the slot is not there yet.
 	ahead := func(slot, epoch int) int { return read[slot] - epochStartInSlot(q.order, q.slots, slot, epoch) }
@@ -70,20 +73,20 @@ func (q sourceQueue) afterSlots(read []int) sourceQueue {
 		return false
 	}
 	// Go back from the average epoch to the epoch of the slowest slot.
-	q.epoch = total(read) / q.order.Len()
-	for anySlot(func(slot int) bool { return ahead(slot, q.epoch) < 0 }) {
-		q.epoch--
+	epoch := total(read) / q.order.Len()
+	for anySlot(func(slot int) bool { return ahead(slot, epoch) < 0 }) {
+		epoch--
 	}
 	// From there, keep the unread part of every epoch that some slot has started.
-	hasStarted := func(slot int) bool { return ahead(slot, q.epoch) > 0 }
-	for anySlot(hasStarted) {
-		whole := wholeEpoch(q.order, q.seed, q.epoch, q.slots, 0)
-		rest := whole.without(func(slot int) int { return ahead(slot, q.epoch) })
+	for anySlot(func(slot int) bool { return ahead(slot, epoch) > 0 }) {
+		whole := wholeEpoch(q.order, q.seed, epoch, q.slots, 0)
+		rest := whole.without(func(slot int) int { return ahead(slot, epoch) })
 		if rest.n > 0 {
 			q.partlyRead = append(q.partlyRead, rest)
 		}
-		q.epoch++
+		epoch++
 	}
+	q.epoch = epoch // the first one that no slot has started
 	return q
 }
 
@@ -96,8 +99,8 @@ type dealer struct {
 	priorDraws  int   // sum of priorBySlot
 }
 
-func newDealer(q sourceQueue, schedule schedule, component int, before []int) dealer {
-	return dealer{q, schedule, component, before, total(before)}
+func newDealer(q sourceQueue, schedule schedule, component int, priorBySlot []int) dealer {
+	return dealer{q, schedule, component, priorBySlot, total(priorBySlot)}
 }
 
 // A dealtEpoch is an epoch whose samples are assigned to draws.
@@ -143,7 +146,8 @@ type dealerReader struct {
 
 func newDealerReader(dl dealer) *dealerReader {
 	epochsPerStep := dl.slots / dl.order.Len() // a tiny source goes through several epochs in one step
-	return &dealerReader{dl, make([]atomic.Pointer[dealtEpoch], min(64, 4+4*epochsPerStep))}
+	cacheSize := min(64, 4+4*epochsPerStep)    // the epochs of about four steps
+	return &dealerReader{dl, make([]atomic.Pointer[dealtEpoch], cacheSize)}
 }
 
 // sample returns the sample for a draw. It estimates the epoch, and then moves to the one that serves the draw.

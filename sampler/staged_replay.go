@@ -7,7 +7,8 @@ import (
 
 // This file restores the read position of each source in a [Staged] mixture. Every source has a queue of
 // unread samples. A stage's schedule says how often each source was drawn, and a dealer assigns a queue's
-// samples to those draws (see staged_queue.go). A time is a position counted across epochs.
+// samples to those draws (see staged_queue.go). A time is a position counted across epochs. A component is
+// a source with a positive weight in a stage. With streaming orders, a slot is one row of the global batch.
 
 // dealers holds one dealer for each source of the last stage, for one seed.
 type dealers struct {
@@ -58,7 +59,7 @@ func (o *staged) replay(seed uint64) *dealers {
 func (o *staged) updateQueues(queues map[uint64]sourceQueue, s stage, seed uint64) {
 	for _, source := range s.sources {
 		id := uint64(source.ID)
-		queue := queues[id]
+		queue := queues[id] // as the previous stage left it, or the zero value for a new source
 		queue.seed = sourceSeed(id, seed)
 		queue.slots = max(1, o.global) // without streaming orders, global is 0 and there is a single slot
 		// If the source grew in the middle of an epoch, read the new rows before starting the next epoch.
@@ -81,8 +82,8 @@ func (o *staged) updateQueues(queues map[uint64]sourceQueue, s stage, seed uint6
 func (q sourceQueue) afterAlone(seed uint64, time int) sourceQueue {
 	n := q.order.Len()
 	q.epoch = ceilDiv(time, n) // the first epoch that is completely unread
-	if time%n > 0 {
-		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, seed, time/n, q.slots, time%n)}
+	if epoch, pos := time/n, time%n; pos > 0 {
+		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, seed, epoch, q.slots, pos)}
 	}
 	return q
 }

@@ -81,9 +81,10 @@ func (s slotSchedule) at(time int) draw {
 	// The grid divides each epoch's positions among the slots. It counts epochs as turns.
 	g := grid{n: s.n, slots: s.global, turn: epoch}
 	slot, step := g.slotOfPosition(pos), pos/g.slots
-	component, k := s.tree.pick(slot, g.rowsInEarlierTurns(slot)+step)
+	drawsOfSlot := g.rowsInEarlierTurns(slot) + step // so far, from all components
+	component, earlier := s.tree.pick(slot, drawsOfSlot)
 	estimate := mulDiv(time, s.components[component].Weight, s.sum) // time * weight / sum of weights
-	return draw{component: component, slot: slot, earlier: k, estimatedTotal: estimate}
+	return draw{component: component, slot: slot, earlier: earlier, estimatedTotal: estimate}
 }
 
 func (s slotSchedule) drawsBefore(time int) func(component int) []int {
@@ -98,7 +99,7 @@ func (s slotSchedule) drawsBefore(time int) func(component int) []int {
 	}
 	return func(component int) []int {
 		counts := slices.Clone(allDraws)
-		s.tree.leaves[component].count(counts) // keeps only this component's draws
+		s.tree.leaves[component].count(counts) // in place, reduces each count to the draws from this component
 		return counts
 	}
 }
@@ -108,7 +109,7 @@ func (s slotSchedule) drawsBefore(time int) func(component int) []int {
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 	time := mulDiv(n, s.sum, s.components[component].Weight)
 	counts := s.drawsBefore(time)(component)
-	missing := n - total(counts)
+	missing := n - total(counts) // negative if the estimated time is too late
 	for ; missing > 0; time++ {
 		if d := s.at(time); d.component == component {
 			counts[d.slot]++

@@ -95,12 +95,15 @@ func (o *exclusion) Epoch(seed uint64, epoch int) func(pos int) int {
 		gaps[i] = inverse(sample)
 	}
 	slices.Sort(gaps)
-	for i := range gaps {
-		gaps[i] -= i // now the number of kept samples before gap i
+	// Convert each gap, in place, to the number of kept samples before it. Gaps at 2 and 5 become 2 and 4,
+	// so positions 0 1 2 3 4 skip 0 0 1 1 2 gaps, and read positions 0 1 3 4 6 of the full order.
+	keptBefore := gaps
+	for i := range keptBefore {
+		keptBefore[i] -= i
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		gapsBefore, _ := slices.BinarySearch(gaps, pos+1)
+		gapsBefore, _ := slices.BinarySearch(keptBefore, pos+1) // counts the values that are at most pos
 		return at(pos + gapsBefore)
 	}
 }

@@ -53,13 +53,15 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 			visits = append(visits, d.slotVisits(pos)...)
 			return
 		}
+		// The ranks take turns within a step. Padding repeats the order from its start: with 10 samples
+		// padded to 12, position 1 is read again as position 11.
 		for pos < total {
 			inStep := pos % stepSize
 			visits = append(visits, Visit{Step: pos / stepSize, Rank: inStep % d.world(), Row: inStep / d.world()})
-			if total-pos <= n {
+			if total-pos <= n { // pos+n >= total, written so that it cannot overflow
 				break
 			}
-			pos += n // padding repeats the order from its start
+			pos += n
 		}
 	}
 	if o, ok := d.Order.(Invertible); ok {
@@ -81,14 +83,14 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var asPadding []Visit
 	for rank := range d.world() {
-		d.Rank = rank
+		d.Rank = rank // d is a copy
 		// The rank reads own.unpadded positions in increasing order, and then at most one as padding.
 		own := d.rankPositions()
 		i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) })
 		if found {
 			visits = append(visits, Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize})
 		}
-		if own.padded > 0 && own.padding == pos {
+		if own.padded > 0 && own.padding == pos { // own.padding is the position that the rank repeats
 			asPadding = append(asPadding, Visit{Step: own.unpadded / own.batchSize, Rank: rank, Row: own.unpadded % own.batchSize})
 		}
 	}

@@ -50,7 +50,7 @@ class Backup:
             self._objects_left, self._containers_left = _MAX_OBJECTS, _MAX_CONTAINERS
             self._sampler_attribute_ids |= earlier._sampler_attribute_ids
             for value in earlier._saved.values():
-                self._save(value)
+                self._save(value)  # only these objects can be written to, so do not follow their references
 
     def restore(self) -> None:
         """Restore the saved contents of all objects. Unchanged objects are not written to."""
@@ -142,11 +142,13 @@ def _are_same(present: Any, saved: Any) -> bool:
 
 def _restore_dict(present: dict[Any, Any], saved: dict[Any, Any]) -> None:
     """Give `present` the entries of `saved`, in the same order."""
-    if not _are_same(present, saved):  # compares the keys and their order
-        present.clear()  # the values now differ too, so the loop below refills the dict
-    if not _are_same(present.values(), saved.values()):
-        for key, value in saved.items():
-            present[key] = value
+    has_same_keys = _are_same(present, saved)
+    if has_same_keys and _are_same(present.values(), saved.values()):
+        return
+    if not has_same_keys:
+        present.clear()
+    for key, value in saved.items():
+        present[key] = value
 
 
 def _restore_items(present: Any, saved: list[object]) -> None:

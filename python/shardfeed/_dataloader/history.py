@@ -9,6 +9,7 @@ again after resuming.
 
   - openings: the checksums of the first batches of the run's early epochs.
   - epoch: the sampler's `epoch` attribute, or None if it has none.
+  - drew: whether the sampler used random numbers for its first batch.
   - over: whether the saved iteration had no batches left.
   - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
   - sampler_states.origin and .now: checksums of the states at the start of the run, and at the checkpoint.
@@ -114,13 +115,15 @@ class History:
         rule = rule_for(self._facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
-        return rule.action is Action.REPLAY or (rule.action is Action.REPLAY_UNLESS_ENDED and not saved.ended)
+        if rule.action is Action.REPLAY_UNLESS_ENDED:
+            return not saved.ended
+        return rule.action is Action.REPLAY
 
     def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
         if not saved.over or states is None or not saved.has_sampler_states:
-            # The first two rules cover these cases without further facts, so avoid calling the samplers' state_dict.
+            # These two facts select a rule here, so avoid calling the samplers' state_dict for the others.
             return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
         current_checksum = sampler_states.checksum_in(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load

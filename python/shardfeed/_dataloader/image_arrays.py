@@ -102,9 +102,13 @@ class ImageArrayReader:
                 skip_draws(sum(word_counts))
                 valid_count = len(word_counts)
             else:
-                valid_count = self._finish(
-                    batch, offset, word_counts, begin_sample, None if keeps_stacked else finished
-                )
+                # This sets _fallback_reason if user code consumes random numbers. Python then reads the remainder.
+                valid = self._run_user_code(batch, offset, word_counts, begin_sample, targets_only=keeps_stacked)
+                valid_count = len(valid)
+                if keeps_stacked:
+                    batch.targets[offset : offset + valid_count] = valid
+                else:
+                    finished.update(enumerate(valid, offset))
             native_count += valid_count
             offset += valid_count
             if offset < count:
@@ -118,18 +122,20 @@ class ImageArrayReader:
         samples = [finished[k] if k in finished else (self._image(batch, k), batch.targets[k]) for k in range(count)]
         return ArraySamples(None, samples)
 
-    def _finish(
+    def _run_user_code(
         self,
         batch: _Batch,
         start: int,
         word_counts: list[int],
         begin_sample: Callable[[int], None],
-        samples: dict[int, Sample] | None,
-    ) -> int:
-        """Run the remaining Python transforms on Go's results from offset `start`, and return how many are valid.
+        targets_only: bool,
+    ) -> list[Sample]:
+        """Run the remaining Python transforms on Go's results from offset `start`.
 
-        Whole samples are stored in `samples`. If that is None, only the targets are transformed.
+        Return the (image, target) samples, or with `targets_only`, the targets. Stop after a sample whose transforms
+        consumed random numbers that Go has used, because Go's later results are then invalid.
         """
+        valid: list[Sample] = []
         for offset, words in enumerate(word_counts, start):
             begin_sample(offset)
             skip_draws(words)
@@ -138,18 +144,18 @@ class ImageArrayReader:
             runs_user_code = bool(rest) or target_transform is not None
             checks_rng = batch.series.draws and runs_user_code
             before = torch_state(torch.default_generator) if checks_rng else None
-            image = None if samples is None else self._image(batch, offset)
-            for transform in rest:
+            image = None if targets_only else self._image(batch, offset)
+            for transform in rest:  # empty with targets_only
                 image = transform(image)
+            target = batch.targets[offset]
             if target_transform is not None:
-                batch.targets[offset] = target_transform(batch.targets[offset])
-            if samples is not None:
-                samples[offset] = image, batch.targets[offset]
+                target = target_transform(target)
+            valid.append(target if targets_only else (image, target))
             if checks_rng and torch_state(torch.default_generator) != before:
                 self._fallback_reason = "a Python transform uses torch's random number generator between samples"
                 self._runner.note(self._fallback_reason)
-                return offset + 1 - start
-        return len(word_counts)
+                break
+        return valid
 
     def _image(self, batch: _Batch, offset: int) -> Sample:
         """Return Go's result for one sample, as the type that the Python transforms would have returned."""
@@ -159,8 +165,10 @@ class ImageArrayReader:
     def _prepare(self, indices: Index) -> _Batch:
         """Build the request to Go for a batch, or raise Refusal."""
         rows = as_rows(indices)
-        if self._fallback_reason or rows is None:
-            raise Refusal(self._fallback_reason or _UNSUPPORTED_INDICES)
+        if self._fallback_reason:
+            raise Refusal(self._fallback_reason)
+        if rows is None:
+            raise Refusal(_UNSUPPORTED_INDICES)
         parts = _parts(self._dataset, numpy.arange(len(rows)), rows)
 
         # For each part, collect its plan, its targets, and Go's input: the operations to run and the raw images.

@@ -32,6 +32,7 @@ from .image_arrays import ImageArrayReader
 
 def has_image_folder(dataset: UserDataset) -> bool:
     """Report whether a Dataset, or a part of it, is an ImageFolder."""
+    # If torchvision is not imported, kind is the empty tuple, for which isinstance is always False.
     kind = getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ())
     return any(isinstance(part, kind) for part in parts_of(dataset))
 
@@ -77,11 +78,11 @@ class ImageFolderReader:
         self._dataset = dataset
         self._runner = runner
         self._planner = Planner(runner)
-        self._fallback_reason = ""  # why Go cannot read this Dataset, or ""
+        self._fallback_reason = ""  # what to report for a row that has no supported ImageFolder, or ""
         self.array_reader = ImageArrayReader(dataset, self._planner) if uses_array_reader(dataset) else None
 
     def begin_iteration(self) -> None:
-        """Check whether anything, such as a patch to the Dataset's classes, keeps Go from reading it."""
+        """Look up why Go may be unable to read the Dataset, such as a patch to its classes, for read to report."""
         refusal = folders.refusal(self._dataset)
         if self.array_reader is None:
             self._fallback_reason = refusal
@@ -116,7 +117,8 @@ class ImageFolderReader:
             if not is_pair or type(entry[0]) not in (str, PosixPath):
                 self._runner.note("the entries of ImageFolder.samples are not (path, target) pairs")
                 continue
-            path = os.fspath(entry[0])
+            location, target = entry
+            path = os.fspath(location)
             if not plan.admits(path):
                 self._planner.refuse(
                     path,
@@ -125,5 +127,5 @@ class ImageFolderReader:
                 )
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))
-            labels[offset] = entry[1], folder.target_transform
+            labels[offset] = target, folder.target_transform
         return FolderSamples(self._planner.run(jobs), labels)

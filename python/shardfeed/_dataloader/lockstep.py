@@ -38,7 +38,9 @@ _RELOADED = (
 class Lockstep:
     """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls.
 
-    `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank.
+    `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank. saved.start has
+    the generator states from before iter(sampler). saved.first has those from before the first next(), or is None if
+    the saved run had not called next() yet.
     """
 
     def __init__(self, samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
@@ -104,7 +106,7 @@ class Lockstep:
         with self.temporarily_reset():
             padding = self._begin_padding()
             # Keep the samplers' state from just after iter(sampler), for the delayed next().
-            during_padding = Backup(self._samplers, self._initial)
+            during_padding = Backup(self._samplers, earlier=self._initial)
 
         def after_padding() -> Iterator[Index]:
             nonlocal padding
@@ -147,7 +149,7 @@ class Lockstep:
         """Restore a backup for the duration of the context, then return the samplers to their current state."""
         samplers = self._samplers
         states = sampler_states.take(samplers)
-        present = Backup(samplers, backup)
+        present = Backup(samplers, earlier=backup)
         try:
             with samplers.undoing_draws(), keeping_seeds():
                 backup.restore()

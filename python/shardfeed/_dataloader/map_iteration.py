@@ -70,7 +70,7 @@ class MapIteration:
             if isinstance(member, Sampler)
             for name in _ROW_ATTRIBUTES
         )
-        # Whether to keep calling next() on the sampler's iterator after it is exhausted, as PyTorch does.
+        # PyTorch keeps calling next() on the sampler's iterator after it is exhausted. So do we, from begin() onward.
         self._asks_after_end = False
         # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
@@ -111,13 +111,13 @@ class MapIteration:
         When batch 2 arrives, `given` becomes 4 and `early` becomes empty.
         """
         given, early = self.record.progress[:2]
-        if task.number != given or early:
+        if task.number == given and not early:  # the usual case: the batches arrive in order
+            given += 1
+        else:
             early |= {task.number}
             while given in early:
                 early -= {given}
                 given += 1
-        else:
-            given += 1
         self.record.progress = Progress(given, early, worker + 1)
         if self.record.recent:  # drop the indices of batches that state_dict can no longer rewind to
             self._delivered.append(task.number)
@@ -132,13 +132,13 @@ class MapIteration:
             self._note_first()
             self._epoch = record.epoch
         while self._asks_after_end or not record.exhausted:
-            indices = self._next_indices()
+            indices = self._next_indices()  # updates record.exhausted
             if indices is END:
                 break
-            task = self._task(indices)
+            task = self._task(indices)  # increments record.drawn
             if task.number == 0:
                 self._position.history.add(record, task.checksum)  # warns if a resumed run repeats an epoch
-            if task.number >= record.progress.given:
+            if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
                 return task
         return None
 
@@ -158,7 +158,8 @@ class MapIteration:
         is_new_epoch = epoch != self._epoch and not self.record.exhausted
         if epoch is not None and is_new_epoch:
             # A replay must set this epoch before the same batch.
-            self.record.epochs[self.record.drawn] = self._epoch = epoch
+            self.record.epochs[self.record.drawn] = epoch
+            self._epoch = epoch
 
         began = perf_counter()
         if self._is_large:  # for small datasets, the memory saved is not worth the context's overhead
@@ -223,6 +224,6 @@ def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str
     rank = samplers.rank()
     if rank is None:  # programs use worker_init_fn to seed each rank differently
         rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
-    if isinstance(loader.dataset, Subset):  # each rank may have a different Subset
+    if isinstance(loader.dataset, Subset):  # each rank may have a different Subset; 4 indices identify it
         return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"
     return str(rank)

@@ -68,11 +68,13 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     env_setting = os.environ.get("SHARDFEED_WORKERS", "")
     if env_setting not in ("", "auto"):
         raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {env_setting!r}.")
-    if env_setting and not workers:
-        _warn_of_no_workers()
+    if not workers:
+        if env_setting == "auto":
+            _warn_of_no_workers()
+        return fixed
     program_wants_auto = isinstance(workers, AutoWorkers)
-    wants_auto = bool(env_setting) or program_wants_auto
-    if not workers or not wants_auto:
+    wants_auto = program_wants_auto or env_setting == "auto"
+    if not wants_auto:
         return fixed
     if reason := _why_not_auto(loader):
         position.warn_once(
@@ -91,6 +93,7 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
     stateful_sampler = next(stateful_samplers, None)
     if program_wants_auto or stateful_sampler is None:
         return settings
+    # The program was written for a fixed number of workers, and its sampler is stateful.
     # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
     # So read no further ahead than the fixed settings would. Each worker needs a batch, so this limits the workers too.
     depth = fixed.sampler_ahead()

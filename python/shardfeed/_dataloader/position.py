@@ -1,8 +1,9 @@
 """Track a DataLoader's position across iterations, and implement state_dict and load_state_dict.
 
 An iteration is one `for batch in loader`, and is described by a Record (record.py). record.given counts the batches
-delivered to the training loop, and record.key is the (ROOT, EPOCH, REPEAT) part of the batch seeds, which map_reader.py
-defines. A peek is an iteration that reads only one batch, as in next(iter(loader)).
+delivered to the training loop. record.key is the (ROOT, EPOCH, REPEAT) from which the batches' seeds are derived: the
+run's seed, the epoch, and the number of iterations just before this one that had the same epoch. A peek is an iteration
+that reads only one batch, as in next(iter(loader)).
 
 A Position sees these calls, in this order:
 
@@ -62,12 +63,12 @@ def count_repeat(samplers: SamplerStack, epoch: int) -> int:
 class Position:
     """Everything that shardfeed stores for one DataLoader: its records, statistics and issued warnings.
 
-    state_dict returns the loaded record while there is one, and otherwise the current record.
+    A state is pending from load_state_dict until the resumed iteration's first batch. state_dict returns the pending
+    state while there is one, and otherwise the current record.
     """
 
     def __init__(self) -> None:
-        # The state passed to load_state_dict, kept until the first batch is delivered. A TorchdataState is converted to
-        # a Record when the next iteration starts.
+        # A pending TorchdataState is converted to a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
         self.is_in_framework = False  # whether a framework counts the steps
         self.current: Record | None = None  # the record of the most recently active iteration
@@ -80,7 +81,7 @@ class Position:
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
-        self.shuffling = Shuffling()  # stands in for global generators that the program has not restored
+        self.shuffling = Shuffling()  # keeps saved copies of global generators that the program has not restored
         self.history = History()  # detects epochs that are repeated after resuming
         self._rewind_log: deque[tuple[Record, Progress]] = deque()  # the progress before each recent next() call
         self._at_end = False  # whether the last next() call raised StopIteration
@@ -88,12 +89,12 @@ class Position:
         self._before_peek: tuple[Callable[[], object], Record, int] | None = None
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed mid-epoch, and its first batch
         self._roots: dict[int, int] = {}  # maps this process's seed to the saved run's seed
-        # A checksum of the first observed state of each sampler generator, by index. It stands in for the seed.
+        # A checksum of the first observed state of each sampler generator, by index. It is used in place of a seed.
         self._first_states: dict[int, int] = {}
 
     @property
     def loaded(self) -> Record | None:
-        """The pending state, if it is a Record by now."""
+        """The pending state as a Record. This is None if no state is pending, or if it is still a TorchdataState."""
         return self.pending if isinstance(self.pending, Record) else None
 
     @property
@@ -131,18 +132,20 @@ class Position:
             return
         record.now = self._snapshot(samplers)
         sampler_states.note_now(samplers, record)
-        resumed_record, given = self._resumed or (None, 0)
-        stopped_after_one_batch = resumed_record is record and record.given == given + 1 and not record.over
+        if self._resumed is None:
+            return
+        resumed_record, resumed_at = self._resumed
+        stopped_after_one_batch = resumed_record is record and record.given == resumed_at + 1 and not record.over
         is_abandoned = self.iterator() in (None, iterator)  # its iterator is gone, or is being reused
         if stopped_after_one_batch and is_abandoned:
             warn(
-                f"The epoch restarts from the beginning instead of resuming at batch {given}, because the loaded state "
-                "was consumed by an iterator that read only one batch. If you call next(iter(loader)) to inspect a "
-                "batch, move that call before load_state_dict."
+                f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because the "
+                "loaded state was consumed by an iterator that read only one batch. If you call next(iter(loader)) to "
+                "inspect a batch, move that call before load_state_dict."
             )
 
     def use_loaded(self, record: Record) -> None:
-        """Mark the loaded state as consumed, when the resumed iteration is about to deliver its first batch."""
+        """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
         if self.loaded is not None and record.given:
             self._resumed = record, record.given
         self.pending = None
@@ -168,8 +171,10 @@ class Position:
             return to_state(None)
         if isinstance(self.pending, TorchdataState):
             return self.pending.state
-        if self.loaded is not None or self.current is None:
-            return to_state(self.loaded)
+        if self.pending is not None:
+            return to_state(self.pending)
+        if self.current is None:  # no iteration has begun
+            return to_state(None)
         record, progress = self._rewound(self.current, back)
         _measure(record, samplers)
         # Store the samplers' state_dicts. An earlier iteration's record already got them in leave.
@@ -253,17 +258,18 @@ class Position:
         self.history.load(saved, samplers, rank)
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
         if root_is_global_seed and saved.rank == rank and saved.key is not None:
-            # Keep the saved ROOT, whether or not the program goes on to restore torch's global generator.
-            saved_root = saved.key[0]
+            # Keep the saved ROOT. root() will look up torch's seed, which is the current one, or the saved one if the
+            # program goes on to restore torch's global generator.
+            saved_root, _, _ = saved.key
             saved_torch_seed = saved.seeds[0]
             self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}
 
     def has_loaded(self) -> bool:
-        """Report whether a loaded state, ours or torchdata's, is waiting for its first batch."""
+        """Report whether a state is pending. Unlike `loaded`, this includes a TorchdataState."""
         return self.pending is not None
 
     def drop_loaded(self) -> None:
-        """Forget a loaded state."""
+        """Forget the pending state."""
         self.pending = None
 
     def end_loaded(self) -> None:
@@ -299,23 +305,29 @@ class Position:
         record = self.current
         if record is None or not record.iterable or not record.given:
             return False
-        return (record.persistent or not record.workers) and DatasetState(samplers.outer).is_usable
+        keeps_dataset = record.persistent or not record.workers  # new workers would get new copies of it
+        return keeps_dataset and DatasetState(samplers.outer).is_usable
 
     def _forget_peek(self) -> None:
         """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
-        if self._before_peek is None or self.current is None or self.iterator() is not None:
+        if self._before_peek is None or self.current is None:
             return
-        iterator, record, ahead = self._before_peek
+        if self.iterator() is not None:  # the newest iterator still exists, so it may read more batches
+            return
+        outer_iterator, outer_record, outer_ahead = self._before_peek
         was_peek = self.current.given <= 1 and not self.current.over
-        outer_is_running = iterator() is not None and record.given > 1
+        # Until its second batch, the outer iteration may be a peek too, as in `it = iter(loader); next(it)`.
+        outer_is_running = outer_iterator() is not None and outer_record.given > 1
         if was_peek and outer_is_running:
-            if self._rewind_log and self._rewind_log[-1][0] is self.current:
-                self._rewind_log.pop()
-            self.iterator, self.current, self.ahead = iterator, record, ahead
+            if self._rewind_log:
+                last_logged_record, _ = self._rewind_log[-1]
+                if last_logged_record is self.current:  # the peek's next() call
+                    self._rewind_log.pop()
+            self.iterator, self.current, self.ahead = outer_iterator, outer_record, outer_ahead
             self._before_peek = None
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
-        """Return the epoch and the generator states that the samplers would use now, including any stand-ins."""
+        """Return the epoch and the generator states that the samplers would use now, including shuffling's copies."""
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
 
@@ -330,15 +342,19 @@ def _measure(record: Record, samplers: SamplerStack) -> None:
 def _epoch_after(saved: Record, epoch: int | None) -> int | None:
     """Return the epoch that load_state_dict should set on a sampler whose current epoch is `epoch`.
 
-    For a mid-epoch state, this is the saved epoch. For a finished epoch, the current epoch is kept unless it is earlier
-    than the saved one. An earlier epoch becomes the saved epoch, plus one if the saved run set a new epoch for each
-    iteration.
+    For example, if the state was saved in epoch 3:
+
+      - In the middle of that epoch, the result is 3.
+      - At its end, a sampler that is already at epoch 3 or later keeps its epoch.
+      - At its end, a sampler at an earlier epoch gets 4 if the saved run set a new epoch for each iteration, or else 3.
     """
     assert saved.now is not None
     if epoch is None or saved.now.epoch is None or not saved.over:
         return saved.now.epoch
     if epoch >= saved.now.epoch:
         return epoch
-    was_new_epoch = saved.key is not None and saved.key[2] == 0  # REPEAT is 0
-    sets_each_epoch = was_new_epoch and saved.epoch == saved.now.epoch
+    if saved.key is None:
+        return saved.now.epoch
+    _, _, repeat = saved.key
+    sets_each_epoch = repeat == 0 and saved.epoch == saved.now.epoch
     return saved.now.epoch + 1 if sets_each_epoch else saved.now.epoch
