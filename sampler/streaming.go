@@ -103,6 +103,7 @@ func (o *streaming) laneOf(slot int) int {
 // firstSlot returns the first slot of a lane. For lane == o.lanes, it returns the number of slots.
 func (o *streaming) firstSlot(lane int) int {
 	if o.even() {
+		// Rounding up inverts laneOf: 5 slots in 2 lanes belong to lanes 0 0 0 1 1, so lane 1 starts at slot 3.
 		return mulDivCeil(lane, o.global, o.lanes) // lane*global/lanes, rounded up
 	}
 	return min(lane*o.width, o.global)

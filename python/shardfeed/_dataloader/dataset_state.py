@@ -128,7 +128,7 @@ class DatasetState:
         load_error, self._load_error = self._load_error, None
         if state is None:
             return
-        if load_error is not None and iterator is not self._dataset:  # only its own iterator gets a second attempt
+        if load_error is not None and iterator is not self._dataset:  # retry only if the Dataset is its own iterator
             raise load_error
         parts = _parts(state)
         # __iter__ may have changed the restored Dataset, for example by incrementing an epoch counter. Checking the
@@ -138,7 +138,7 @@ class DatasetState:
             changed_by_iter = typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
         if again or changed_by_iter or load_error is not None:
             self._dataset.load_state_dict(*parts.dataset)
-        for part in parts.iterator:
+        for part in parts.iterator:  # there is at most one
             iterator.load_state_dict(part)
 
     def first(self) -> str | None:

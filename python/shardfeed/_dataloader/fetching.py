@@ -170,7 +170,7 @@ class WorkerFetcher:
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
         results = []
         for ticket in tickets:
-            self._wait([ticket], ticket)
+            self._wait([ticket], oldest=ticket)
             results.append(_as_result(self._pool.take(ticket)))
             self._pool.deliver(ticket)
         return results
@@ -253,7 +253,7 @@ class WorkerFetcher:
             task = self._queued[0]
             ticket = self._pool.submit(task, 0)
             self._in_flight[ticket] = task, 0
-            self._queued.popleft()
+            self._queued.popleft()  # only now, so that the task is not lost if submit raises
 
     def _submit(self) -> None:
         """Take the iteration's next task, and submit it to a worker or, with "auto", queue it."""
@@ -282,8 +282,11 @@ class WorkerFetcher:
         """Wait for the oldest task to finish, or for any task with in_order=False, and return its ticket."""
         oldest = next(iter(self._in_flight))
         wanted = [oldest] if self._in_order else list(self._in_flight)
-        must_block = self._arrived.keys().isdisjoint(wanted)
-        self._wait(wanted if must_block else [], oldest)
+        has_wanted_result = not self._arrived.keys().isdisjoint(wanted)
+        if has_wanted_result:
+            self._wait([], oldest)  # polls the workers without blocking
+        else:
+            self._wait(wanted, oldest)
         # Collect all finished results, so that they can be pinned before they are needed.
         for ticket in self._in_flight:
             if (answer := self._pool.take(ticket)) is not None:

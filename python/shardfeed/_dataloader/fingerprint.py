@@ -52,7 +52,7 @@ def fingerprint(value: object, depth: int = _MAX_DEPTH) -> int:
     # Any other object is represented by its dataclass fields, or else by its instance attributes.
     fields = {name: getattr(value, name, None) for name in getattr(type(value), "__dataclass_fields__", ())}
     attributes = fields or getattr(value, "__dict__", {})
-    # Halve the depth, since the object may refer to large structures such as its Dataset.
+    # Halve the depth, since the object may refer to large structures such as its Dataset. Rounding up keeps it above 0.
     return fingerprint(attributes, (depth + 1) // 2)
 
 
@@ -87,8 +87,10 @@ def as_int64(items: Sequence[object]) -> bytes | None:
 
 def _of_list(items: Sequence[object], depth: int) -> int:
     """Return a checksum of all items if they are integers, and otherwise of a few evenly spaced items."""
-    if items and isinstance(items[0], (int, numpy.integer)) and (packed := as_int64(items)) is not None:
-        return crc32(packed)
+    if items and isinstance(items[0], (int, numpy.integer)):
+        packed = as_int64(items)
+        if packed is not None:
+            return crc32(packed)
     checksum = len(items)
     if depth == 0:
         return checksum

@@ -90,8 +90,9 @@ class IterableIteration:
                 fetcher, [BeginTask(self._read_task, record.shared_seed) for _ in self._no_marks], raises=True
             )
             fetcher.begin(self)
-            while record.given < saved.given and fetcher.next() is not None:
-                pass
+            while record.given < saved.given:
+                if fetcher.next() is None:  # next() calls self.note, which increments record.given
+                    break
             return
         record.progress = saved.progress
         record.previous = saved.previous
@@ -129,18 +130,20 @@ class IterableIteration:
     ) -> list[ResumeProblem | None]:
         """Read the Dataset again from its first row, in the workers where loading its state led to the wrong batch.
 
-        A long replay is announced with a warning beforehand. A short one is reported afterwards, unless the caller is
-        going to warn anyway, or all affected copies use random numbers (mark.drew). The state of such a Dataset often
-        omits only its shuffle, which is harmless.
+        This also warns that resuming is slow.
         """
         batches = sum(mark.reads for mark in missed_marks)
-        if batches >= _LONG_REPLAY:
+        is_long = batches >= _LONG_REPLAY
+        if is_long:  # warn before the wait
             _warn_of_replay(batches)
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_copy(fetcher, retries, raises=True)
-        has_other_warning = batches >= _LONG_REPLAY or ResumeProblem.UNCHECKED in problems
-        if not has_other_warning and not all(mark.drew for mark in missed_marks):
-            _warn_of_replay(batches)
+        if is_long or ResumeProblem.UNCHECKED in problems:  # one warning is enough; the caller warns of UNCHECKED
+            return problems
+        if all(mark.drew for mark in missed_marks):
+            # These copies use random numbers. Their state often omits only the shuffle, which is harmless.
+            return problems
+        _warn_of_replay(batches)
         return problems
 
     def is_live(self, worker: int) -> bool:
@@ -172,7 +175,10 @@ class IterableIteration:
         return should_deliver
 
     def _run_on_each_copy(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
-        """Run one task per worker, and return the problem that each reports. If `raises` is set, raise any error."""
+        """Run one task per copy, store the new marks in the record, and return the problem that each copy reports.
+
+        If `raises` is set, raise any error.
+        """
         results = fetcher.call_each(tasks)
         for worker, result in enumerate(results):
             if raises and result.failure is not None:

@@ -13,6 +13,7 @@ These fields of a record are used most:
   - drawn, given: the numbers of batches taken from the sampler, and delivered to the training loop.
   - start, first, now: snapshots of the epoch and the RNGs before iter(sampler), before the first next(), and at the
     checkpoint. A snapshot's `own` has the RNGs that belong to the loader and its samplers.
+  - latest_states: the samplers' states at the checkpoint.
   - exhausted: the sampler's iterator has ended. left: the training loop broke out early. over: no batches remain to be
     delivered, for whatever reason.
   - record.is_own(saved): the checkpoint is from this rank, with the same world size.
@@ -109,21 +110,21 @@ class ResumedMapIteration(MapIteration):
         may_load_states = saved.has_sampler_states and record.is_own(saved)
         # A sampler that communicates may receive data from a rank whose state is not loaded yet, and still yield the
         # right first batches. For such samplers, always undo attempt 1 and make attempt 2.
-        needs_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
+        must_replay_from_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
 
         # Attempt 1: replay the samplers as the program created them.
         lockstep.enter(Stage.REPLAY)
-        with lockstep.temporarily_reset() if needs_states else nullcontext():
-            used_rng = self._replay(saved)
+        with lockstep.temporarily_reset() if must_replay_from_states else nullcontext():
+            used_rng = self._replay(saved)  # every replay rebuilds record, _indices and _pending
             was_changed = may_load_states and sampler_states.differ(samplers, saved)
-            if needs_states:
+            if must_replay_from_states:
                 self._indices = iter(())  # close the iterator here, where its side effects are undone
-        problem = resume_checks.sampler_mismatch(saved, record, used_rng and not has_generators)
+        problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not has_generators)
 
         same_dataset = saved.data == record.data
         if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
-            if needs_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
+            if must_replay_from_states or problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
                 self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
                 problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             # Attempt 3: continue from the samplers' states at the time of the checkpoint.
@@ -175,7 +176,7 @@ class ResumedMapIteration(MapIteration):
         if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.first_checksum not in (None, self.record.first_checksum):
+        if saved.first_checksum is not None and saved.first_checksum != self.record.first_checksum:
             # The states may have contained a position in the previous epoch. The replay has consumed it, so try again.
             self._replay(saved)
 
@@ -188,14 +189,17 @@ class ResumedMapIteration(MapIteration):
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
-        if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:
-            self._position.history.allow_repeats()
-        elif samplers.epoch_sampler is None and saved.over:
-            resume_checks.warn_of_sampler(saved, record)
+        same_first_batch = saved.first_checksum == record.first_checksum
+        if samplers.epoch_sampler is None:  # no sampler has set_epoch
+            if same_first_batch:
+                self._position.history.allow_repeats()
+            elif saved.over:
+                resume_checks.warn_of_sampler(saved, record)
         if not is_exact:
             # The replay produced different indices, so the prefetched batches must come from the saved record.
             wanted = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
-            is_unchecked = saved.first_checksum != record.first_checksum and not saved.over
+            # If even the first batch differs, nothing confirms the order of the remaining ones.
+            is_unchecked = not same_first_batch and not saved.over
             has_saved_indices = all(number in saved.recent for number in wanted)
             is_position_unknown = is_unchecked and not trial.has_position
             if not has_saved_indices or is_position_unknown:
@@ -279,8 +283,7 @@ class ResumedMapIteration(MapIteration):
                     sampler_states.load(samplers, states.first)
                 first = self._note_first()
                 self._epoch = saved.epoch
-                keeps_saved_key = saved.rank == record.rank or samplers.epoch_sampler is None
-                self._draw_again(saved, None if keeps_saved_key else root)
+                self._draw_again(saved, root)
                 used_rng = used_rng or samplers.snapshot().has_drawn_since(first)
         record.length = samplers.length(saved.start)
         record.data = dataset_checksum(samplers.dataset)
@@ -295,19 +298,22 @@ class ResumedMapIteration(MapIteration):
             self._pending.appendleft(task)
         return task is not None
 
-    def _draw_again(self, saved: Record, root: int | None) -> None:
+    def _draw_again(self, saved: Record, root: int) -> None:
         """Draw the saved iteration's batches again, and queue those that had not been delivered.
 
-        `root` is None to keep the saved seeds. For another rank's state, it is this rank's ROOT seed (map_reader.py).
+        `root` is this rank's seed for the run. If a different rank saved the state and the sampler has set_epoch, it
+        replaces that rank's seed in record.key, from which the batches' seeds are derived.
         """
         record = self.record
-        for number in range(saved.drawn + saved.exhausted):  # one extra call if the saved run reached StopIteration
+        keeps_saved_key = saved.rank == record.rank or self._samplers.epoch_sampler is None
+        next_calls = saved.drawn + 1 if saved.exhausted else saved.drawn  # the extra call raised StopIteration
+        for number in range(next_calls):
             self._samplers.set_epoch(saved.epochs.get(number))
             indices = self._next_indices()
             if indices is END:
                 return
             if number == 0 and saved.key is not None:
-                if root is None:
+                if keeps_saved_key:
                     record.key = saved.key
                 else:
                     _, _, repeat = saved.key
@@ -335,7 +341,9 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
     can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
     if can_finish and position.history.may_finish(saved, samplers):
         with keeping_seeds():
-            has_more = ResumedMapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)
+            iteration = ResumedMapIteration(loader, samplers, position, record, unrestored_generators=[])
+            has_more = iteration.resume(saved, may_be_empty=False)
+            del iteration  # close the sampler's iterator here, where its effects on the seeds are undone
         position.history.note_replay(saved, samplers, has_finished=not has_more)
     else:
         pad_whole_replay(samplers, position, saved, record)
