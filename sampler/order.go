@@ -81,7 +81,7 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 		return nil, errors.New("sampler: the streaming order requires a global batch size; pass one to ForBatch or Streaming")
 	case name == "streaming":
 		return Streaming(rows, global, lanes), nil
-	case lanes > 0 && name != "lanes":
+	case lanes > 0 && name != "lanes": // the order named "lanes" is Interleaved
 		return nil, fmt.Errorf("sampler: sampling order %q does not support lanes; "+
 			"use \"interleaved\", or omit the number of lanes", name)
 	}
@@ -145,7 +145,7 @@ func (n torch) Inverse(seed uint64, epoch int) func(sample int) int {
 	return invert(at, make([]int64, n))
 }
 
-// invert fills inverse with the position of each sample.
+// invert fills the table inverse with the position of each sample, and returns a function that looks it up.
 func invert[T int32 | int64](at func(pos int) int, inverse []T) func(sample int) int {
 	for pos := range inverse {
 		inverse[at(pos)] = T(pos)

@@ -115,14 +115,15 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	}
 	// Bucketed and Packed have groups of varying size, so go through the steps to count the skipped samples.
 	return func(yield func(int) bool) {
-		remaining := skip
+		toSkip := skip
 		for step := range d.steps(epoch, 0) {
-			for _, sample := range step.Samples[min(remaining, len(step.Samples)):] {
+			skippedInStep := min(toSkip, len(step.Samples))
+			for _, sample := range step.Samples[skippedInStep:] {
 				if !yield(sample) {
 					return
 				}
 			}
-			remaining -= min(remaining, len(step.Samples))
+			toSkip -= skippedInStep
 		}
 	}
 }
@@ -137,13 +138,13 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 		}
 		toSamples := samplesOf(d.Order, d.Seed, epoch)
 		// Converting 32 positions at a time is faster than converting them one by one.
-		next := make([]int, min(remaining, 32))
+		chunk := make([]int, min(remaining, 32))
 		for remaining > 0 {
-			next = next[:min(remaining, len(next))]
-			own.positions(next, own.len()-remaining) // fills next with the rank's next positions
-			toSamples(next)                          // replaces each position with its sample
-			remaining -= len(next)
-			for _, sample := range next {
+			chunk = chunk[:min(remaining, len(chunk))]
+			own.positions(chunk, own.len()-remaining) // fills chunk with the rank's next positions
+			toSamples(chunk)                          // replaces each position with its sample
+			remaining -= len(chunk)
+			for _, sample := range chunk {
 				if !yield(sample) {
 					return
 				}
@@ -211,13 +212,16 @@ func (d Distributed) stepSize() int {
 // For example, 10 samples on 4 ranks with Global 8 give 12 with Pad, 8 with Drop, and 10 with Uneven.
 func (d Distributed) totalPositions() int {
 	n := d.Order.Len()
-	rest := n % d.stepSize()
-	extra := rest % d.world() // positions in the incomplete round
+	inLastStep := n % d.stepSize()
+	extra := inLastStep % d.world() // positions in the incomplete round
 	switch {
 	case extra == 0 || d.Tail == Uneven:
 		return n
 	case d.Tail == Drop:
 		return n - extra
 	}
-	return n + min(d.world()-extra, d.stepSize()-rest)
+	// The step may be full before the round is: 5 samples on 4 ranks with Global 6 are padded to 6, not 8.
+	toFillRound := d.world() - extra
+	toFillStep := d.stepSize() - inLastStep
+	return n + min(toFillRound, toFillStep)
 }

@@ -13,7 +13,8 @@ replay reads one batch. Otherwise, the bookmark is still the opening, and a repl
 
 mark.drew means that the Dataset uses random numbers. A bookmark has the RNG states from before iter(dataset)
 (`opening`), before the first batch (`first_reading`), before its own next batch (`reading`), and after the last row
-(`ending`). Its `end_state` is the Dataset's state after the last row or, until it has a later state, the first batch.
+(`ending`). Its `end_state` is the Dataset's state after the last row. While the bookmark is still the opening and rows
+remain, that field has the state after the first batch instead.
 
 A Dataset's state_dict may be incomplete, or loading it may have no effect. So the bookmark is kept one batch behind the
 mark, and the replay verifies that batch by its checksum. After a mismatch, the reader replays once more:
@@ -102,6 +103,14 @@ class BeginTask(NamedTuple):
         return "the start of the IterableDataset"
 
 
+class _Outcome(NamedTuple):
+    """Where a replay has ended, for comparison with another replay."""
+
+    reads: int
+    last_batch_checksum: int
+    dataset_state: str | None
+
+
 class IterableReader:
     """Runs BeginTasks and ReadTasks. It does not seed each batch, since the Dataset's rows may depend on the RNGs."""
 
@@ -127,7 +136,7 @@ class IterableReader:
         self._sent_bookmark: Bookmark | None = None  # the last bookmark sent to the main process
         self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
         self._state_before_load: str | None = None  # the Dataset's state before the saved one was loaded
-        self._failed_outcome: tuple[int, int, str | None] | None = None  # _outcome() after a failed replay
+        self._failed_outcome: _Outcome | None = None  # the outcome of a replay that missed its mark
 
     def __call__(self, task: BeginTask | ReadTask) -> Result:
         if isinstance(task, BeginTask):
@@ -137,7 +146,7 @@ class IterableReader:
             with borrowing_generators("IterableDataset") if must_borrow else nullcontext():
                 return self._begin(task)
         if self._bookmark is None and self._failure is None:  # a new worker that was sent no BeginTask
-            self._begin(BeginTask(task, None))
+            self._begin(BeginTask(task, shared_seed=None))  # sets _bookmark, and on an error, _failure
             self._sent_bookmark = None  # that result was discarded, so the bookmark must still be sent
         if self._failure is not None:
             return Result(failure=self._failure)
@@ -160,7 +169,7 @@ class IterableReader:
             return Result(mark=self._mark())
         finally:
             read_ahead = self.read_ahead.end_batch()
-        self._prepare_next_bookmark(failure is not None)
+        self._prepare_next_bookmark(has_failed=failure is not None)
         return Result(
             batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report(), read_ahead=read_ahead
         )
@@ -323,8 +332,10 @@ class IterableReader:
             if self._is_at(mark):
                 return None
         self._replay(mark, task)
-        if self._is_at(mark) or mark.drew or not _has_state_after_first_batch(mark):
+        if self._is_at(mark):
             return None
+        if mark.drew or not _has_state_after_first_batch(mark):
+            return None  # nothing is left to try, so the main process reports the mismatch
         # The saved iteration did not start from a new Dataset's state, so trust the state from after its first batch.
         self._replay(_bookmarked_after_first_batch(mark), task)
         return ResumeProblem.UNCHECKED
@@ -336,7 +347,7 @@ class IterableReader:
         opening state, and check that the result is reproducible.
         """
 
-        def first_batch() -> tuple[int, int, str | None] | None:
+        def first_batch() -> _Outcome | None:
             """Start the iteration again, and return the outcome of its first batch, or None if it is empty."""
             self._replay(mark._replace(reads=1, ended=False), task)
             return self._outcome() if self._reads else None
@@ -381,15 +392,17 @@ class IterableReader:
         self._prepare_dataset(task)
         start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
         self._replay(mark._replace(bookmark=start), task.read)
-        if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._failed_outcome:
+        if self._is_at(mark):
             return None
+        ends_like_failed_replay = self._reads == mark.reads and self._outcome() == self._failed_outcome
+        if not ends_like_failed_replay:
+            return None  # the main process reports the mismatch
         # Adopt the saved position, so that the main process accepts it.
         self._bookmark, self._checksum = mark.bookmark, mark.checksum
         return ResumeProblem.UNCHECKED
 
-    def _outcome(self) -> tuple[int, int, str | None]:
-        """Return the number of batches, the fingerprint of the last one, and the Dataset's state."""
-        return self._reads, self._last_batch_checksum, self._state.take()
+    def _outcome(self) -> _Outcome:
+        return _Outcome(self._reads, self._last_batch_checksum, self._state.take())
 
     def _is_at(self, mark: Mark) -> bool:
         return (self._reads, self._checksum) == (mark.reads, mark.checksum)
@@ -457,8 +470,9 @@ class IterableReader:
         program_states = get_states()
         opening_states = task.mark.bookmark.opening.states
         try:
-            result = Result(self._resume(task, initial_state), mark=self._mark())
-            if result.batch is ResumeProblem.WRONG:
+            problem = self._resume(task, initial_state)
+            result = Result(problem, mark=self._mark())
+            if problem is ResumeProblem.WRONG:
                 return result
             self._pending.extend(self._run_task(task.read) for _ in range(task.ahead))
             program_states = _states_after_replay(program_states, get_states(), task.now, opening_states)

@@ -111,15 +111,16 @@ class MapReader:
 
         # Decide which of the four methods can apply.
         torch_reads_by_row = spec.batched and _reads_by_row(spec.dataset)
-        self._seeds_samples = torch_reads_by_row and has_image_folder(
-            spec.dataset
-        )  # whether each sample gets its own seed
+        # Whether each sample gets its own seed.
+        self._seeds_samples = torch_reads_by_row and has_image_folder(spec.dataset)
         self._by_row = self._seeds_samples or (torch_reads_by_row and context.workers > 0)
         # Whether to copy each sample's large arrays into the batch as soon as it has been read.
         self._stacks_early = self._by_row and context.workers > 0 and has_default_collate
         self._may_draw = may_draw(spec)  # whether reading a batch may use random numbers
-        self._stacks = has_default_collate and _has_only_stock_collators()  # whether a fast path may bypass collate_fn
-        self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle  # whether to try method 1
+        # Whether a fast path may stack the samples itself, instead of calling collate_fn.
+        self._may_bypass_collate = has_default_collate and _has_only_stock_collators()
+        # Whether to try method 1. An obstacle is a reason why no fast path may be used.
+        self._gathers = self._may_bypass_collate and not self._may_draw and not spec.native.obstacle
         # ImageFolderReader requires a seed per sample, which PyTorch's seeding does not provide. In that mode, the
         # Recorder moves image operations to Go instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
@@ -142,6 +143,7 @@ class MapReader:
             began = perf_counter()
             batch = gather(self._spec.dataset, task.indices, self._context)
             if batch is not None:
+                # There is no failure, unseeded generator or mark. Positional arguments are faster than keywords.
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
         if self._restoring_seeds is None:
             return self._run_task(task)
@@ -158,7 +160,7 @@ class MapReader:
             self._images.begin_iteration()
         if self._needs_finder:
             self._finder = self._finder_for(task)
-            self._needs_finder = self._finder is not None
+            self._needs_finder = self._finder is not None  # after the first None, stop asking
         finder = self._finder
         try:
             self.read_ahead.begin_batch(task)
@@ -183,7 +185,12 @@ class MapReader:
             generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
         return Result(
-            batch, None, perf_counter() - began, unseeded, None, self._recorder.report(), first_random_batch, read_ahead
+            batch,
+            seconds=perf_counter() - began,
+            unseeded=unseeded,
+            native=self._recorder.report(),
+            first=first_random_batch,
+            read_ahead=read_ahead,
         )
 
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
@@ -229,10 +236,13 @@ class MapReader:
         batched = self._spec.batched
         rows = _rows_of(task, batched)
 
-        def item(offset: int) -> Sample:
+        def begin_sample(offset: int) -> None:
+            self._begin_sample(task, offset, rows[offset])
+
+        def read_in_python(offset: int) -> Sample:
             return self._read_sample(rows[offset]) if batched else self._spec.dataset[rows[offset]]
 
-        samples = reader.read(rows, self._stacks, lambda offset: self._begin_sample(task, offset, rows[offset]), item)
+        samples = reader.read(rows, self._may_bypass_collate, begin_sample, read_in_python)
         if samples is None:
             return None
         self._end_samples(task)
@@ -258,7 +268,7 @@ class MapReader:
             folder_samples = self._read_folder(
                 rows, lambda offset: torch_seed(_sample_seed_text(task, offset, rows[offset]), _TORCH_MASK)
             )
-            if self._stacks and folder_samples.native.is_stacked:
+            if self._may_bypass_collate and folder_samples.native.is_stacked:
                 return self._collate_stacked(task, rows, folder_samples)
         stacker = self._context.stacker
         stacks_early = self._stacks_early
@@ -293,8 +303,10 @@ class MapReader:
             sample = self._read_sample(row)
             # Copy the image now: the Dataset may use its memory again for the next row.
             fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
-            targets.append(sample[1] if fits else None)
-            if not fits:
+            if fits:
+                targets.append(sample[1])
+            else:
+                targets.append(None)  # a placeholder, to keep the later targets at their offsets
                 unstackable[offset] = sample
         self._end_samples(task)
         if unstackable:  # the collator converts them, or raises its error
@@ -396,6 +408,7 @@ def _stack(values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
 
 def _reads_by_row(dataset: UserDataset) -> bool:
     """Report whether PyTorch would read the rows of a batch one by one."""
+    # The defaults differ, so that the result is False if neither class has the method.
     delegates_like_subset = getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ())
     if delegates_like_subset:
         return _reads_by_row(dataset.dataset)
