@@ -13,8 +13,8 @@ import (
 // directions cannot disagree. Saved states depend on this format.
 //
 // A number n is stored as the Elias gamma code of n+1, so small numbers take few bits. A set of numbers is
-// run-length encoded. That takes about 1.1 bits per candidate for a random half, and almost nothing for a
-// range.
+// run-length encoded. A random half of the numbers below 1000 takes about 1100 bits, and a single range takes
+// almost nothing.
 type coder struct {
 	reading bool
 	data    []byte
@@ -61,12 +61,12 @@ func (c *coder) bits(value uint64, n int) uint64 {
 			c.data = append(c.data, 0)
 		}
 		free := 8 - c.at%8
-		taken := min(n, free)
-		n -= taken
+		width := min(n, free) // the number of bits that go into this byte
+		n -= width
 		// Copy the highest unwritten bits of the value into the highest free bits of the byte.
-		chunk := (value >> n) & (1<<taken - 1)
-		c.data[c.at/8] |= byte(chunk) << (free - taken)
-		c.at += taken
+		chunk := (value >> n) & (1<<width - 1)
+		c.data[c.at/8] |= byte(chunk) << (free - width)
+		c.at += width
 	}
 	return value
 }
@@ -137,15 +137,20 @@ func list[S ~[]T, T any](c *coder, elements *S, code func(*T)) {
 }
 
 // runs writes or reads a set of numbers. Each range is stored as its distance from the earliest possible start,
-// and its length minus one. Ranges never touch, so the set 1, 2, 3, 7 is stored as the pairs (1, 2) and (2, 0).
+// and its length minus one.
+//
+// For example, take the set 1, 2, 3, 7. The first range could start at 0, so it is stored as (1, 2). Ranges never
+// touch, so the second could start at 5, and is stored as (2, 0).
 func (c *coder) runs(r *Runs) {
-	least := 0 // the lowest number at which the next run can begin
+	earliest := 0
 	list(c, r, func(each *Run) {
-		// When writing, number returns its argument, so first and end are just each.First and each.End.
-		first := least + c.number(each.First-least)
-		end := first + 1 + c.number(each.End-first-1)
+		// When reading, number ignores these arguments, and returns the stored values.
+		distance := c.number(each.First - earliest)
+		lengthMinusOne := c.number(each.End - each.First - 1)
+		first := earliest + distance
+		end := first + lengthMinusOne + 1
 		c.check(end < 1<<numberBits)
 		set(c, each, Run{first, end})
-		least = end + 1
+		earliest = end + 1
 	})
 }

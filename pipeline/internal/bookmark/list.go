@@ -52,7 +52,10 @@ func (all List) From(row int) List {
 	numFinished, _ := all.Search(row)
 	newestFinished := numFinished - 1 // always keeps its Contents
 	pieces := 0
-	for i := newestFinished - 1; i >= 0 && all[i].Contents != nil; i-- {
+	for i := newestFinished - 1; i >= 0; i-- {
+		if all[i].Contents == nil {
+			break
+		}
 		pieces += all[i].Contents.Pieces()
 		if pieces > keptPieces {
 			all[i].Contents = nil
@@ -69,16 +72,23 @@ func (all List) Backlog() Backlog {
 	return *all[0].Backlog
 }
 
-// Cover reports whether the bookmarks locate a lane that has delivered the given number of rows. They do if no
-// row was delivered, if the first bookmark starts at the next row, or if the last delivered row is in a
-// bookmarked section or at most tolerance rows beyond its end.
-func (all List) Cover(rows, tolerance int) bool {
-	startsAtNextRow := len(all) > 0 && all[0].Before == rows
-	if rows == 0 || startsAtNextRow {
+// Cover reports whether the bookmarks locate a lane that has delivered the given number of rows. The last
+// delivered row may lie up to tolerance rows beyond the end of a bookmarked section.
+func (all List) Cover(delivered, tolerance int) bool {
+	if delivered == 0 { // the lane is at its start
 		return true
 	}
-	mark, ok := all.At(rows - 1)
-	return ok && rows <= mark.End()+tolerance
+	if all.beginsAt(delivered) { // the first bookmark points to the next row
+		return true
+	}
+	lastRow := delivered - 1
+	mark, ok := all.At(lastRow)
+	return ok && delivered <= mark.End()+tolerance
+}
+
+// beginsAt reports whether there is a first bookmark, and it begins at row.
+func (all List) beginsAt(row int) bool {
+	return len(all) > 0 && all[0].Before == row
 }
 
 // Current returns the bookmarks that a cursor needs, given that all rows below passed have been used, and none
@@ -90,11 +100,11 @@ func (all List) Cover(rows, tolerance int) bool {
 func (all List) Current(passed, reached int, afterChange bool) List {
 	first, _ := all.Search(passed)
 	end, _ := all.Search(reached)
-	startsAtNextRow := len(all) > 0 && all[0].Before == passed
 	if first > 0 {
 		first-- // the section that contains row passed-1
-	} else if afterChange && startsAtNextRow {
-		// The change restarted the lane here, and no row was delivered since, so there is no earlier bookmark.
+	} else if afterChange && all.beginsAt(passed) {
+		// The change restarted the lane at row passed, so no bookmark has row passed-1. Include the bookmark of
+		// the restart instead, even if none of its rows was used.
 		end = max(end, 1)
 	}
 	return slices.Clone(all[first:end])
@@ -106,7 +116,10 @@ func (all List) Current(passed, reached int, afterChange bool) List {
 const maxEssential = 6
 
 // IsEssential reports whether bookmark i is the first or one of the last five: see maxEssential.
-func (all List) IsEssential(i int) bool { return i == 0 || i > len(all)-maxEssential }
+func (all List) IsEssential(i int) bool {
+	const numLast = maxEssential - 1
+	return i == 0 || i >= len(all)-numLast
+}
 
 // Essential returns the first bookmark and the last five: see maxEssential.
 func (all List) Essential() (kept List) {

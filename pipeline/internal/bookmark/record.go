@@ -50,11 +50,12 @@ func (r Record) Sealed() *Record {
 }
 
 // BlankRecord returns the record of a section whose contents are unknown. It lists no stored rows, so a change
-// skips an unknown number of documents. Nothing is skipped only if no row is pending and isWholeWindow is set,
-// which means that the section has used up its window.
+// skips whatever is left of the section and of its window. isWholeWindow says that the section has used up its
+// window.
 func BlankRecord(pending Runs, isWholeWindow bool) *Record {
 	r := Record{Pending: pending}
-	if len(pending) > 0 || !isWholeWindow {
+	isFinished := len(pending) == 0 && isWholeWindow
+	if !isFinished {
 		r.Omitted.Uncounted = 1
 	}
 	return r.Sealed()
@@ -71,11 +72,13 @@ const detailLevels = 4
 //   - short: also the partially delivered rows, with truncated hashes of their documents,
 //   - r itself: everything, with full hashes.
 func (r *Record) Forms() []*Record {
-	short, onlyWhole := r.withShortHashes(), r.withoutPartialRows()
+	short := r.withShortHashes()
+	onlyWhole := r.withoutPartialRows()
 	minimal := onlyWhole
 	minimal.Windows = nil
 	minimal.Documents = 0
 	minimal.Omitted.LeftOut += r.Documents
+	// withoutPartialRows adds to Omitted for the rows that it removes.
 	hasPartialRows := onlyWhole.Omitted != r.Omitted
 	if !hasPartialRows { // the last three versions are the same
 		return []*Record{minimal.Sealed(), r, r, r}
@@ -125,14 +128,15 @@ func (r *Record) isBetterThan(other *Record) bool {
 	) < 0
 }
 
-// Progress says which rows of a lane were delivered before a step, on all ranks together.
+// Progress says how far all ranks together have read a lane.
+//
+// A step may consist of several batches, so a state can be saved in the middle of one. That whole step then counts
+// as delivered. For example, the finished steps used rows 0 to 3, and the step in progress has rows 4, 5 and 7.
+// Then Passed is 4, Taken is 6, Ahead has 7, and Reached returns 8.
 type Progress struct {
-	// Passed ignores the current step: the earlier steps used all rows below this number.
-	Passed int
-	// Taken and Ahead also count the whole current step, if any of its batches was delivered. The delivered rows
-	// are all rows below Taken, and the rows in Ahead. For rows 0 to 5 and 7, Taken is 6 and Ahead has 7.
-	Taken int
-	Ahead []int
+	Passed int   // the finished steps used all rows below this number
+	Taken  int   // all rows below this number are delivered, counting the step in progress
+	Ahead  []int // the delivered rows beyond Taken
 }
 
 // Reached returns the number of the row after the highest delivered one.

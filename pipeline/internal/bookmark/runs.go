@@ -86,16 +86,18 @@ func (r Runs) Gaps(first, end int) Runs { return Between(first, end).Without(r) 
 // Without returns the numbers of r that aren't in other.
 func (r Runs) Without(other Runs) (rest Runs) {
 	for _, each := range r {
-		// Keep the part of each before the next excluded range, and continue after that range.
+		from := each.First // the numbers of each below from are already handled
 		for len(other) > 0 && other[0].First < each.End {
-			rest = AppendRun(rest, each.First, other[0].First)
-			each.First = max(each.First, other[0].End)
-			if other[0].End > each.End {
-				break // other[0] may overlap the next range of r too
+			// Keep the numbers before the excluded range, if any, and continue after it.
+			excluded := other[0]
+			rest = AppendRun(rest, from, excluded.First)
+			from = max(from, excluded.End)
+			if excluded.End > each.End {
+				break // it may overlap the next range of r too
 			}
 			other = other[1:]
 		}
-		rest = AppendRun(rest, each.First, each.End)
+		rest = AppendRun(rest, from, each.End)
 	}
 	return rest
 }

@@ -97,8 +97,9 @@ func (st Start) Deal(limit int) int {
 //   - A jump removes all bookmarks before it, since they describe rows from before the change.
 //   - The longest backlog wins, and is attached to the lane's first bookmark.
 func (st Start) ByLane(lanes int) []List {
-	deal := st.Deal(math.MaxInt)
-	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.Deal != deal || m.Lane >= lanes })
+	oldestDeal := st.Deal(math.MaxInt)
+	isIgnored := func(m Bookmark) bool { return m.Deal != oldestDeal || m.Lane >= lanes }
+	marks := slices.DeleteFunc(slices.Clone(st.Marks), isIgnored)
 	all := make([]List, lanes)
 	backlogs := make([]*Backlog, lanes)
 	for _, mark := range marks {
@@ -128,7 +129,10 @@ func (st Start) ByLane(lanes int) []List {
 
 // supersedes reports whether b should replace a bookmark that starts at the same row.
 func (b Bookmark) supersedes(other Bookmark) bool {
-	return !b.IsJump() && !other.Record.isBetterThan(b.Record)
+	if b.IsJump() {
+		return false
+	}
+	return !other.Record.isBetterThan(b.Record) // b wins a tie
 }
 
 // Validate fails if a bookmark points into a backlog that the cursor doesn't have. lanes is the highest
@@ -144,7 +148,11 @@ func (st Start) Validate(lanes int) error {
 }
 
 // IsRedealt reports whether the number of lanes has changed since the bookmarks were saved.
-func (st Start) IsRedealt() bool { return st.Deal(st.Deals) < st.Deals }
+func (st Start) IsRedealt() bool {
+	currentDeal := st.Deals
+	savedDeal := st.Deal(currentDeal)
+	return savedDeal < currentDeal
+}
 
 // RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were saved.
 // They differ if a program has skipped steps by raising the step of a saved cursor.
@@ -169,14 +177,16 @@ func (st Start) RewindToBookmarks() Start {
 		}
 		last := marks[len(marks)-1]
 		storesPassed := last.IsRecent || last.HasWindowEnd() // bookmarks of v0.2.0 do not
-		if !storesPassed || last.Passed >= st.Passed[lane] {
+		stepWasRaised := storesPassed && st.Passed[lane] > last.Passed
+		if !stepWasRaised {
 			continue
 		}
-		// The cursor's step puts the lane further than it was when the bookmark was saved.
 		st.Skipped = true
 		if last.HasWindowEnd() { // false for a jump, which is not rewound
 			st.Passed[lane] = last.Passed
-			st.Reached[lane] = min(st.Reached[lane], max(last.Passed, last.End()))
+			// Bookmarks do not store Reached, so cap it at the end of the last section, but not below Passed.
+			maxReached := max(last.Passed, last.End())
+			st.Reached[lane] = min(st.Reached[lane], maxReached)
 		}
 	}
 	return st
@@ -205,7 +215,7 @@ func (st Start) CanChange() error {
 		return fault.Optionf("the stream positions in the saved state are out of date because the reader process had " +
 			"already exited when the state was saved; resume without the change and apply it at a later checkpoint, " + allowChangesAdvice)
 	}
-	if st.IsRedealt() {
+	if st.IsRedealt() { // Passed describes the new lanes, so it cannot be compared with the bookmarks
 		return nil
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
@@ -219,7 +229,7 @@ func (st Start) CanChange() error {
 // CanGoOn returns nil if a stream that has changed earlier in the run can resume. Its lanes can't replay
 // their rows from the start, so each lane that was read needs a bookmark.
 func (st Start) CanGoOn() error {
-	if st.IsRedealt() {
+	if st.IsRedealt() { // all lanes are about to jump
 		return st.CanChange()
 	}
 	if st.LacksNeededRank() {

@@ -86,7 +86,8 @@ func lowBits(fingerprints []uint32, width int) []uint32 {
 // It first tries whether one sequence is a subsequence of the other, as after a changed filter. With full
 // fingerprints, it also matches any document that is unique in both.
 func (u Unit) Identify(fingerprints []uint32) []int {
-	before, now := u.Fingerprints, lowBits(fingerprints, u.Bits)
+	before := u.Fingerprints
+	now := lowBits(fingerprints, u.Bits)
 	newIndex := slices.Repeat([]int{-1}, len(before))
 	switch {
 	case len(now) <= len(before) && isSignificant(len(now), len(before), u.Bits): // documents may have been removed
@@ -122,12 +123,15 @@ func isUnique(all []uint32, i int) bool {
 // longLen fingerprints by chance. Each fingerprint has width bits.
 //
 // One placement of the short sequence matches by chance with probability 2^-(shortLen*width). Every doubling
-// of the number of possible placements costs one of these bits.
+// of the number of possible placements costs one of these bits. For example, 9 fingerprints of 7 bits have 63
+// bits. Their placement among 10 costs at most 6, which leaves more than minMatchBits.
 func isSignificant(shortLen, longLen, width int) bool {
 	placementBits := 0 // an upper bound for log2(longLen choose shortLen)
 	if k := min(shortLen, longLen-shortLen); k > 0 {
-		// n choose k is below both 2^n and (e*n/k)^k.
-		placementBits = min(longLen, k*(bits.Len(uint(longLen/k))+2))
+		// n choose k is below both 2^n and (e*n/k)^k. Here n is longLen, bits.Len rounds log2(n/k) up, and 2 is
+		// log2(e) rounded up.
+		bitsPerChoice := bits.Len(uint(longLen/k)) + 2
+		placementBits = min(longLen, k*bitsPerChoice)
 	}
 	return shortLen*width-placementBits >= minMatchBits
 }
@@ -166,7 +170,10 @@ func (u *Unit) code(c *coder) {
 	c.runs(&u.Positions)
 	c.fields(&u.Bits)
 	c.check(u.Bits > 0 && u.Bits <= LongBits)
-	list(c, &u.Fingerprints, func(f *uint32) { set(c, f, uint32(c.bits(uint64(*f), u.Bits))) })
+	list(c, &u.Fingerprints, func(f *uint32) {
+		stored := c.bits(uint64(*f), u.Bits)
+		set(c, f, uint32(stored))
+	})
 	c.runs(&u.Whole)
 	outOfRange := u.Whole.Within(len(u.Fingerprints), Samples) // Samples serves as infinity
 	c.check(len(u.Fingerprints) > 0 && len(outOfRange) == 0)

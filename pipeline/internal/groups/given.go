@@ -21,8 +21,8 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 	if err != nil {
 		return g, 0, err
 	}
-	// A zero length counts as the smallest positive one, at most 1. Otherwise a bucket could have unlimited rows.
-	minLength := 1.0
+	// In the size of a bucket, a zero length counts as minLength. Otherwise any number of empty rows would fit.
+	minLength := 1.0 // lowered to the smallest positive length
 	for row, length := range lengths {
 		if err := checkLength(row, length, c.GivenSize); err != nil {
 			return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
@@ -47,7 +47,8 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 		}
 	}
 	g.ends = append(g.ends, len(g.pieces))
-	return g, int(crc32.Checksum(batch.Values("", lengths).Data, castagnoli)), nil
+	lengthBytes := batch.Values("", lengths).Data
+	return g, int(crc32.Checksum(lengthBytes, castagnoli)), nil
 }
 
 // checkLength returns an error unless a row's length is between 0 and the bucket size.
@@ -69,8 +70,8 @@ func checkLength(row int, length, size float64) error {
 // can use a counting sort. Rows on the same level are shuffled with a fixed seed.
 func sortedByLength(lengths []float64) []piece {
 	const levels = 1 << 16
-	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64)
-	// The longest rows are on level 0.
+	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64) // never 0, since level divides by it
+	// The longest rows are on level 0, rows of half that length on level 32,768, and empty rows on level 65,536.
 	level := func(length float64) int { return levels - int(math.Ceil(length/longest*levels)) }
 	next := make([]int, levels+1)
 	for _, length := range lengths {

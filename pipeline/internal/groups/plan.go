@@ -110,7 +110,7 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 		return p.count(ctx)
 	}
 	triedCounting := false
-	count := func(error) error {
+	countAndSave := func(error) error { // the argument, which says why loading failed, is unused
 		triedCounting = true
 		if err := p.count(ctx); err != nil {
 			return err
@@ -120,10 +120,10 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 	}
 	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
 	load := func() error { return p.store.loadCounts(&p.Counts) }
-	err := cachedir.Ensure(ctx, lock, load, count) // if load fails, this calls count under the lock
+	err := cachedir.Ensure(ctx, lock, load, countAndSave) // if load fails, this calls countAndSave under the lock
 	cacheFailed := err != nil && !triedCounting
-	if cacheFailed && ctx.Err() == nil { // count without the cache, which may be read-only
-		return count(err)
+	if cacheFailed && ctx.Err() == nil { // count without the lock, since the cache may be read-only
+		return countAndSave(err)
 	}
 	return err
 }
@@ -150,22 +150,25 @@ func (c Config) windows() (all []*window) {
 	if c.Strategy == Buckets || c.Strategy == GivenLengths { // buckets sort all documents in a single window
 		maxJoined, maxDocuments = math.MaxInt32, math.MaxInt32
 	}
-	at := 0 // the next document
+	shardStart := 0
 	for shard, shardSize := range c.Shards {
-		for shardEnd := at + shardSize; at < shardEnd; {
-			taken := min(maxDocuments, shardEnd-at)
-			canJoin := len(all) > 0 && at+taken-all[len(all)-1].first <= maxJoined
-			if !canJoin {
-				all = append(all, &window{first: at})
+		shardEnd := shardStart + shardSize
+		// Add the shard in ranges of documents from first to end-1. Only a huge shard has several.
+		for first := shardStart; first < shardEnd; {
+			end := first + min(maxDocuments, shardEnd-first)
+			fitsLastWindow := len(all) > 0 && end-all[len(all)-1].first <= maxJoined
+			if !fitsLastWindow {
+				all = append(all, &window{first: first})
 			}
 			w := all[len(all)-1]
-			w.starts = append(w.starts, at)
-			if taken == shardSize { // the shard was not split
+			w.starts = append(w.starts, first)
+			if isWholeShard := end-first == shardSize; isWholeShard {
 				w.shards = append(w.shards, shard)
 			}
-			at += taken
-			w.end = at
+			w.end = end
+			first = end
 		}
+		shardStart = shardEnd
 	}
 	return all
 }
@@ -193,7 +196,9 @@ func (p *Plan) count(ctx context.Context) (err error) {
 			dropped = g.tooLong
 		}
 		tooLong.Add(int64(dropped))
-		p.report(shards.Progress{Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
+		windowsDone := done.Add(1)
+		documentsDone := documents.Add(int64(w.end - w.first))
+		p.report(shards.Progress{Done: int(windowsDone), Parts: len(p.windows), Rows: int(documentsDone)})
 		return err
 	})
 	p.TooLong = int(tooLong.Load())
@@ -246,7 +251,7 @@ func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, e
 	if err != nil {
 		return g, 0, err
 	}
-	tooLong, err := c.dropTooLong(ctx, lengths, w.first)
+	tooLong, err := c.dropTooLong(ctx, lengths, w.first) // sets the lengths of dropped documents to 0
 	if err != nil {
 		return g, 0, err
 	}
@@ -311,7 +316,8 @@ func (p *Plan) WindowShards(group int) []int { return p.windows[p.windowOf(group
 // Planned returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
 func (p *Plan) Planned(group int) []Piece {
 	i := p.windowOf(group)
-	return p.windows[i].absolute(p.store.load(i, group-p.windows[i].firstGroup))
+	w := p.windows[i]
+	return w.absolute(p.store.load(i, group-w.firstGroup))
 }
 
 // Group returns the pieces of a group. It plans the window first if necessary.

@@ -121,13 +121,14 @@ func (s *store) save(i int, g grouping) {
 	size := int64(len(data))
 	// Reserve cache space. The file is written even if it exceeds the limit, at the expense of other cached data.
 	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size})
-	var memory *io.ReaderAt                                              // stays nil if the file is written
-	if s.create() != nil || cachedir.WriteFile(s.file(i), data) != nil { // fall back to memory
-		memory = new(io.ReaderAt(bytes.NewReader(data)))
-		size = 0
+	isWritten := s.create() == nil && cachedir.WriteFile(s.file(i), data) == nil
+	if !isWritten { // cancel the reservation, and keep the data in memory
+		s.account.Settle(s.file(i), 0, false)
+		s.replace(i, new(io.ReaderAt(bytes.NewReader(data))))
+		return
 	}
-	s.account.Settle(s.file(i), size, false) // replace the reservation with the bytes actually written
-	s.replace(i, memory)
+	s.account.Settle(s.file(i), size, false) // replace the reservation with the bytes written
+	s.replace(i, nil)                        // the next load opens the new file
 }
 
 // load returns the pieces of group k in window i, or nil if they are missing or corrupt.
@@ -172,6 +173,7 @@ func (s *store) close() {
 
 // encode returns the contents of a window's file, in the format described at [store].
 func (g grouping) encode() []byte {
+	// The capacity is the final size, so appending never moves the data, and header stays valid.
 	data := make([]byte, headerBytes*len(g.ends), headerBytes*len(g.ends)+pieceBytes*len(g.pieces))
 	le := binary.LittleEndian
 	first := 0
@@ -195,15 +197,17 @@ func decode(r io.ReaderAt, k int) []piece {
 	le := binary.LittleEndian
 	header := make([]byte, headerBytes)
 	_, err := r.ReadAt(header, int64(headerBytes*k))
+	offset := le.Uint64(header)
 	n := le.Uint32(header[8:])
+	checksum := le.Uint32(header[12:])
 	if err != nil || n == 0 || n > MaxSize {
 		return nil
 	}
 	data := make([]byte, pieceBytes*n)
-	if _, err := r.ReadAt(data, int64(le.Uint64(header))); err != nil {
+	if _, err := r.ReadAt(data, int64(offset)); err != nil {
 		return nil
 	}
-	if crc32.Update(uint32(k), castagnoli, data) != le.Uint32(header[12:]) {
+	if crc32.Update(uint32(k), castagnoli, data) != checksum {
 		return nil
 	}
 	pieces := make([]piece, n)

@@ -94,16 +94,17 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
-	// The pieces of length size end at index ends[0] of sorted, those of length size-1 at ends[1], and so on.
 	sorted, ends := longestFirst(lengths, size)
-	sorted = sorted[:ends[size-1]] // keep the lengths down to 1, and drop the empty documents
+	// endOf returns the index in sorted at which the pieces of a length end.
+	endOf := func(length int) int { return ends[size-length] }
+	sorted = sorted[:endOf(1)] // drop the empty documents, which come last
 
 	// Assign each piece to a row.
 	rows := bestfit.NewRows(size)
-	rowOf := make([]uint32, 0, len(sorted))
-	for shortfall, end := range ends[:size] {
-		length := size - shortfall
-		for len(rowOf) < end {
+	rowOf := make([]uint32, 0, len(sorted)) // rowOf[i] is the row of sorted[i]
+	for length := size; length >= 1; length-- {
+		numPieces := endOf(length) - len(rowOf)
+		for range numPieces {
 			row := rows.Add(length) // the fullest row that has enough space, or a new one
 			rowOf = append(rowOf, uint32(row))
 		}
@@ -145,10 +146,12 @@ func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 func buckets(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
 	g.pieces, _ = longestFirst(lengths, maxLength)
-	for end := 0; end < len(g.pieces); {
-		longest := max(1, lengths[g.pieces[end].document])
-		end = min(len(g.pieces), end+size/longest)
+	for first := 0; first < len(g.pieces); {
+		longest := max(1, lengths[g.pieces[first].document])
+		rowsThatFit := size / longest
+		end := min(len(g.pieces), first+rowsThatFit)
 		g.ends = append(g.ends, end)
+		first = end
 	}
 	return g
 }
@@ -159,6 +162,8 @@ func buckets(lengths []int, size int) (g grouping) {
 //
 // It is a counting sort by shortfall, which is size minus the length of a piece. ends[k] is the index in
 // sorted at which the pieces with shortfall k end. An empty document counts as one empty piece.
+//
+// For example, with size 3, documents of 4 and 3 tokens become pieces of 3, 3 and 1 tokens, and ends is 2, 2, 3, 3.
 func longestFirst(lengths []int, size int) (sorted []piece, ends []int) {
 	next := make([]int, size+1)
 	for _, n := range lengths {

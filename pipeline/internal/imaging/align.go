@@ -51,17 +51,18 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 			a.columns = append(a.columns, c)
 		}
 		d, decoded := decoders[c.Name]
-		options, _ := cfg.Images.forColumn(c.Name)
+		cropColumn := c.Name
 		if d.Mode == images.Labels { // a mask uses the crop of the primary image
-			options, _ = cfg.Images.forColumn(a.primary)
+			cropColumn = a.primary
 		}
+		options, _ := cfg.Images.forColumn(cropColumn)
 		if !decoded || options.Crop != "random" {
 			continue
 		}
 		cropKey := fmt.Sprint(options.Scale, options.Ratio)
 		a.crops[c.Name] = cropKey
 		sharing[cropKey]++
-		if c.Kind == "value" { // a nested value may contain several images
+		if c.Kind == "value" { // a nested value may contain several images, so it counts as two
 			sharing[cropKey]++
 		}
 	}
@@ -174,7 +175,7 @@ func (f Frames) first(column string) rowImage {
 // sameAspect reports whether two sizes have the same aspect ratio. Rounding may have changed each
 // side by a pixel.
 func sameAspect(a, b image.Point) bool {
-	skew := a.X*b.Y - a.Y*b.X
+	skew := a.X*b.Y - a.Y*b.X // 0 if a.X/a.Y equals b.X/b.Y exactly
 	return max(skew, -skew) < max(a.X, a.Y, b.X, b.Y)
 }
 
@@ -233,7 +234,7 @@ func (a *aligner) compare(primary, other rowImage, sample int) {
 	if primary.pixels() == 0 || other.column == primary.column || a.warnings.warned(other.column) {
 		return
 	}
-	size := cmp.Or(other.size, primary.size)
+	size := cmp.Or(other.size, primary.size) // an unreadable image is assumed to have the primary image's size
 	sameRatio := sameAspect(primary.size, size)
 	sameCropKey := a.crops[other.column] != "" && a.crops[other.column] == a.crops[primary.column]
 	belongTogether := sameRatio || isTargetImage(other.column) || isTargetImage(primary.column)
@@ -250,8 +251,9 @@ func (a *aligner) compare(primary, other rowImage, sample int) {
 	}
 	sameFlip := (primaryDecoder.Flip == nil) == (otherDecoder.Flip == nil)
 	sharesFrame := sameRatio && sameCropKey
-	if sameFlip && (sharesFrame || sameRegion(primaryDecoder, otherDecoder, primary.size, size, sample)) {
-		return // the images are aligned
+	isAligned := sameFlip && (sharesFrame || sameRegion(primaryDecoder, otherDecoder, primary.size, size, sample))
+	if isAligned {
+		return
 	}
 	// If images of equal size would be aligned, the aspect ratio is the only problem.
 	if sameFlip && !sameRatio && sameRegion(primaryDecoder, otherDecoder, primary.size, primary.size, sample) {
@@ -274,9 +276,9 @@ func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point,
 	// Part returns the crop rectangle. If it fails because a decoder keeps the size, it returns the whole image.
 	a, _, _ := first.Part(firstSize, 0, sample)
 	b, _, _ := second.Part(secondSize, 0, sample)
-	// near reports whether a/sideA equals b/sideB, allowing an error of one pixel in each image.
-	near := func(a, sideA, b, sideB int) bool {
-		return math.Abs(float64(a*sideB-b*sideA)) <= float64(sideA+sideB)
+	// near reports whether pos1/side1 equals pos2/side2, allowing an error of one pixel in each image.
+	near := func(pos1, side1, pos2, side2 int) bool {
+		return math.Abs(float64(pos1*side2-pos2*side1)) <= float64(side1+side2)
 	}
 	sameX := near(a.Min.X, firstSize.X, b.Min.X, secondSize.X) && near(a.Max.X, firstSize.X, b.Max.X, secondSize.X)
 	sameY := near(a.Min.Y, firstSize.Y, b.Min.Y, secondSize.Y) && near(a.Max.Y, firstSize.Y, b.Max.Y, secondSize.Y)
@@ -299,9 +301,8 @@ func (a *aligner) warnOfSpatialColumns(columns []shards.Column) {
 	}
 }
 
-// inspect warns about masks and boxes that can only be recognized from the values of a row. The last argument
-// is the size of the row's primary image.
-func (a *aligner) inspect(files *batch.Batch, row int, primary image.Point) {
+// inspect warns about masks and boxes that can only be recognized from the values of a row.
+func (a *aligner) inspect(files *batch.Batch, row int, primarySize image.Point) {
 	for _, c := range a.columns {
 		d, decoded := a.decoders[c.Name]
 		if d.Mode == images.Labels || a.warnings.warned(c.Name) {
@@ -311,7 +312,7 @@ func (a *aligner) inspect(files *batch.Batch, row int, primary image.Point) {
 		data := files.Column(c.Name).Row(row).Data
 		switch {
 		case c.Kind == "number" || c.Kind == "bool":
-			if hasImageSize(c.Shape, primary) {
+			if hasImageSize(c.Shape, primarySize) {
 				found = c.Name
 			}
 		case c.Kind == "image", c.Kind == "binary" && decoded:

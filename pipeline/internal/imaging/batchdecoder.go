@@ -156,17 +156,18 @@ func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	for row := range rowFrames {
 		rowFrames[row] = s.Frames(files, row)
 	}
-	epoch := files.Epoch
-	files.Epoch = randomEpoch // the decoders read the epoch from the batch
-	defer func() { files.Epoch = epoch }()
+	// The decoders take the epoch for their random choices from the batch, so substitute it for this call.
+	originalEpoch := files.Epoch
+	files.Epoch = randomEpoch
+	defer func() { files.Epoch = originalEpoch }()
 	// Each decoder replaces one column, and its output is the input of the next.
 	current := files
-	frames := make([]image.Point, len(rowFrames))
+	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
 	for _, d := range s.decoders {
 		for row := range rowFrames {
-			frames[row] = rowFrames[row].Of(d.column, nil)
+			columnFrames[row] = rowFrames[row].Of(d.column, nil) // nil selects the column's first image
 		}
-		out, err := d.decode(ctx, current, frames)
+		out, err := d.decode(ctx, current, columnFrames)
 		if current != files { // an intermediate batch
 			current.Release()
 		}
@@ -175,7 +176,7 @@ func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 		}
 		current = out
 	}
-	current.Epoch = epoch
+	current.Epoch = originalEpoch
 	current.Sources = files.Sources
 	current.Origins = files.Origins
 	current.Nulls = files.Nulls

@@ -63,7 +63,7 @@ func isSpatial(c shards.Column) bool {
 
 // isIntegerGrid reports whether a column is a multidimensional integer array that may contain a class per pixel.
 func isIntegerGrid(c shards.Column) bool {
-	isInteger := c.Type < batch.Float16
+	isInteger := c.Type < batch.Float16 // the types from Float16 on are the floats
 	if !isInteger || len(c.Shape) < 2 {
 		return false
 	}
@@ -107,20 +107,18 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 	case value.List:
 		const compared = 4 // the other items are probably like these
 		for range compared {
-			found := findCoordinates(name, body, lists+1, depth+1)
-			_, _, body, _ = value.Next(body) // advance to the next item
-			if found != "" {
+			if found := findCoordinates(name, body, lists+1, depth+1); found != "" {
 				return found
 			}
+			_, _, body, _ = value.Next(body) // advance to the next item
 		}
 	case value.Struct, value.Pair:
 		for len(body) > 0 { // keys and values alternate
-			_, key, field, _ := value.Next(body)
-			found := findCoordinates(name+"."+string(key), field, 0, depth+1)
-			_, _, body, _ = value.Next(field) // advance to the next key
-			if found != "" {
+			_, key, afterKey, _ := value.Next(body) // afterKey begins with the key's value
+			if found := findCoordinates(name+"."+string(key), afterKey, 0, depth+1); found != "" {
 				return found
 			}
+			_, _, body, _ = value.Next(afterKey) // skip that value
 		}
 	}
 	return ""

@@ -24,8 +24,8 @@ import (
 func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
 
 // warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
-// masks can only be recognized by name. byColumn contains the per-column options. A mask is safe if all
-// columns share the same options, and these only crop and flip. Any other option causes a warning.
+// masks can only be recognized by name. byColumn contains the per-column options. It warns if the options may
+// alter or misalign a mask, unless the user has chosen the mask's mode deliberately.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
@@ -34,7 +34,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 			continue
 		}
 		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1
-		mayAlter := changesFormat || d.Interpolation != "" || len(byColumn) > 0
+		mayCropDifferently := len(byColumn) > 0
+		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
 		if mayAlter && !modeIsDeliberate(d, byColumn) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
 				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, labelsAdvice))
@@ -42,15 +43,14 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 	}
 }
 
-// modeIsDeliberate reports whether the user chose a mode for this very column, and so needs no warning.
-// It returns false if the column is named like a mask and is interpolated, since that spoils class numbers
-// in any mode. Depth maps hold no classes, so they may be interpolated.
+// modeIsDeliberate reports whether a column needs no warning, because the user chose a mode for this very column
+// and no class IDs are interpolated. Interpolation spoils them in any mode.
 func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
+	hasOwnMode := byColumn[d.Column].Mode != ""
+	// A depth map is named like a mask, but contains no class IDs.
 	hasClasses := isNamedLikeMask(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
-	if hasClasses && interpolates(d) {
-		return false
-	}
-	return byColumn[d.Column].Mode != ""
+	spoilsClasses := hasClasses && interpolates(d)
+	return hasOwnMode && !spoilsClasses
 }
 
 // newMaskCheck returns a function that looks for masks in the first row of a batch of image files. decoders

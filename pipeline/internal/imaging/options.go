@@ -51,12 +51,13 @@ func (o Options) ChangesPixels() bool {
 }
 
 // forColumn returns the column's entry in o.Columns, and true. Without one, it returns the shared options.
-func (o Options) forColumn(column string) (own Options, named bool) {
-	if own, named = o.Columns[column]; !named {
-		own = o
+func (o Options) forColumn(column string) (options Options, hasOwnOptions bool) {
+	options, hasOwnOptions = o.Columns[column]
+	if !hasOwnOptions {
+		options = o
 	}
-	own.Columns = nil
-	return own, named
+	options.Columns = nil
+	return options, hasOwnOptions
 }
 
 // Decoder returns the decoder for the columns that have no options of their own.
@@ -89,6 +90,7 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 		}
 		var d images.Decoder
 		var err error
+		// Without a primary column, primaryOptions are the shared options. Masks follow those if they resize or flip.
 		inheritsGeometry := primary != "" || primaryOptions.moves()
 		if options.Mode == images.Labels && inheritsGeometry {
 			d, err = options.maskDecoder(primaryOptions, seed)
@@ -237,7 +239,8 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 		o.Height, o.Width = primary.Height, primary.Width
 	}
 	d, err := o.decoder(seed)
-	if crop := d.Crop; crop != nil { // the crop depends on the output size, so use the primary image's size
+	if crop := d.Crop; crop != nil {
+		// A crop depends on the output size. Pass the primary image's, so that the mask gets the same region.
 		d.Crop = func(epoch, sample int, from, _ image.Point) image.Rectangle {
 			return crop(epoch, sample, from, image.Pt(primary.Width, primary.Height))
 		}

@@ -47,7 +47,8 @@ const maxAxes = 8
 // uint8 as bytes.
 func Check(c shards.Column) error {
 	isNumeric := c.Kind == "number" || c.Kind == "bool" || c.Kind == "binary"
-	isInteger := c.Type < batch.Float16
+	isInteger := c.Type < batch.Float16 // the types from Float16 on are the floats
+	// Positions have the shape [tokens] or [tokens, axes].
 	isValidPositions := isInteger && (len(c.Shape) == 1 || len(c.Shape) == 2)
 	switch {
 	case !isNumeric:

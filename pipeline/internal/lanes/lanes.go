@@ -44,7 +44,8 @@ func Choose(sources []Source, global, world int) []int {
 	}
 	for c := neediest(all); c != nil; c = neediest(all) {
 		next := min(global, nextLaneCount(c.lanes, world))
-		newCost := spent.minus(c.cost(c.lanes, world)).plus(c.cost(next, world))
+		extra := c.cost(next, world).minus(c.cost(c.lanes, world))
+		newCost := spent.plus(extra)
 		if newCost.exceeds(limit, spent) {
 			c.wanted = c.lanes // stop adding lanes to this source
 			continue
@@ -93,8 +94,9 @@ func neediest(all []*choice) (best *choice) {
 	return best
 }
 
-// nextLaneCount returns the next number above lanes that is a divisor or a multiple of world, but at most
-// twice lanes. For a world size of 6, the sequence is 1, 2, 3, 6, 12, 18. For 7, it is 1, 2, 4, 7, 14.
+// nextLaneCount returns the next number above lanes that is a divisor or a multiple of world, so that lanes and
+// ranks line up. For a world size of 6, the sequence is 1, 2, 3, 6, 12, 18. If that would more than double the
+// lanes, it doubles them instead: for a world size of 7, the sequence is 1, 2, 4, 7, 14.
 func nextLaneCount(lanes, world int) int {
 	if lanes >= world {
 		return lanes + world
@@ -118,8 +120,11 @@ func (c *choice) cost(lanes, world int) cost {
 		return cost{}
 	}
 	lanesPerRank := (lanes + world - 1) / world
-	if lanes%world != 0 && world%lanes != 0 {
-		lanesPerRank++ // a rank's part of the batch may start in the middle of a lane
+	linesUp := lanes%world == 0 || world%lanes == 0
+	if !linesUp {
+		// A rank's part of the batch may start in the middle of a lane. With 5 lanes on 3 ranks, the second rank
+		// reads from 3 lanes rather than 2.
+		lanesPerRank++
 	}
 	return cost{
 		rows:      sumOfLargestN(c.rows, lanes),

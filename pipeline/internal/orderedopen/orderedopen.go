@@ -19,16 +19,16 @@ const Limit = 16
 
 // group tracks the sources of one call of Each.
 type group struct {
-	parent     *turn         // in a nested call of Each, the turn of the enclosing source; otherwise nil
+	parent     *sourceState  // in a nested call of Each, the enclosing source; otherwise nil
 	goroutines chan struct{} // a semaphore for the extra goroutines; nested groups share it
 
 	mu      sync.Mutex // held while a hook runs
-	turns   []*turn
+	sources []*sourceState
 	current int // the source whose turn it is: the first one that is not open yet
 }
 
-// turn is the state of one source.
-type turn struct {
+// sourceState is the state of one source.
+type sourceState struct {
 	group  *group
 	number int
 	cancel context.CancelFunc
@@ -44,7 +44,7 @@ type call struct {
 	progress bool // whether this is a progress report, which a newer report may replace in the queue
 }
 
-// turnKey is the context key for the turn of the source that is being opened.
+// turnKey is the context key for the state of the source that is being opened.
 type turnKey struct{}
 
 // goroutinesKey is the context key for the semaphore that nested groups share.
@@ -58,18 +58,18 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 		return open(ctx, 0)
 	}
 	g := new(group)
-	g.parent, _ = ctx.Value(turnKey{}).(*turn)
+	g.parent, _ = ctx.Value(turnKey{}).(*sourceState)
 	g.goroutines, _ = ctx.Value(goroutinesKey{}).(chan struct{})
 	if g.goroutines == nil {
-		g.goroutines = make(chan struct{}, Limit-1)
+		g.goroutines = make(chan struct{}, Limit-1) // the caller's goroutine opens sources too
 		ctx = context.WithValue(ctx, goroutinesKey{}, g.goroutines)
 	}
 	contexts := make([]context.Context, n)
 	next := make(chan int, n)
 	for i := range n {
-		t := &turn{group: g, number: i}
+		t := &sourceState{group: g, number: i}
 		contexts[i], t.cancel = context.WithCancel(context.WithValue(ctx, turnKey{}, t))
-		g.turns = append(g.turns, t)
+		g.sources = append(g.sources, t)
 		next <- i
 	}
 	close(next)
@@ -83,7 +83,7 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 		}
 	})
 	if g.current < n { // the turn stopped at the first source that failed
-		return g.turns[g.current].err
+		return g.sources[g.current].err
 	}
 	return nil
 }
@@ -110,15 +110,16 @@ func (g *group) runParallel(n int, work func()) {
 func (g *group) finish(i int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.turns[i].done = true
-	g.turns[i].err = err
+	g.sources[i].done = true
+	g.sources[i].err = err
 	if err != nil {
-		for _, t := range g.turns[i:] {
+		for _, t := range g.sources[i:] {
 			t.cancel()
 		}
 	}
-	for ; g.current < len(g.turns); g.current++ {
-		t := g.turns[g.current]
+	// Pass the turn on, up to the first source that is still opening or has failed.
+	for ; g.current < len(g.sources); g.current++ {
+		t := g.sources[g.current]
 		for _, c := range t.held {
 			g.parent.report(c) // runs the call if there is no parent
 		}
@@ -131,14 +132,14 @@ func (g *group) finish(i int, err error) {
 
 // report queues a call until t's turn begins, and then passes it on to the enclosing source. At the outermost
 // level, where t is nil, the call runs.
-func (t *turn) report(c call) {
+func (t *sourceState) report(c call) {
 	if t == nil {
 		c.run()
 		return
 	}
 	g := t.group
 	g.mu.Lock()
-	if g.current == len(g.turns) { // all sources are open, so calls no longer need to be serialized
+	if g.current == len(g.sources) { // all sources are open, so calls no longer need to be serialized
 		g.mu.Unlock()
 		g.parent.report(c)
 		return
@@ -158,23 +159,26 @@ func (t *turn) report(c call) {
 
 // Hooks wraps the hooks of opts so that they wait for their turn. It does nothing unless opts.Context comes from Each.
 func Hooks(opts shards.Options) shards.Options {
-	t, _ := opts.Context.Value(turnKey{}).(*turn)
+	t, _ := opts.Context.Value(turnKey{}).(*sourceState)
 	if t == nil {
 		return opts
 	}
-	opts.Warn = inTurn(t, opts.Warn, false)
-	opts.Skipped = inTurn(t, opts.Skipped, false)
-	opts.Unread = inTurn(t, opts.Unread, false)
-	opts.Progress = inTurn(t, opts.Progress, true)
+	const keepAll, keepLatest = false, true // whether a newer call may replace a queued one
+	opts.Warn = inTurn(t, opts.Warn, keepAll)
+	opts.Skipped = inTurn(t, opts.Skipped, keepAll)
+	opts.Unread = inTurn(t, opts.Unread, keepAll)
+	opts.Progress = inTurn(t, opts.Progress, keepLatest)
 	return opts
 }
 
 // inTurn wraps a hook so that its calls go through t.report.
-func inTurn[T any](t *turn, hook func(T), progress bool) func(T) {
+func inTurn[T any](t *sourceState, hook func(T), progress bool) func(T) {
 	if hook == nil {
 		return nil
 	}
-	return func(argument T) { t.report(call{func() { hook(argument) }, progress}) }
+	return func(argument T) {
+		t.report(call{run: func() { hook(argument) }, progress: progress})
+	}
 }
 
 // WithoutTurn returns ctx without its turn. Pass it to Each if Hooks has already wrapped the hooks for

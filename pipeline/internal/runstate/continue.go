@@ -1,7 +1,6 @@
 package runstate
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -78,9 +77,11 @@ func (c *comparison) warn(format string, args ...any) {
 // grown or an option such as the global batch size requires it.
 func (c *comparison) continueSingle() error {
 	saved, now := c.saved.Sources[0], c.now.Sources[0]
+	// The result has newly chosen lanes, unless the saved ones are restored below.
 	c.State = c.now
 	if !slices.Equal(saved.Facts, now.Facts) { // acceptable only if rows were appended
-		if err := c.checkGrowth("the dataset", saved, now, c.at.Position > 0); err != nil {
+		midEpoch := c.at.Position > 0
+		if err := c.checkGrowth("the dataset", saved, now, midEpoch); err != nil {
 			return err
 		}
 		// The larger dataset has a new sampling order, but it must be of the same kind.
@@ -120,7 +121,7 @@ func (c *comparison) continueMixture() error {
 	for i, id := range ids {
 		stage.Components[i].ID = id
 		if id == len(c.Sources) { // the next unused ID, so the source is new
-			c.add(i)
+			c.add(i) // appends to c.Sources
 			continue
 		}
 		if err := c.continueSource(i, id); err != nil {
@@ -132,9 +133,10 @@ func (c *comparison) continueMixture() error {
 			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
 		}
 	}
-	c.noteStageChanges(stage)
-	c.updateHistory(stage, ids)
-	if c.at != (EpochPosition{}) && c.batchSizeChanged() {
+	c.noteStageChanges(stage)   // adds to c.Changes
+	c.updateHistory(stage, ids) // appends the stage, or starts over, if c.Changes is not empty
+	hasStarted := c.at != EpochPosition{}
+	if hasStarted && c.batchSizeChanged() {
 		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
 			"streamed; some rows may be repeated before all rows have been read")
 	}
@@ -164,13 +166,13 @@ func (c *comparison) updateHistory(stage Stage, ids []int) {
 	}
 }
 
-// upTo returns a copy of the state for a run at the given position. If the program has rewound to before the
-// last stage, the history is dropped: the copy describes a run that has used the last stage's mixture from the
-// start.
+// upTo returns a copy of the state for a run at the given position. A program can rewind a run by lowering its
+// saved position. If that lies before the last stage, the history is dropped: the copy describes a run that has
+// used the last stage's mixture from the start.
 func (s State) upTo(at EpochPosition) State {
 	s = State{slices.Clone(s.Sources), slices.Clone(s.Stages)}
 	last := s.last()
-	hasReachedLast := cmp.Or(cmp.Compare(at.Epoch, last.Epoch), cmp.Compare(at.Position, last.Position)) >= 0
+	hasReachedLast := at.Epoch > last.Epoch || (at.Epoch == last.Epoch && at.Position >= last.Position)
 	if hasReachedLast {
 		return s
 	}
@@ -207,8 +209,8 @@ func (c *comparison) noteStageChanges(stage Stage) {
 	}
 	var kept []int // the old indexes of the sources that remain, in their new order
 	for _, component := range stage.Components {
-		if i := before.index(component.ID); i >= 0 {
-			kept = append(kept, i)
+		if oldIndex := before.index(component.ID); oldIndex >= 0 {
+			kept = append(kept, oldIndex)
 		} else {
 			c.note("%s was added to the mixture", c.Sources[component.ID].label(component.ID))
 		}

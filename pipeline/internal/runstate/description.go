@@ -46,7 +46,7 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 		return State{}, ErrUnknown
 	}
 	s := State{Stages: []Stage{{Length: length.count}}}
-	// The weights fact lists every source, but parts has the exact integer weights.
+	// weights.shares lists every source. Each one whose share is not 0 gets its exact weight from the next part.
 	for id, share := range strings.Fields(weights.shares) {
 		var source Source
 		component := Component{ID: id}
@@ -94,7 +94,9 @@ func (s *State) distributeFacts(facts []Fact, paths []string) error {
 			paths = paths[1:]
 		}
 	}
-	if len(paths) > 0 { // paths are stored with commas between them, so a surplus means that one contained a comma
+	// Paths are stored with commas between them, so a surplus means that one contained a comma and was split. The
+	// assignment above is then unreliable.
+	if len(paths) > 0 {
 		for id := range s.Sources {
 			s.Sources[id].Paths = nil
 		}

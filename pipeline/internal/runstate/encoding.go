@@ -94,7 +94,8 @@ func (s State) check() error {
 		isMalformed := stage.Length < 0 || len(stage.Components) == 0
 		// Alone means a single dataset. A run can become a mixture, but not the reverse.
 		mayBeAlone := i == 0 && len(stage.Components) == 1
-		if isMalformed || (stage.Alone && !mayBeAlone) {
+		isWronglyAlone := stage.Alone && !mayBeAlone
+		if isMalformed || isWronglyAlone {
 			return fmt.Errorf("entry %d in the saved history of dataset settings has an invalid epoch length (%d) or number of sources (%d)", i, stage.Length, len(stage.Components))
 		}
 		seen := map[int]bool{}

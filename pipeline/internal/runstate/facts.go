@@ -53,25 +53,28 @@ func parseFact(text string) Fact {
 	words := trimSources(text)
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), rule: text}
 	count, unit := cutNumber(words, " ") // "60000 rows" gives 60000 and "rows"; count is -1 without a number
-	length, isLength := strings.CutPrefix(words, "an epoch length of ")
-	packing, isPacking := strings.CutPrefix(words, packingTo)
-	packed, _ := cutNumber(packing, " ")
+	epochText, isEpochLength := strings.CutPrefix(words, "an epoch length of ")
+	packingText, isPacking := strings.CutPrefix(words, packingTo)
+	rowLength, _ := cutNumber(packingText, " ")
 	switch {
-	case isPacking && packed >= 0:
-		f.kind, f.count = packedLength, packed
+	case isPacking && rowLength >= 0:
+		f.kind, f.count = packedLength, rowLength
 	case count >= 0 && strings.HasPrefix(unit, "rows in the order "):
 		f.kind, f.count = orderedRows, count
 	case count >= 0 && unit == "rows":
 		f.kind, f.count = table, count
 	case count >= 0 && strings.HasPrefix(unit, "tokens in "):
-		f.kind, f.rule = packedRows, f.source+"packed rows"
+		f.kind = packedRows
+		f.rule = f.source + "packed rows"
 	case count >= 0 && unit == "documents longer than a row left out":
-		f.kind, f.count, f.rule = tooLong, count, f.source+unit
+		f.kind, f.count = tooLong, count
+		f.rule = f.source + unit
 	case count >= 0 && strings.HasPrefix(unit, "buckets of "):
 		size, _, _ := strings.Cut(unit, " (") // a checksum follows
-		f.kind, f.rule = buckets, f.source+size
-	case isLength && number(length) >= 0:
-		f.kind, f.count = epochLength, number(length)
+		f.kind = buckets
+		f.rule = f.source + size
+	case isEpochLength && number(epochText) >= 0:
+		f.kind, f.count = epochLength, number(epochText)
 	case strings.HasPrefix(words, "a selection of"), strings.HasPrefix(words, "row weights"):
 		f.kind = selection
 	case strings.HasPrefix(words, "mixture weights ["):
@@ -194,8 +197,11 @@ func parseOrder(text string) Order {
 	}
 	name, _, _ := strings.Cut(text, "/")
 	o := Order{text: text, Family: strings.TrimSuffix(name, "-evenly"), Samples: -1, base: orderBatch().ReplaceAllString(text, "")}
-	if m := orderName().FindStringSubmatch(text); m != nil && m[1] == name {
-		o.Samples = number(m[3])
+	if m := orderName().FindStringSubmatch(text); m != nil {
+		matchedName, samples := m[1], m[3]
+		if matchedName == name { // otherwise the match is not the outermost order
+			o.Samples = number(samples)
+		}
 	}
 	for _, m := range orderBatch().FindAllStringSubmatch(text, -1) {
 		hasLanes, globalBatch := m[1] != "", m[2]

@@ -149,6 +149,7 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 		for _, component := range stage.Components {
 			source := sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}}
 			if orders := present[component.ID]; orders != nil {
+				// advance sets rows, order and added to their values in this stage.
 				if err := orders.advance(i, component.Lanes); err != nil {
 					return nil, fmt.Errorf("%s: %w", orders.label(component.ID), err)
 				}
@@ -180,9 +181,10 @@ type sourceOrders struct {
 func (orders *sourceOrders) advance(stage int, lanes []int) (err error) {
 	previousRows := orders.rows // 0 in the source's first stage
 	currentRows := orders.set.Rows()
-	orders.rows = orders.rowsIn(stage, currentRows) // fewer than currentRows if the source has grown since
+	orders.rows = orders.rowsIn(stage, currentRows) // fewer than currentRows if the source grew after this stage
 	orders.added = nil
-	if previousRows > 0 && orders.rows > previousRows {
+	hasGrown := previousRows > 0 && orders.rows > previousRows
+	if hasGrown {
 		if orders.added, err = orders.data.orderBetween(orders.set, previousRows, orders.rows, lanes); err != nil {
 			return err
 		}

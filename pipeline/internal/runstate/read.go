@@ -25,7 +25,8 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
 	s = s.upTo(at) // drops the history if the position lies before the last stage
-	slots := 0     // in a streaming order, each position in the global batch (a slot) is mixed independently
+	// A streaming order mixes each position in the global batch (a slot) independently. Other orders have no slots.
+	slots := 0
 	if s.anyActiveOrder(Order.streams) {
 		slots = global
 	}
@@ -39,9 +40,10 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 	isUnknown := within < 0 || (isMidStep && mixesBySlot)
 	reads := make([]Read, len(s.Sources))
 	for id, source := range s.Sources {
-		reads[id] = source.read(id, drawn)
 		if isUnknown {
-			reads[id] = Read{-1, -1}
+			reads[id] = Read{Rows: -1, Passes: -1}
+		} else {
+			reads[id] = source.read(id, drawn)
 		}
 	}
 	return reads, nil
@@ -85,7 +87,8 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 	return sampler.Drawn(stages, slots, s.anyActiveOrder(Order.streamsEvenly), seed, at.Epoch, at.Position)
 }
 
-// read adds up the samples that were drawn from a source in each stage. Appended rows lengthen the current pass.
+// read adds up the samples that were drawn from a source in each stage. Appended rows lengthen the current pass:
+// if 15 samples were drawn from 10 rows, and the source then grows to 20 rows, its second pass ends after 15 more.
 func (s Source) read(id int, drawn []map[int]int) (r Read) {
 	inCurrentPass := 0
 	for stage, samples := range drawn {

@@ -32,6 +32,7 @@ func (c *comparison) continueSource(i, id int) error {
 	firstFiles := listing(set, saved.Files.Count) // a fingerprint of as many files as the source had when saved
 	filesChanged := saved.Files.differs(firstFiles)
 	savedRows := set.Rows() // corrected below if the source has grown
+	updated := saved        // the source's entry in the result
 	switch {
 	case !slices.Equal(saved.Facts, now.Facts): // the only acceptable cause is appended rows
 		if moved || filesChanged {
@@ -43,7 +44,7 @@ func (c *comparison) continueSource(i, id int) error {
 			return err
 		}
 		nextStage := len(c.Stages)
-		saved.Grown = append(slices.Clip(saved.Grown), Growth{Stage: nextStage, Rows: savedRows})
+		updated.Grown = append(slices.Clip(saved.Grown), Growth{Stage: nextStage, Rows: savedRows})
 	case moved && filesChanged:
 		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
 			"use a new source name for different data",
@@ -62,9 +63,9 @@ func (c *comparison) continueSource(i, id int) error {
 			return err
 		}
 	}
-	saved.Facts, saved.Paths = now.Facts, now.Paths
-	saved.Files = cmp.Or(now.Files, saved.Files)
-	c.Sources[id] = saved
+	updated.Facts, updated.Paths = now.Facts, now.Paths
+	updated.Files = cmp.Or(now.Files, saved.Files)
+	c.Sources[id] = updated
 	return nil
 }
 
@@ -140,9 +141,11 @@ func (c *comparison) warnIfMoved(label string, saved, now Source) {
 	}
 }
 
-// checkGrowth examines a source whose facts differ. It notes a change if rows were appended and
-// nothing else differs, and otherwise it fails. It also fails if a selection or weights refer to
-// the rows by index, or if midEpoch is set, which means that the current epoch is already reading the source.
+// checkGrowth examines a source whose facts differ. It notes a change if all of these hold, and otherwise fails:
+//
+//   - Rows were appended, and nothing else differs.
+//   - No selection or weights refer to the rows by index.
+//   - The current epoch is not already reading the source (midEpoch is false).
 func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool) error {
 	errChanged := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
 		label, saved.text(), now.text(), ErrOther)

@@ -80,10 +80,11 @@ func (s State) Mixes() bool { return !s.last().Alone }
 // now. It returns 0 for other orders.
 func (s State) Lanes() (sum int) {
 	for _, component := range s.last().Components {
+		if component.Weight <= 0 {
+			continue
+		}
 		for _, n := range component.Lanes {
-			if component.Weight > 0 {
-				sum += n
-			}
+			sum += n
 		}
 	}
 	return sum
@@ -97,8 +98,11 @@ func (s State) Starved(global int) (label string, chosen int) {
 		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
 			continue
 		}
-		// Scale the lanes up to a whole batch, and tolerate a factor of 2: 4 lanes for a quarter of it count as 32.
-		scaled := int(2 * float64(component.Lanes[0]) / max(shares[i], 1e-6))
+		// TooFew judges a whole batch, so scale the lanes up: 4 lanes for a quarter of the batch are like 16 for
+		// all of it. The tolerance makes that 32, so that only a large shortage is reported.
+		const tolerance = 2
+		share := max(shares[i], 1e-6) // avoids dividing by zero
+		scaled := int(tolerance * float64(component.Lanes[0]) / share)
 		if lanes.TooFew(scaled, global) {
 			return s.Sources[component.ID].label(component.ID), component.Lanes[0]
 		}
@@ -115,9 +119,9 @@ func (s State) needsJSON() bool {
 
 // rowsIn returns how many rows the source had in a stage. now is its current number of rows.
 func (s Source) rowsIn(stage, now int) int {
-	for _, before := range s.Grown {
-		if stage < before.Stage {
-			return before.Rows
+	for _, growth := range s.Grown { // the first growth after the stage has the row count until then
+		if stage < growth.Stage {
+			return growth.Rows
 		}
 	}
 	return now

@@ -11,8 +11,8 @@ import (
 // It receives chunks of transformed documents, called sections, from tasks that run in parallel. It takes them in
 // order, packs the documents into fixed-length rows if the stream is packed, and hands the rows to the lane.
 //
-// It also keeps statistics for warnings, per pass over the lane's files. Sections of the backlog, which are the
-// leftover rows after a resume with a changed stream, are not representative and get special treatment there.
+// It also keeps statistics for warnings, per pass over the lane's files. After a resume with a changed stream,
+// a lane first reads leftover rows, called its backlog. These do not show how many rows the transform usually drops.
 type assembler struct {
 	lane    *lane
 	session *readSession // the session that receives the sections
@@ -89,7 +89,8 @@ func (a *assembler) packOrHoldBack(sec *laneSection, afterLostFile bool) error {
 		a.lane.release(a.session)
 		return nil
 	}
-	a.pack(sec, rows, false)
+	const passEnded = false
+	a.pack(sec, rows, passEnded)
 	return a.publish(sec, afterLostFile)
 }
 
@@ -97,14 +98,15 @@ func (a *assembler) packOrHoldBack(sec *laneSection, afterLostFile bool) error {
 // called at the end of each list of files, so that a section never mixes documents from two passes.
 func (a *assembler) flush(afterLostFile bool) error {
 	defer func() { a.packingStats = packingStats{fromStart: true} }()
+	const passEnded = true
 	sec := a.heldBack
 	if sec == nil {
-		a.lane.stream.warnOfPadding(a.lane.order, a.packingStats, true)
+		a.lane.stream.warnOfPadding(a.lane.order, a.packingStats, passEnded)
 		return nil
 	}
 	a.heldBack = nil
 	sec.reservations = 0 // packOrHoldBack has already stopped counting the section as in progress
-	a.pack(sec, a.lane.stream.planPackedRows(sec), true)
+	a.pack(sec, a.lane.stream.planPackedRows(sec), passEnded)
 	return a.publish(sec, afterLostFile)
 }
 
@@ -136,8 +138,10 @@ const manyDropped = 1_000_000
 // and returns an error once the lane has read all of the stream's files without output.
 func (a *assembler) checkProgress(sec *laneSection) error {
 	stream := a.lane.stream
-	hasOnlyEmptyDocuments := stream.Packed() && sec.tokens == 0
-	hasOutput := len(sec.pieces) > 0 && !hasOnlyEmptyDocuments
+	hasOutput := len(sec.pieces) > 0
+	if stream.Packed() && sec.tokens == 0 { // empty documents fill no packed row
+		hasOutput = false
+	}
 	// It is normal for a backlog to contain only rows that the transform drops.
 	if hasOutput || sec.InBacklog() {
 		a.lastPassWithOutput = sec.Pass

@@ -39,8 +39,7 @@ func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 // Bookmarks returns the bookmarks that a cursor stores for a lane, each in several levels of detail. at
 // says which rows of the lane were delivered.
 //
-// hasBegun says that the stream has delivered a row. Even a lane that was never read then gets a bookmark,
-// which points to its start. So a resume can tell an unread lane from one whose bookmarks are missing.
+// hasBegun says that some lane of the stream has delivered a row.
 func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all []bookmark.Forms) {
 	o := s.order.Load()
 	l := o.lanes[lane]
@@ -49,11 +48,11 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 	changed := o.changed.Load() // whether the run has ever resumed with a change
 	// Select the sections that training is in: it has used all rows below Passed, and none from Reached on.
 	marks := l.marks.Current(at.Passed, at.Reached(), changed)
-	// After a change, a resume needs a bookmark for every lane. So a lane that is still at row 0 then gets
-	// one even without hasBegun.
+	// An unread lane has no such section. It gets a bookmark that points to its start, so that a resume can tell
+	// it from a lane whose bookmarks are missing. That matters once the stream has begun or changed.
 	atStartAfterChange := at.Passed == 0 && changed
-	neverRead := at.Reached() == 0 && hasBegun
-	if len(marks) == 0 && (atStartAfterChange || neverRead) {
+	unreadInBegunStream := at.Reached() == 0 && hasBegun
+	if len(marks) == 0 && (atStartAfterChange || unreadInBegunStream) {
 		return []bookmark.Forms{bookmark.Only(l.startMark())}
 	}
 	for i, mark := range marks {
@@ -66,9 +65,10 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 		// Start with the same bookmark at every level of detail, and then attach each level's record.
 		forms := bookmark.Only(mark)
 		for detail, r := range records {
-			mark.Record = r
-			mark.IsRecent = true
-			forms[detail] = new(mark)
+			form := mark
+			form.Record = r
+			form.IsRecent = true
+			forms[detail] = &form
 		}
 		if !marks.IsEssential(i) {
 			forms[0] = nil // at the lowest level of detail, the bookmark is omitted
@@ -119,11 +119,14 @@ func (l *lane) recordsOf(b bookmark.Bookmark, at bookmark.Progress) []*bookmark.
 	if b.Contents != nil { // this process produced the section, so it can build an exact record
 		return b.Contents.Records(pending)
 	}
-	// Otherwise there is only the record that was loaded, which may be outdated. Reusing it is safe if the
-	// loaded cursor was complete: any rank that has delivered more rows saves a newer record, which takes
-	// precedence.
-	if b.Record != nil && (l.order.complete.Load() || slices.Equal(b.Record.Pending, pending)) {
-		return b.Record.Forms()
+	// Otherwise there is only the record that was loaded. It is outdated if rows were delivered since.
+	if b.Record != nil {
+		// If the loaded cursor had the bookmarks of all ranks and steps, an outdated record does no harm: the rank
+		// that delivered those rows saves a newer one, which takes precedence.
+		outdatedIsSafe := l.order.complete.Load()
+		if outdatedIsSafe || slices.Equal(b.Record.Pending, pending) {
+			return b.Record.Forms()
+		}
 	}
 	// An outdated record could repeat documents, so store one that lists no rows.
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).Forms()

@@ -38,21 +38,24 @@ type check struct {
 // stream may have changed, the first request for a row begins the check.
 func (s *Stream) Resume(st bookmark.Start) {
 	o := s.order.Load()
-	lanesChanged := st.IsRedealt()
-	lengthChanged := slices.ContainsFunc(st.Marks, s.hasDifferentLength)
-	hasHistory := st.Changed || len(st.Marks) > 0
-	mayHaveChanged := st.AllowChanges && hasHistory
-	needsCheck := lanesChanged || lengthChanged || mayHaveChanged
+	lanesDiffer := st.IsRedealt()
+	lengthDiffers := slices.ContainsFunc(st.Marks, s.hasDifferentLength)
+	hasHistory := st.Changed || len(st.Marks) > 0 // st.Changed refers to a change before the cursor was saved
+	rowsMayDiffer := st.AllowChanges && hasHistory
+	needsCheck := lanesDiffer || lengthDiffers || rowsMayDiffer
+
 	coversAllRanksAndSteps := !st.Coverage.Stale && !st.LacksNeededRank()
 	o.complete.Store(coversAllRanksAndSteps)
-	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must
-	// then forget their sections.
-	wasChanged := o.changed.Swap(st.Changed)
-	hasChanged := wasChanged || st.Changed
-	mayJump := func() bool { return needsCheck && st.CanChange() == nil }
-	forget := hasChanged || mayJump()
+
+	// A jump renumbers the rows. So the lanes must forget their sections if those or the cursor come from a
+	// changed stream, or if the check may lead to a jump.
+	changedInMemory := o.changed.Swap(st.Changed)
+	forget := changedInMemory || st.Changed
+	if needsCheck && !forget {
+		forget = st.CanChange() == nil
+	}
 	for number, marks := range st.ByLane(o.Lanes) {
-		if lanesChanged { // the bookmarks belong to the old lanes, and only the check uses them
+		if lanesDiffer { // the bookmarks belong to the old lanes, and only the check uses them
 			marks = nil
 		}
 		if !st.Changed { // a bookmark without rows then only points to the lane's start
@@ -238,6 +241,7 @@ func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) boo
 // the first difference of each lane, and the probed lanes.
 func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*mismatchError, probed []int, err error) {
 	differences = make([]*mismatchError, o.Lanes)
+	// A jump has no rows to compare, but one that an earlier release saved still qualifies its lane as a probe.
 	isComparable := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
 	canCompare := func(lane int) bool {
 		return slices.ContainsFunc(marks[lane], isComparable) && st.KnowsWindow(lane, marks[lane])
@@ -273,9 +277,11 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 		return false
 	}
 	o.changed.Store(true)
+	const forget = true // the sections in memory are from before the jump
 	for number, j := range jumps {
-		if l := o.lanes[number]; j != nil {
-			l.remember(bookmark.List{j.bookmark(l)}, true)
+		if j != nil {
+			l := o.lanes[number]
+			l.remember(bookmark.List{j.bookmark(l)}, forget)
 		}
 	}
 	return true
@@ -283,7 +289,8 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 
 // compare makes the sections of some bookmarks again. It returns the first difference, or nil.
 func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError, error) {
-	if !slices.ContainsFunc(marks, func(b bookmark.Bookmark) bool { return !b.IsJump() }) {
+	hasRows := func(b bookmark.Bookmark) bool { return !b.IsJump() }
+	if !slices.ContainsFunc(marks, hasRows) {
 		return nil, nil
 	}
 	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
@@ -302,7 +309,8 @@ func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError
 			return nil, err
 		}
 		row = sec.end()
-		if mark, _ := marks.At(row - 1); mark.Before > sec.before { // the boundaries of the sections have moved
+		// If a bookmark begins inside the new section, the boundaries of the sections have moved.
+		if mark, _ := marks.At(row - 1); mark.Before > sec.before {
 			return &mismatchError{}, nil
 		}
 	}
@@ -323,13 +331,14 @@ func (l *lane) checkDeterministic(ctx context.Context, firstDiff *mismatchError)
 	}
 	l.forgetFailure()
 	_, err := l.awaitSection(ctx, firstDiff.made.Before)
-	second, ok := errors.AsType[*mismatchError](err)
-	if !ok && err != nil {
+	if secondDiff, differsAgain := errors.AsType[*mismatchError](err); differsAgain {
+		if secondDiff.made.Agrees(firstDiff.made) {
+			return nil
+		}
+	} else if err != nil {
 		return err
 	}
-	if ok && second.made.Agrees(firstDiff.made) {
-		return nil
-	}
+	// The second result differs from the first: it either matches the bookmark, or is a third version.
 	return fault.Optionf("pipeline: cannot resume exactly because transform %s is not deterministic: "+
 		"it returned different results for the same rows of %s; make the transform stateless, "+
 		"and seed any random number generator with the row's seed", l.stream.Name, l.stream.name)

@@ -85,10 +85,11 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 	for i, p := range sec.pieces {
 		// p is row p.row of the result of one transform call. input is its stored row among that call's inputs.
 		input := s.tracedInput(p.result, p.row)
-		isWhole := s.packing == nil || !p.isPart()
+		isWholeDocument := s.packing == nil || !p.isPart()
 		c.pieces[i].window = int32(p.window)
+		// siblings lists only the inputs that produced several documents.
 		isOnlyDocument := input != unknownInput && p.siblings[input] == nil
-		if isWhole && isOnlyDocument {
+		if isWholeDocument && isOnlyDocument {
 			c.pieces[i].position = int32(p.origins[input].position)
 			continue
 		}
@@ -104,10 +105,10 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		if input != unknownInput {
 			piecePart.Document, _ = slices.BinarySearch(p.siblings[input], p.row)
 		}
-		if !isWhole {
+		if !isWholeDocument {
 			piecePart.Offset, piecePart.Length = p.offset, p.length
 		}
-		c.pieces[i].position = ^int32(len(c.parts))
+		c.pieces[i].position = ^int32(len(c.parts)) // the inverse of partIndex
 		c.parts = append(c.parts, piecePart)
 	}
 	return c
@@ -161,9 +162,9 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	sec := c.section
 	r := bookmark.Record{Pending: pending}
 	isPending := c.pendingPieces(pending)
-	delivered := make([][]int, len(sec.windows))    // for each window, the positions with some delivered output
-	pendingDocuments := make([][]int, len(c.units)) // for each unit, the documents that are entirely pending
-	pieces := make([][]bookmark.Cut, len(c.units))  // for each unit, the pending pieces of split documents
+	delivered := make([][]int, len(sec.windows))        // for each window, the positions with some delivered output
+	pendingDocuments := make([][]int, len(c.units))     // for each unit, the documents that are entirely pending
+	pendingCuts := make([][]bookmark.Cut, len(c.units)) // for each unit, the pending pieces of split documents
 	for i, p := range c.pieces {
 		switch {
 		case p.isWholeRow() && isPending[i]:
@@ -172,24 +173,26 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			delivered[p.window] = append(delivered[p.window], int(p.position))
 		case isPending[i]:
 			part := c.parts[p.partIndex()]
-			if part.Length == 0 {
+			if isWholeDocument := part.Length == 0; isWholeDocument {
 				pendingDocuments[part.unit] = append(pendingDocuments[part.unit], part.Document)
 			} else {
-				pieces[part.unit] = append(pieces[part.unit], part.Cut)
+				pendingCuts[part.unit] = append(pendingCuts[part.unit], part.Cut)
 			}
 		}
 	}
 	// A unit that is entirely pending needs no fingerprints: its stored rows are simply read again.
 	partial := make([][]bookmark.Unit, len(sec.windows))
-	for i, u := range c.units {
-		u.Whole, u.Pieces = bookmark.RunsOf(pendingDocuments[i]), pieces[i]
-		allPartsPending := u.Size() == u.parts
+	for i, u := range c.units { // u is a copy
+		u.Whole = bookmark.RunsOf(pendingDocuments[i])
+		u.Pieces = pendingCuts[i]
+		pendingParts := u.Size()
+		allPartsPending := pendingParts == u.parts
 		if allPartsPending && !u.isPartial {
 			r.Documents += u.Documents()
 			continue
 		}
 		delivered[u.window] = slices.AppendSeq(delivered[u.window], u.Positions.All())
-		if u.Size() > 0 {
+		if pendingParts > 0 {
 			partial[u.window] = append(partial[u.window], u.Unit)
 		}
 	}
@@ -241,9 +244,10 @@ func (s *Stream) trace(r *result) {
 			return
 		case first[input] < 0:
 			first[input] = row
-		case r.siblings == nil:
-			r.siblings = map[int][]int{input: {first[input], row}}
-		case r.siblings[input] == nil:
+		case r.siblings[input] == nil: // the input's second document
+			if r.siblings == nil {
+				r.siblings = map[int][]int{}
+			}
 			r.siblings[input] = []int{first[input], row}
 		default:
 			r.siblings[input] = append(r.siblings[input], row)

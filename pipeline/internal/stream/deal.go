@@ -148,31 +148,34 @@ func evenness(sizes []int64, lanes int) int {
 	for _, sum := range sums {
 		all += sum
 	}
-	return int(100 * slices.Min(sums) * int64(lanes) / all)
+	return int(100 * slices.Min(sums) * int64(lanes) / all) // the mean is all/lanes
 }
 
 // evenEnough is the minimum Evenness that ChooseLanes accepts.
 const evenEnough = 85
 
-// ChooseLanes returns the largest number of lanes, up to limit, among which the files can be dealt evenly.
-// slots is the number of parts that the global batch is divided into. ChooseLanes prefers a divisor of slots,
-// so that no slot reads two lanes, unless that would more than halve the number of lanes.
+// ChooseLanes returns a number of lanes, up to limit, among which the files can be dealt evenly. slots is the
+// number of parts that the global batch is divided into.
 //
-// For example, with 64 slots, it returns 32 if both 40 and 32 lanes are even, but 40 if only 40 and 16 are.
+// It prefers the largest such number that divides slots, so that no slot reads two lanes. It chooses the largest
+// of all only if that is more than twice as many. For example, with 64 slots, it prefers 32 lanes to 40, but 40
+// to 16.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
 	isBalanced := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }
-	fallback := 0 // the largest acceptable number that does not divide slots
-	for lanes := min(len(files), slots, limit); lanes > 0 && 2*lanes >= fallback; lanes-- {
-		if slots%lanes == 0 {
-			if isBalanced(lanes) {
-				return lanes
-			}
-		} else if fallback == 0 && isBalanced(lanes) {
-			fallback = lanes
+	largest := max(0, min(len(files), slots, limit))
+	for largest > 0 && !isBalanced(largest) {
+		largest--
+	}
+	if largest == 0 || slots%largest == 0 {
+		return largest
+	}
+	for lanes := largest - 1; 2*lanes >= largest; lanes-- {
+		if slots%lanes == 0 && isBalanced(lanes) {
+			return lanes
 		}
 	}
-	return fallback
+	return largest
 }
 
 // stretchAt returns the stretch (range of files) that a lane is reading at a position. That is normally a

@@ -36,8 +36,11 @@ func (s *Stream) Describe(ctx context.Context) error {
 	}
 	search := newSearch(s)
 	search.isDone = func() bool { return s.columns != nil }
-	if err := search.run(ctx); err != nil || s.columns != nil {
+	if err := search.run(ctx); err != nil { // sets s.columns if the transform returns a row
 		return err
+	}
+	if search.isDone() {
+		return nil
 	}
 	if search.reachedLimit() {
 		return s.noRowsError(fmt.Sprintf("the first %d rows", search.rows))
@@ -68,14 +71,16 @@ func (s *search) run(ctx context.Context) error {
 	}
 	stride := 1 + len(names)/sampleFiles
 	for i := 0; i < len(names) && !s.isDone(); i += stride {
-		if err := s.inFiles(ctx, names[i:i+1], 1); err != nil {
+		const maxWindows = 1
+		if err := s.inFiles(ctx, names[i:i+1], maxWindows); err != nil {
 			return err
 		}
 	}
 	if s.isDone() {
 		return nil
 	}
-	return s.inFiles(ctx, names, manyDropped) // in effect, no limit on the number of windows
+	const allWindows = manyDropped // the limit on rows ends the search before this one does
+	return s.inFiles(ctx, names, allWindows)
 }
 
 // reachedLimit reports whether the search has reached its limits, and must give up.
@@ -178,7 +183,7 @@ func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
 		c := columns[i]
 		c.Shape = append([]int{-1}, c.Shape[1:]...) // documents vary in length
 		// A transform in another process (Python) may return a different integer width from each call.
-		fitsInInt64 := c.Type < batch.Uint64
+		fitsInInt64 := c.Type < batch.Uint64 // excludes Uint64 and the floats, which follow it
 		if s.Foreign && fitsInInt64 {
 			c.Type = batch.Int64
 		}

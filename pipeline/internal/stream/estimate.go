@@ -31,7 +31,10 @@ type estimate struct {
 // estimateFrom bases an estimate on the first lane whose bookmarks show progress. It returns nil if no
 // lane's do.
 func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
-	hasMoved := func(b bookmark.Bookmark) bool { return !b.IsJump() || b.Position != bookmark.Position{} }
+	hasMoved := func(b bookmark.Bookmark) bool {
+		pointsToStart := b.IsJump() && b.Position == bookmark.Position{}
+		return !pointsToStart
+	}
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
 	if lane < 0 {
 		return nil, nil
@@ -47,7 +50,8 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	}
 
 	// Find the list of files that the lane was reading, and convert its position to bytes within that list.
-	current := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
+	numLanes := len(marks)
+	current := o.stretchAt(marks[lane].Backlog(), numLanes, lane, mark.Position)
 	files := o.passFiles(current.Lanes, current.Lane, current.Pass)
 	// starts has the cumulative sizes: 0, 10, 40 for files of 10 and 30 bytes.
 	starts := o.fileOffsets(current.Lanes, current.Lane, current.Pass)
@@ -86,8 +90,10 @@ func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	numFiles := len(starts) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
 	targetByte := float64(e.passed * float64(starts[numFiles]))
+	// Find the first file that ends after targetByte, or else the last file.
 	file := sort.Search(numFiles-1, func(i int) bool { return float64(starts[i+1]) > targetByte })
-	row := int(float64((targetByte-float64(starts[file]))*e.rowsPerByte) + 0.5)
+	byteInFile := targetByte - float64(starts[file])
+	row := int(float64(byteInFile*e.rowsPerByte) + 0.5) // the nearest row
 	next := bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
 	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump may skip any number of documents
 	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: unknownLoss}

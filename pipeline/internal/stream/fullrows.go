@@ -16,7 +16,7 @@ import (
 // filter leaves only 2 rows. So with Order.FullRows, a section is merged with the following windows until it
 // packs well. It never extends into the next pass over the files, which would repeat documents early.
 
-// A section stops growing when it reaches any of these limits.
+// A section takes in no further window once it has reached any of these limits.
 const (
 	littlePadding = 0.0025  // the padding has fallen to this fraction
 	manyRows      = 100     // the number of packed rows
@@ -46,10 +46,11 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	// pack badly. Such a section may grow to the size of a whole window even without FullRows.
 	isSmallerThanWindow := sec.missingInputs > 0
 	isSparse := sec.InBacklog() && isSmallerThanWindow
-	if !o.FullRows && !isSparse {
-		return true
+	mayMergeWindows := o.FullRows || isSparse
+	if mayMergeWindows {
+		return s.isFull(sec, rows)
 	}
-	return s.isFull(sec, rows)
+	return true
 }
 
 // reachedKeptLimit reports whether a section with kept columns has many rows, or has reached one of keptLimits.
@@ -131,9 +132,11 @@ func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 		return
 	}
 	advice := "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"
-	if !o.FullRows && s.Window > 0 {
+	switch {
+	case o.FullRows: // the advice above applies
+	case s.Window > 0:
 		advice = "start a new run with Streaming.Window increased or unset"
-	} else if !o.FullRows {
+	default:
 		advice = "start a new run to reduce the padding, because this run keeps the packing behavior of the older " +
 			"shardfeed version that started it"
 	}

@@ -41,7 +41,8 @@ func (s *Stream) hash(results []*result) int {
 
 // withRowKind replaces the lowest two bits of a checksum with kind, a result of rowKind.
 func withRowKind(checksum uint32, kind int) int {
-	return int(checksum)/bookmark.RowKinds*bookmark.RowKinds + kind
+	lowBits := int(checksum) % bookmark.RowKinds
+	return int(checksum) - lowBits + kind
 }
 
 // hashedColumns returns the columns of a result that hashes and fingerprints use. It excludes the columns of
@@ -53,8 +54,8 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 		// Column 1 has a digest of each row, which is the same in every process.
 		return r.columns[1:]
 	case s.packing != nil:
-		// Hash the per-token columns, which come first. The last s.added of them were found only in later
-		// documents. Earlier releases dropped those, so they are excluded to keep older bookmarks valid.
+		// Hash the per-token columns, which come first. s.added counts those at the end that the stream's first
+		// documents did not have. Earlier releases dropped such columns, so their bookmarks' hashes exclude them.
 		return r.columns[:s.numTokenColumns()-s.added]
 	case s.Transform == nil && s.Traits().Moves != nil:
 		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.

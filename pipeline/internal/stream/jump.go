@@ -56,7 +56,10 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	for _, mark := range marks {
 		passed = max(passed, mark.Passed)
 	}
-	j := jump{before: min(passed, last.End()), losses: last.Losses.Plus(last.OwnLosses)}
+	j := jump{
+		before: min(passed, last.End()),          // the loop lowers it if an earlier row is pending
+		losses: last.Losses.Plus(last.OwnLosses), // the losses before the last section, and those in it
+	}
 	leftovers := stretchBuilder{order: o, lanes: lanes, oldBacklog: oldBacklog}
 	holes := oldBacklog.Holes // row numbers that were already delivered, and must not be reused
 	coveredEnd := passed      // the end of the rows that the bookmarks so far account for
@@ -99,6 +102,7 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	j.Backlog = oldBacklog.After(positionAfterWindow(last))
 	j.Stretches = append(leftovers.stretches, j.Stretches...)
 	j.Holes = holes.Within(j.before, bookmark.Samples) // all holes from j.before on
+	// Rows below passed are normally delivered. Any that are not must belong to skipped steps.
 	passedButUndelivered := j.Holes.Gaps(j.before, passed)
 	j.skipped = len(passedButUndelivered) > 0
 	return j
