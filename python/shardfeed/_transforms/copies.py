@@ -126,7 +126,7 @@ class Tracking:
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
     ) -> list[Sample] | MarkedColumns:
         """Transform a list of rows, and return the marked results."""
-        inputs = _CallInputs(self, None)
+        inputs = _CallInputs(self, touched=None)
         results = function(inputs.add_all(rows))
         columns = inputs.marked_by_column(results)
         if columns is not None:
@@ -138,7 +138,7 @@ class Tracking:
         if self.only is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
         # Some values cannot be copied. Apply the usual rules, with dict as a transform that changes nothing.
-        result: _Row = self.call(dict, (), row)
+        result: _Row = self.call(dict, touched=(), row=row)
         return result
 
 
@@ -233,41 +233,44 @@ class _CallInputs:
 
     def marked(self, result: Sample, origin: _Row | None) -> Sample:
         """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
-        if not self._rows:
+        if not self._rows:  # no input row came from the source, so there is nothing to mark
             return copy_row(result)
         self._compare_snapshots()
         kind = type(result)
         if kind is dict:
             marked = {}
             for name, value in result.items():
-                row = self._unchanged[name].get(id(value))
-                marked[name] = (
-                    self._mark_unmatched(name, value, result, origin) if row is None else Copy(name, row, value)
-                )
+                row_number = self._unchanged[name].get(id(value))
+                if row_number is None:
+                    marked[name] = self._mark_unmatched(name, value, result, origin)
+                else:
+                    marked[name] = Copy(name, row_number, value)
             return marked
         if kind is list:
             return [self.marked(row, origin) for row in result]
-        if kind is tuple:
+        if kind is tuple:  # a row without keys
             return tuple([self._mark_unmatched(None, value, (), origin) for value in result])
         return self.marked(dict(result), origin) if isinstance(result, Mapping) else copy_row(result)
 
     def marked_by_column(self, results: list[Sample]) -> MarkedColumns | None:
         """Mark a batched call's results column by column. Return None if the rows aren't uniform."""
         columns = columns_of(results, dict)
-        if columns is None or len(self._rows) < 2:  # call_together needs lists when it retries single rows
+        if columns is None:
+            return None
+        if len(self._rows) < 2:  # a failed call is retried one row at a time, and those results are joined as lists
             return None
         self._compare_snapshots()
         marked = {}
         for name, values in columns:
-            rows = list(map(self._unchanged[name].get, map(id, values)))
-            has_unmatched = None in rows
+            row_numbers = list(map(self._unchanged[name].get, map(id, values)))
+            has_unmatched = None in row_numbers
             if has_unmatched and set(map(type, values)) != {str}:  # new strings need no further work
-                each = zip(rows, values, self.origins(results))
+                output_keys = results[0].keys()  # the same in every row
                 values = [
-                    self._mark_unmatched(name, value, results[0], origin) if row is None else value
-                    for row, value, origin in each
+                    self._mark_unmatched(name, value, output_keys, origin) if row_number is None else value
+                    for row_number, value, origin in zip(row_numbers, values, self.origins(results))
                 ]
-            marked[name] = MarkedValues(rows, values)
+            marked[name] = MarkedValues(row_numbers, values)
         return MarkedColumns(marked, len(results))
 
     def _compare_snapshots(self) -> None:
@@ -286,7 +289,7 @@ class _CallInputs:
     ) -> Sample:
         """Mark an output value that wasn't found by identity under its own key.
 
-        It may still be a source value that was renamed or duplicated. If it is new, return a private copy of it.
+        It may still be a source value that was renamed or duplicated. If it is new, return a clone from copy_row.
         output_keys are all keys of the output row, and origin is the corresponding input row, if known.
         """
         kind = type(value)
@@ -303,9 +306,9 @@ class _CallInputs:
         if kind is bool or (kind is int and value in _INTERNED_INTS):
             return self._renamed(name, value, output_keys, origin) or value
         # Look for the same object in any source column, and then for an equal object.
-        for column, rows in self._unchanged.items():
-            if id(value) in rows and not _may_be_interned(value):
-                return Copy(column, rows[id(value)], value)
+        for column, row_by_id in self._unchanged.items():
+            if id(value) in row_by_id and not _may_be_interned(value):
+                return Copy(column, row_by_id[id(value)], value)
         if self._watched and can_change(kind):
             return self._find_equal(name, value) or copy_row(value)
         return copy_row(value)
@@ -325,7 +328,7 @@ class _CallInputs:
             return None
         removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
         if len(removed) > 1:
-            # Prefer the removed key that was at the same position as the new key.
+            # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
             positions_correspond = name in output_keys and len(output_keys) == len(input_keys)
             if positions_correspond:
                 position = list(output_keys).index(name)
@@ -352,7 +355,7 @@ class _CallInputs:
     def _find_equal(self, name: object, value: Sample) -> Copy | None:
         """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
         if self._sizes is None:
-            self._sizes = {_size(value) for _, _, values, _ in self._watched for value in values}
+            self._sizes = {_size(given) for _, _, values, _ in self._watched for given in values}
         if _size(value) not in self._sizes:
             return None
         snapshot = self._snapshotter().of(value)

@@ -7,7 +7,8 @@ possible, into memory that the training process can read. There are two cases:
   - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
 
 A Content holds one image's encoded bytes and, once it is decoded, its pixels. A lazy image is a Pillow image that gets
-its pixels from a Content on first use. rows.decode unpickles a payload, and calls back to create each image.
+its pixels from a Content on first use, so an image can be decoded and still be lazy. Despite its name, rows.decode
+decodes no images: it unpickles a payload, and calls back to create each image.
 
 All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never call Go.
 """

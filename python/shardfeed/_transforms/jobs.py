@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Union
+from typing import Any, NamedTuple, Union
 
 from .._base.hints import Json, Sample, Transform, UserDataset, WorkerInit
 from .._data.blame import as_exception, is_bad_row
@@ -106,7 +106,8 @@ class TransformSpec:
 
     def _prepare_trial(self, number: int, workers: int) -> Transformer:
         """Prepare a spawned TrialProcess like the worker that has started it."""
-        return replace(self, tensors=False)._prepare(WorkerContext.without_pool(None, number, workers))
+        context = WorkerContext.without_pool(number=number, workers=workers)
+        return replace(self, tensors=False)._prepare(context)
 
 
 def _serve(calls: Calls, transformer: Transformer) -> bool:
@@ -134,11 +135,11 @@ class DrawWatch:
     def __init__(self, function: Transform) -> None:
         names_in_code = names_in([function])
         self.needs_seeds = not _STATE_ACCESSORS.isdisjoint(names_in_code)
-        self._watched = 0  # the number of calls that have been observed
+        self._observed_calls = 0
 
     def can_skip_seeding(self) -> bool:
         """Report whether the transform has processed its first rows without using random numbers."""
-        return not self.needs_seeds and self._watched >= _FIRST_ROWS
+        return not self.needs_seeds and self._observed_calls >= _FIRST_ROWS
 
     @contextmanager
     def watching(self) -> Iterator[None]:
@@ -147,7 +148,7 @@ class DrawWatch:
         try:
             yield
         finally:
-            self._watched += 1
+            self._observed_calls += 1
             self.needs_seeds = self.needs_seeds or before != (get_states(), seed_uses())
 
 
@@ -165,7 +166,8 @@ class Transformer:
         in_loop: bool,
         recreate: Callable[[], Transformer] | None = None,
     ) -> None:
-        self._recreate = recreate or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
+        idle_status = [NO_ROW, 0]  # no current row, and no request to exit
+        self._recreate = recreate or partial(Transformer, transforms, idle_status, in_loop)
         self._transforms = transforms
         self._status = status
         self._stopwatch = Stopwatch()
@@ -179,16 +181,16 @@ class Transformer:
         self._failure_count = 0
 
         # The following lists have one entry per transform.
-        self._draws = [DrawWatch(transform.function) for transform in transforms]
+        self._draw_watches = [DrawWatch(transform.function) for transform in transforms]
         self._keys: list[set[object]] = [set() for _ in transforms]  # the keys of the output rows, when packing
-        self._rows = [0] * len(transforms)  # the number of input rows so far
+        self._row_counts = [0] * len(transforms)  # the number of input rows so far
         # NativeRunner divides the cores by the number of readers. Claiming one reader per core leaves it a single
         # core, which is enough because we decode one image at a time.
         readers = os.cpu_count() or 1
         self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
         watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
-        self._watches = [watches[id(transform.function)] for transform in transforms]
+        self._state_watches = [watches[id(transform.function)] for transform in transforms]
 
     def __reduce__(self) -> tuple[object, ...]:
         return self._recreate, ()
@@ -204,7 +206,7 @@ class Transformer:
         """Do a job in this process, and return the description and the columns of its result."""
         self._stopwatch.start()
         self._has_done_trials = self._has_done_trials or job.is_trial
-        state_watch = self._watches[job.transform]
+        state_watch = self._state_watches[job.transform]
         was_stateful = state_watch.finding.is_certain
         self.generators.begin_batch()
         attempt = self._run(job)
@@ -226,7 +228,7 @@ class Transformer:
         # A trial omits leading empty documents, so its output rows don't line up with attempt.inputs.
         if not attempt.has_failed() and not job.is_trial:
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
-        self._rows[job.transform] += len(job.seeds)
+        self._row_counts[job.transform] += len(job.seeds)
         description["Defer"] = self._should_defer_decoding(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
@@ -240,7 +242,7 @@ class Transformer:
     def _should_defer_decoding(self, job: jobs.Job) -> bool:
         """Report whether Go should leave future images undecoded, which pays off if the transform rarely uses them."""
         decoded_images = self._decoders[job.transform].decoded
-        return is_enabled() and _MIN_ROWS_PER_DECODE * decoded_images <= self._rows[job.transform]
+        return is_enabled() and _MIN_ROWS_PER_DECODE * decoded_images <= self._row_counts[job.transform]
 
     def _run(self, job: jobs.Job) -> _TransformAttempt:
         """Transform the rows of a job, with the same result as if every call were seeded.
@@ -250,8 +252,8 @@ class Transformer:
         output, so a transform that is known to be stateful is always seeded.
         """
         transform = self._transforms[job.transform]
-        draw_watch = self._draws[job.transform]
-        state_watch = self._watches[job.transform]
+        draw_watch = self._draw_watches[job.transform]
+        state_watch = self._state_watches[job.transform]
         is_stateful = state_watch.finding.is_certain
         draw_watch.needs_seeds = draw_watch.needs_seeds or is_stateful
         is_seeded = transform.batched or not draw_watch.can_skip_seeding()
@@ -271,9 +273,9 @@ class Transformer:
         else:  # seed and observe the job as a whole, instead of each row
             _seed_generators(job.seeds[0])
             with draw_watch.watching():
-                attempt.run_per_row(None)
+                attempt.run_per_row(draws=None)
         state_watch.end_batch()
-        if draw_watch.needs_seeds and not is_seeded:
+        if draw_watch.needs_seeds and not is_seeded:  # watching() has just seen random numbers, so rerun with seeds
             return self._run(job)
         return attempt
 
@@ -287,6 +289,12 @@ class Transformer:
             del self.failures[oldest]
         why = f"{type(error).__name__}: {error}"[:1000].encode(errors="replace").decode()
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
+
+
+class _BadRow(NamedTuple):
+    row: int  # the row's index in the job, or _ALL_ROWS
+    error: Exception
+    is_fatal: bool  # true unless skip_bad covers the error
 
 
 class _TransformAttempt:
@@ -303,24 +311,20 @@ class _TransformAttempt:
     ) -> None:
         self.output = output
         self.inputs: list[int] = []  # the index of the input row for each output row
-        # (row index, error, is fatal) for each failure. An error is fatal if skip_bad doesn't cover it.
-        self.bad: list[tuple[int, Exception, bool]] = []
+        self.bad: list[_BadRow] = []  # a fatal error ends the attempt, so it is the last entry
         self._transform = transform
         self._job = job
         self._status = status
         self._decoder = decoder
-        self._watch = watch
+        self._state_watch = watch
 
     def fail(self, row: int, error: Exception) -> None:
         """Record a fatal error, which ends the attempt."""
-        self.bad.append((row, error, True))
+        self.bad.append(_BadRow(row, error, is_fatal=True))
 
     def has_failed(self) -> bool:
         """Report whether there was a fatal error. Even without one, Go may find that too many rows were skipped."""
-        if not self.bad:
-            return False
-        _, _, is_fatal = self.bad[-1]
-        return is_fatal
+        return bool(self.bad) and self.bad[-1].is_fatal
 
     def run_per_row(self, draws: DrawWatch | None) -> None:
         """Call the transform once per row. If draws is given, seed and observe each call."""
@@ -330,7 +334,7 @@ class _TransformAttempt:
         status = self._status
         seeds = self._job.seeds
         inputs = self.inputs
-        after_call = self._watch.after_call
+        after_call = self._state_watch.after_call
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
             if status[MUST_EXIT]:
                 raise SystemExit
@@ -377,7 +381,7 @@ class _TransformAttempt:
             self._add_batch(_ALL_ROWS, list(good), result)
 
     def _readable(self) -> dict[int, Sample]:
-        """Return the rows that can be decoded, by their numbers."""
+        """Return the rows that can be decoded, by index, and record the others in self.bad."""
         decoded = rows.all_good(self._job.payload, self._decoder.undecoded)  # None if any row is bad
         if decoded is not None:
             return dict(enumerate(decoded))
@@ -394,7 +398,7 @@ class _TransformAttempt:
         first_index = next(iter(batch))
         _seed_generators(self._job.seeds[first_index])
         result = call_with_rows(self._transform.function, list(batch.values()))
-        self._watch.after_call(len(batch))
+        self._state_watch.after_call(len(batch))
         return result
 
     def _retry(self, error: Exception) -> None:
@@ -434,5 +438,5 @@ class _TransformAttempt:
         """Record that row k has failed, and report whether the job can continue."""
         error = as_exception(raised)
         can_skip = self._transform.skip_bad and is_bad_row(error)
-        self.bad.append((k, error, not can_skip))
+        self.bad.append(_BadRow(k, error, is_fatal=not can_skip))
         return not self.has_failed()

@@ -41,14 +41,14 @@ class Kept:
 
     def joined(self) -> Column:
         """Return the values of all rows as one column."""
-        dtype, shape = self._item or ("uint8", ())
+        dtype, shape = self._item or ("uint8", ())  # the default is for a column without items
         return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
 
     def _add_array(self, dtype: str, array: Array) -> int:
         """Add the items of an array, and return their number."""
         if not array.size:
             return 0
-        if self._name == _POSITIONS:
+        if self._name == _POSITIONS:  # this column has one item per token, so its token axis must come first
             dtype, array = "int64", _by_token(dtype, array)
         if self._item is None:
             self._item = dtype, array.shape[1:]
@@ -121,10 +121,11 @@ def is_empty(value: Sample) -> bool:
 def is_array(value: Sample) -> bool:
     """Report whether a value is an array or a tensor with an axis, or a list that begins with a number or an array."""
     is_list = isinstance(value, (list, tuple))
-    while isinstance(value, (list, tuple)) and value:
-        value = value[0]
-    if isinstance(value, numpy.ndarray) and value.dtype.kind in "OSU":  # objects or strings
+    first = value  # the first element of the innermost list, or else the value itself
+    while isinstance(first, (list, tuple)) and first:
+        first = first[0]
+    if isinstance(first, numpy.ndarray) and first.dtype.kind in "OSU":  # objects or strings
         return False
     if is_list:
-        return isinstance(value, Number) or hasattr(value, "ndim")
+        return isinstance(first, Number) or hasattr(first, "ndim")
     return bool(getattr(value, "ndim", 0))

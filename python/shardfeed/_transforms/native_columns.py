@@ -95,14 +95,14 @@ class NativeColumns:
         read_again returns the row with decoded images, for the fallback to Python.
         """
         # With several transforms, record torch's state, to detect whether an earlier one uses the generator.
-        seeded = _torch_state() if self._plans and len(self._transforms) > 1 else None
+        seeded_state = _torch_state() if self._plans and len(self._transforms) > 1 else None
         result = dict(row)
         decoded = None
         for name, function in self._transforms.items():
             if not isinstance(row[name], Undecoded):
                 # The value was never sent to Go, so transform it as usual.
                 result.update(passing.call_by_column({name: function}, {name: row[name]}))
-            elif not self._has_native_result(name, k, seeded):
+            elif not self._has_native_result(name, k, seeded_state):
                 # Fall back to Python.
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
@@ -115,13 +115,17 @@ class NativeColumns:
                 result[name] = self._batches[name].finish(k)
         return result
 
-    def _has_native_result(self, name: str, k: int, seeded: bytes | None) -> bool:
-        """Report whether Go's result for row k of a column is usable. seeded is torch's state right after seeding."""
+    def _has_native_result(self, name: str, k: int, seeded_state: bytes | None) -> bool:
+        """Report whether Go's result for row k of a column is usable, and count it if it must be discarded.
+
+        seeded_state is torch's state right after seeding, or None if there is no other transform that could change it.
+        """
         native = self._batches[name]
         if not native.has(k):
             return False
-        may_conflict = seeded is not None and native.drawn(k)  # drawn counts the random numbers that Go has used
-        if may_conflict and seeded != _torch_state():
+        if seeded_state is None:
+            return True
+        if native.drawn(k) and seeded_state != _torch_state():  # both Go and an earlier column used random numbers
             self._runner.note(f"the transform of a column before {name!r} uses torch's global random number generator")
             self._discarded += 1
             return False
@@ -141,6 +145,7 @@ class NativeColumns:
             from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
             all_fit = all(native.put(k, image) for k, image in from_python.items())
             if all_fit:
+                # stack, below, receives a column's values without its name, and recognizes it by the first value.
                 for row, image in zip(rows, native.stacked):
                     row[name] = image
                 stacks[id(rows[0][name])] = native.stacked

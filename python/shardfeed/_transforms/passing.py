@@ -82,7 +82,7 @@ class _CallInputs:
     def __init__(self, known: Known, is_one_row: bool) -> None:
         self._known = known
         self._is_one_row = is_one_row
-        self._last: _Row = {}  # the most recent input row, with its StoredLists and Codes
+        self._last_input: _Row = {}  # the most recent input row, with its StoredLists and Codes
         self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # _key(list) -> [(column name, list)]
         self._numbers: dict[int, dict[str, object]] = {}  # id(number) -> {column name: number}
 
@@ -95,9 +95,9 @@ class _CallInputs:
                 row[name] = Code.of(row[name], self._known.types.get(name, "int64"), name)
             elif isinstance(row.get(name), list):
                 row[name] = StoredList(row[name], getattr(row[name], "stored", "int64"), name)
-        self._last = row.copy()
+        self._last_input = row.copy()
         # Index the lists and numbers. The transform gets copies of the lists, so that changes can be detected.
-        for name, value in self._last.items():
+        for name, value in self._last_input.items():
             kind = type(value)
             if kind is StoredList:
                 is_nested = value and type(value[0]) is list
@@ -122,12 +122,13 @@ class _CallInputs:
     def _restored_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
         """Restore the type of the value under the key `name`. output_keys are all keys of the output row."""
         kind = type(value)
-        input_value = self._last.get(name) if self._is_one_row else None
         if kind is list and self._lists:
             for column, input_list in self._lists.get(_key(value), ()):
-                is_same_or_new_key = column == name or name not in self._last
+                is_same_or_new_key = column == name or name not in self._last_input
                 if is_same_or_new_key and _are_equal(value, input_list):
                     return StoredList(value, input_list.stored, input_list.column)
+        # A label that has lost its Code is matched by value, which requires knowing the row that it came from.
+        input_value = self._last_input.get(name) if self._is_one_row else None
         if type(input_value) is Code:
             if kind is int and value == input_value:  # as after int(label)
                 return input_value
@@ -135,7 +136,7 @@ class _CallInputs:
                 return ConvertedCode.around(value, input_value.column)
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
-                is_renamed = name not in self._last and column not in output_keys
+                is_renamed = name not in self._last_input and column not in output_keys
                 if column == name or is_renamed:
                     stored_class = StoredInt if kind is int else StoredFloat
                     return stored_class.of(value, self._known.types[column])
@@ -151,11 +152,12 @@ def is_integer_scalar(value: Sample) -> bool:
 
 
 def _key(values: list[Sample]) -> object:
-    """Return a hashable value that equal lists of numbers share: their length and their first number."""
+    """Return a hashable value that equal lists share: their length, and the type and value of their first number."""
     first: Any = values
     while isinstance(first, list) and first:
         first = first[0]
-    return len(values), type(first), first if type(first) in (int, float) else None
+    first_number = first if type(first) in (int, float) else None
+    return len(values), type(first), first_number
 
 
 def _are_equal(value: list[Sample], stored: StoredList) -> bool:

@@ -34,8 +34,8 @@ class PickledRows:
     def add(self, row: Sample) -> None:
         """Pickle a row."""
         try:
-            self._pickles.append(dumps(row, None))
-        except Failure as failure:
+            self._pickles.append(dumps(row, in_band=None))
+        except Failure as failure:  # torch and NumPy are incompatible, which is not the row's fault
             raise failure.error from None
         except Exception as error:
             raise TypeError(

@@ -3,6 +3,7 @@
 StateWatch never calls the transform. It scans the transform's variables before and after the real calls, and reports a
 variable that has changed twice. A single change is treated as initialization, such as loading a tokenizer on the first
 call. A container that gains several items between two scans, but at most one per row, counts as having changed twice.
+For example, a set that gains 50 items during 64 rows is growing with the rows. One that gains 50,000 has been loaded.
 
 The scanned variables are the globals, closure variables, defaults and attributes of the user's functions, the arguments
 of their partials, and the attributes of the user's classes, objects and modules. The contents of containers are
@@ -64,11 +65,18 @@ _Fingerprints = dict[_Key, Any]
 
 
 class Finding(NamedTuple):
-    """Whether a transform is stateful. Findings from several workers are combined with max, so field order matters."""
+    """Whether a transform is stateful. The possible findings, from weakest to strongest, are:
 
-    is_certain: bool = False  # a variable has changed twice
-    is_cleared: bool = False  # the transform appears stateless: any changes so far look like initialization
-    # The variable that has changed twice. If there has been only one call, this is a suspect that the call changed.
+        Finding()                                  the transform has not been called
+        Finding(variable="seen")                   the only call so far has changed this variable, the "suspect"
+        Finding(is_cleared=True)                   any changes so far look like initialization
+        Finding(is_certain=True, variable="seen")  this variable has changed twice
+
+    Findings from several workers are combined with max, so field order matters.
+    """
+
+    is_certain: bool = False
+    is_cleared: bool = False
     variable: str = ""
 
     def warning(self, transform: str) -> str:
@@ -113,7 +121,7 @@ class StateWatch:
         self._rows_since_watched_batch = 0
         if self._batches == 1:
             self._variables = _OwnVariables(self._transform)
-        if self._in_loop or self._batches == 1:
+        if self._in_loop or self._batches == 1:  # otherwise the previous scan serves as the baseline
             self._fingerprints = self._variables.fingerprints(self._is_deep)
             self._rows_since_scan = 0
 
@@ -122,6 +130,7 @@ class StateWatch:
         self._calls += 1
         self._rows_since_scan += rows
         if self._is_watching and self._per_call_budget > 0:
+            # The scan after the first call is deep, like the baseline, so that it sees initialization as one change.
             self._scan(is_deep=self._calls == 1)
 
     def end_batch(self) -> Finding:
@@ -144,7 +153,11 @@ class StateWatch:
         suspects = []
         for key in changed:
             name, _, aspect = key
-            added_items = now[key][0] - before[key][0] if aspect == "start" else 0
+            added_items = 0
+            if aspect == "start":
+                old_length, _ = before[key]
+                new_length, _ = now[key]
+                added_items = new_length - old_length
             grows_with_rows = 1 < added_items <= max_growth
             if key in self._changed_once or grows_with_rows:
                 changed_twice.append(name)
@@ -160,7 +173,10 @@ class StateWatch:
             self.finding = Finding(is_cleared=True)
         self._changed_once.update(changed)
         if not is_deep:  # keep the results of the last deep scan for the next one
-            now.update({key: fingerprint for key, fingerprint in before.items() if key[2] == "deep"})
+            for key, fingerprint in before.items():
+                _, _, aspect = key
+                if aspect == "deep":
+                    now[key] = fingerprint
         self._fingerprints = now
 
 
@@ -291,7 +307,7 @@ def _extends_library(kind: type) -> bool:
 
 
 class _Contents(NamedTuple):
-    """The size of a container or the position of a counter, and its first items."""
+    """The length and first items of a container. A counter has length 0, and its checksum reflects its position."""
 
     length: int
     checksum: int = 0

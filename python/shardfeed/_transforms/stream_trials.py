@@ -89,10 +89,12 @@ class StreamTrials:
 
         Without this check, Go would silently omit the columns that the trial didn't show.
         """
-        if not keys:
+        if not keys:  # there are no real rows to compare yet
             return None
-        tried = self._keys.pop(transform, None)
-        if tried is None or tried == keys:
+        if transform not in self._keys:  # the keys have been verified already, or need no verification
+            return None
+        tried = self._keys.pop(transform)
+        if tried == keys:
             return None
         return ValueError(
             f"The transform returned rows with keys {keys}, but it returned keys {tried} when shardfeed first ran it "
@@ -123,5 +125,5 @@ def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
 def _result_without_call() -> list[Any]:
     """Return a result that shows the columns of pickled rows."""
     rows = PickledRows()
-    rows.add(None)
+    rows.add(None)  # any row will do
     return jobs.encode({}, rows.columns())

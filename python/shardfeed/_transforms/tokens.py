@@ -66,7 +66,7 @@ class Tokens:
             row = {name: value for name, value in row.items() if name not in self._kept}
         matches_earlier_rows = self._columns and type(row) is dict and row.keys() == self._keys
         if not matches_earlier_rows:
-            self._check_keys_and_find_columns(row)
+            self._check_keys_and_find_columns(row)  # may fill in _keys, _undecided and _columns
         if self._undecided:
             self._find_arrays(row)
         for column in self._columns:
@@ -88,9 +88,10 @@ class Tokens:
             done += 1
         rest = rows[done:]
         needs_per_row_work = self._kept or self._undecided
-        if needs_per_row_work or not self._add_arrays(rest):
-            for row in rest:
-                self.add(row)
+        if not needs_per_row_work and self._add_arrays(rest):
+            return
+        for row in rest:
+            self.add(row)
 
     def _add_arrays(self, rows: list[Sample]) -> bool:
         """Add rows in bulk if their keys and array dtypes match the previous row. If not, just return False."""
@@ -111,7 +112,7 @@ class Tokens:
         columns = [column.joined() for column in self._columns]
         if not any(len(column.values) for column in columns):
             return []
-        if self._is_trial:  # a column without values has no type yet
+        if self._is_trial:  # omit the optional columns without values, because they have no type yet
             columns = [column for column in columns if len(column.values) or column.name not in self._optional]
         kept_columns = [kept.joined() for kept in self._kept.values() if kept.is_named]  # those that some row has had
         return columns + kept_columns
@@ -149,6 +150,7 @@ class Tokens:
 
     def _choose_columns(self, row: Mapping[Any, Sample]) -> None:
         """Create the per-token columns based on a row, unless it is an empty document that doesn't reveal them."""
+        # If token_key is "", the token column is unknown. A sole per-token column is then taken to be the tokens.
         token_key = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
         names = self._names or [
             name
@@ -199,7 +201,7 @@ class _TokenColumn:
         dtype, data = encoded or self._encode_other(value)
         if dtype is not self.dtype:
             self.dtype, self.parts = dtype, []
-            self._runs.append((dtype, self.parts))
+            self._runs.append((dtype, self.parts))  # the same list, so appending to self.parts extends the run
         self.parts.append(data)
 
     def continues_with(self, values: list[Sample]) -> bool:
@@ -295,7 +297,9 @@ def _array(value: Sample) -> Array | None:
 def _numeric_length(value: Sample) -> int | None:
     """Return the length of a sequence of numbers, or None for any other value."""
     numbers = None if isinstance(value, (str, bytes, Mapping)) else _array(value)
-    return len(numbers) if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf" else None
+    if numbers is None or numbers.ndim != 1:
+        return None
+    return len(numbers) if numbers.dtype.kind in "biuf" else None
 
 
 def _has_huge_integer(value: Sample) -> bool:

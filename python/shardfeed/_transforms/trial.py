@@ -91,10 +91,13 @@ class TrialProcess:
         switches = None
         while not self._pipe.poll(_BLOCKED_SECONDS / 10):
             now = time.monotonic()
-            earlier = switches
-            switches = _switches(self._pid) if self._is_fork else None
-            has_run = switches is None or switches != earlier  # a spawned process is assumed to be running
-            if has_run:
+            if self._is_fork:
+                earlier = switches
+                switches = _switches(self._pid)
+                is_awake = switches is None
+                if is_awake or switches != earlier:  # the counts change whenever a thread wakes and sleeps again
+                    last_ran = now
+            else:  # a spawned process inherits no locks, so assume that it is running
                 last_ran = now
             if now - last_ran > _BLOCKED_SECONDS or now - began > _CALL_SECONDS:
                 return None
@@ -104,7 +107,7 @@ class TrialProcess:
         """Interrupt a running call, so that it releases any multiprocessing lock that this process may need."""
         if self._pid is None or self._pipe.closed:
             return
-        if not self._pipe.poll():
+        if not self._pipe.poll():  # the process has neither answered nor exited
             with suppress(OSError):
                 os.kill(self._pid, signal.SIGINT)
             self._pipe.poll(_GRACE_SECONDS)

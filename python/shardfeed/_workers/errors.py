@@ -47,7 +47,7 @@ class Failure(Exception):
         with suppress(Exception):
             if note in str(error):
                 return error
-        # The exception's message isn't built from args, so attach the note as its cause instead.
+        # The message does not show the whole note, as with an OSError, so attach the note as the cause instead.
         error.args = original_args
         cause = RuntimeError(note)
         cause.__cause__ = error.__cause__

@@ -53,10 +53,10 @@ class GeneratorWatch:
     def seeding(self) -> Iterator[None]:
         """Don't watch the generators that worker_init_fn seeds or makes within this context."""
         self._watch_new_generators()
-        existing = self._watched
-        yield
-        self._watch_new_generators()  # makes the new generators known, so that later searches skip them
-        self._watched = unchanged(existing)
+        before_init = list(self._watched)
+        yield  # worker_init_fn runs here
+        self._watch_new_generators()  # adds its new generators to _known, so that later searches skip them
+        self._watched = unchanged(before_init)  # drops those new generators, and the ones that it has seeded
 
     def begin_batch(self) -> None:
         """Count a batch. If it is one of those that are checked, search for new generators."""
@@ -73,7 +73,7 @@ class GeneratorWatch:
         """Compare the generators with their earlier copies, and set `unseeded` if one has advanced."""
         if not self._is_checking:
             return
-        still_watched = unchanged(self._watched)
+        still_watched = unchanged(self._watched)  # the unused generators; the loop adds the new suspects
         for generator, before in self._watched:
             is_unused = _output(generator, 16) == _output(before, 16)
             if is_unused:

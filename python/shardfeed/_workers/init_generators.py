@@ -42,8 +42,10 @@ class Reseeding(NamedTuple):
 
     def generators_of(self, init: WorkerInit | None, code: list[object]) -> InitGenerators | None:
         """Return an InitGenerators for the worker_init_fn `init`, or None if no reseeding is needed."""
+        if init is None:
+            return None
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
-        return InitGenerators([*code, init], self) if init is not None and needs_new_seeds else None
+        return InitGenerators([*code, init], self) if needs_new_seeds else None
 
 
 class InitGenerators:
@@ -141,8 +143,8 @@ def _mark(generator: Any) -> object:
             # Seeding leaves the position at the end, so that the next call computes new words. Compute them now and
             # rewind to the first one. The output is the same, and the position 0 serves as the mark.
             generator.getrandbits(32)
-            new_words = generator.getstate()[1][:_WORDS]
-            generator.setstate((version, (*new_words, 0), next_normal))
+            _, words_and_position, _ = generator.getstate()
+            generator.setstate((version, (*words_and_position[:_WORDS], 0), next_normal))
     return _marked_part(generator)
 
 
@@ -151,4 +153,7 @@ def _marked_part(generator: Any) -> object:
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
         return state["gauss"]
-    return generator.getstate()[1][_WORDS] if isinstance(generator, random.Random) else None
+    if isinstance(generator, random.Random):
+        _, words_and_position, _ = generator.getstate()
+        return words_and_position[_WORDS]  # the position
+    return None

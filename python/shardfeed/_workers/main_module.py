@@ -42,12 +42,10 @@ def _is_unguarded(file: str) -> bool:
     """Report whether the main module is currently running code outside an `if __name__ == "__main__"` guard."""
     main_globals = vars(sys.modules["__main__"])
     innermost = sys._current_frames().get(threading.main_thread().ident or 0)
+    if innermost is None:
+        return False
     # Collect the line numbers of the main module that are on the main thread's call stack.
-    running_lines = (
-        [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main_globals]
-        if innermost
-        else []
-    )
+    running_lines = [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main_globals]
     if not running_lines or main_globals.get("__name__") != "__main__":
         return False
     try:

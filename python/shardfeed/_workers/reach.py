@@ -51,8 +51,10 @@ def is_users(value: Any) -> bool:
     kind = type(value)
     if kind is MethodType:
         return is_users(value.__func__)
-    if kind in (FunctionType, GeneratorType):
-        return origin((value.__code__ if kind is FunctionType else value.gi_code).co_filename) == "user"
+    if kind is FunctionType:
+        return origin(value.__code__.co_filename) == "user"
+    if kind is GeneratorType:
+        return origin(value.gi_code.co_filename) == "user"
     if issubclass(kind, ModuleType):
         return origin_of(value) == "user"
     cls = value if issubclass(kind, type) else kind
@@ -121,8 +123,9 @@ def _globals_of(function: FunctionType) -> list[object]:
         return []
     names = list(names_of(function.__code__))
     values = [function.__globals__.get(name) for name in names]
-    modules = [vars(value) for value in values if type(value) is ModuleType]
-    return values + [module.get(name) for module in modules for name in names]
+    # The code does not say which name belongs to which module, so look up every name in every module.
+    namespaces = [vars(value) for value in values if type(value) is ModuleType]
+    return values + [namespace.get(name) for namespace in namespaces for name in names]
 
 
 def names_of(code: CodeType) -> Iterator[str]:

@@ -205,7 +205,9 @@ def _is_numeric(item: object) -> bool:
         # A tuple that mixes sequences and scalars, such as (tokens, label), is a row.
         are_sequences = [isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item]
         return all(are_sequences) or not any(are_sequences)
-    return not (item is None or isinstance(item, (Mapping, str, bytes)))
+    if item is None:
+        return False
+    return not isinstance(item, (Mapping, str, bytes))
 
 
 class WriteTransforms:
@@ -219,10 +221,8 @@ class WriteTransforms:
 
     def __call__(self, given: Sample) -> Sample:
         """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
-        if self._only is not None and not self.batched:
-            return self._only.of_row(given)
         if self._only is not None:  # the caller copies the results
-            return self._only.of_batch(given)
+            return self._only.of_batch(given) if self.batched else self._only.of_row(given)
         rows = given if self.batched else [given]
         for transform in self._transforms:
             rows = transform.of_rows(rows)
@@ -256,11 +256,13 @@ def call_together(
     except BaseException as error:
         if not is_bad_row(as_exception(error)):
             raise
-        output, has_bad_row = [], False
+        output = []
+        has_bad_row = False
         rows = read()  # the transform may have changed them
         for k in part:
             try:
-                output += [] if rows[k] is None else call(k, [rows[k]])
+                if rows[k] is not None:
+                    output += call(k, [rows[k]])
             except BaseException as row_error:
                 skip(k, row_error)
                 has_bad_row = True

@@ -52,7 +52,7 @@ def _buffer_type(size: int) -> Any:
 def size_of(data: bytes, loans: list[Loan]) -> int:
     """Estimate how much memory a result of Outbox.pack takes once it is unpacked."""
     sizes = [size for _, _, size in loans]
-    pickle_size = len(data) or sizes[-1]  # a large pickle is sent as the last loan
+    pickle_size = len(data) if data else sizes[-1]  # a large pickle is sent as the last loan
     return sum(sizes) + 8 * pickle_size  # Python objects are about 8 times as large as their pickle
 
 
@@ -81,7 +81,7 @@ class Outbox(_Files):
         self._is_cold = True  # whether the most recently allocated segment had no pages
         self._end = 0  # the offset of the unallocated space in the last file
         self._batches = 0  # the number of finished batches
-        self._loans = 0  # the number of the most recent loan
+        self._last_loan = 0  # the number of the most recent loan
         # Free segments by size. Each warm segment is paired with the number of the batch during which it was freed.
         self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)
         self._cold: dict[int, list[Segment]] = defaultdict(list)
@@ -125,7 +125,7 @@ class Outbox(_Files):
     def trim(self) -> None:
         """Release the pages of all free segments."""
         self._collect()
-        self._cool(self._batches + 1)
+        self._cool(freed_before=self._batches + 1)  # includes the current batch
 
     def pack(self, value: object) -> tuple[bytes, list[Loan]]:
         """Pickle a value, and return the pickle and the loans for its large arrays."""
@@ -138,7 +138,7 @@ class Outbox(_Files):
             large.append(buffer.raw())
             return False
 
-        data = dumps(value, in_band)
+        data = dumps(value, in_band)  # fills `large`
         if len(data) >= 2 * LARGE:  # a large pickle would fill the socket, so send it as the last loan
             large.append(memoryview(data))
             data = b""
@@ -152,9 +152,9 @@ class Outbox(_Files):
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
         reference, segment = self._fresh.pop(array.ctypes.data)
-        self._loans += 1
-        self._lent[self._loans] = reference()
-        return self._loans, segment, array.nbytes
+        self._last_loan += 1
+        self._lent[self._last_loan] = reference()
+        return self._last_loan, segment, array.nbytes
 
     def take_back(self, loans: list[int]) -> None:
         """End the loans that Inbox.returned has named."""
@@ -164,7 +164,7 @@ class Outbox(_Files):
     def _end_batch(self) -> None:
         self._fresh.clear()
         self._batches += 1
-        self._cool(self._batches - _WARM_BATCHES)
+        self._cool(freed_before=self._batches - _WARM_BATCHES)
 
     def _collect(self) -> None:
         """Add the segments that are no longer referenced to the warm lists."""
@@ -172,11 +172,14 @@ class Outbox(_Files):
             _, _, size = segment
             self._warm[size].append((self._batches, segment))
 
-    def _cool(self, batch: int) -> None:
+    def _cool(self, freed_before: int) -> None:
         """Release the pages of the segments that were freed before the given batch."""
         for size, warm in self._warm.items():
-            while warm and warm[0][0] < batch:
-                _, segment = warm.popleft()
+            while warm:
+                freed_in, segment = warm[0]  # the oldest
+                if freed_in >= freed_before:
+                    break
+                warm.popleft()
                 file, offset, _ = segment
                 discard(self._maps[file], offset, size)
                 self._cold[size].append(segment)
@@ -191,8 +194,9 @@ class Outbox(_Files):
             self.new_files.append(descriptor)
             self._descriptors.append(descriptor)
             self._end = 0
+        offset = self._end
         self._end += size
-        return len(self._maps) - 1, self._end - size, size
+        return len(self._maps) - 1, offset, size
 
 
 class OwnMemory(Outbox):

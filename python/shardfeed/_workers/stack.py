@@ -58,7 +58,7 @@ class Stacker:
         kind = type(value)
         if kind is dict:
             return {key: self.stack_early(item, row, rows, (*path, key)) for key, item in value.items()}
-        if kind in (tuple, list) and len(value) <= 32:
+        if kind in (tuple, list) and len(value) <= 32:  # a longer list is probably data, such as token IDs
             return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
         # The first sample decides which of its arrays get a stack. Later samples only fill their rows.
         if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
