@@ -11,6 +11,7 @@ The record fields that are compared:
   - length: the number of batches per epoch.
   - over, left: whether the iteration has no batches left, and whether the training loop broke out of it.
   - drew: whether the sampler used random numbers.
+  - progress.marks: for an IterableDataset, how far each worker has read.
 
 samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 """
@@ -53,7 +54,10 @@ def _epochs(saved: Record) -> list[int]:
 
 def is_later(saved: Record, epoch: int | None) -> bool:
     """Report whether `epoch` is later than the saved epoch."""
-    return epoch is not None and epoch > max(_epochs(saved), default=epoch)
+    epochs = _epochs(saved)
+    if epoch is None or not epochs:
+        return False
+    return epoch > max(epochs)
 
 
 def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
@@ -75,14 +79,21 @@ def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
     return epoch > max(epochs)
 
 
+def _began_new_epoch(saved: Record) -> bool:
+    """Report whether the saved iteration is known to be the first with its epoch number."""
+    if saved.key is None:
+        return False
+    earlier_iterations_of_epoch = saved.key[2]
+    return earlier_iterations_of_epoch == 0
+
+
 def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
     """Warn if the iteration after a finished one is going to repeat earlier rows.
 
     `has_generators` means that the saved states of the random number generators apply to this rank.
     """
-    # key[2] counts the preceding iterations with the same epoch. A run that repeats epochs on purpose gets no warning.
-    was_new_epoch = saved.key is not None and saved.key[2] == 0
-    should_advance = was_new_epoch and saved.epoch is not None and not saved.left
+    # A run that was already repeating its epoch, or that broke out of it, may stay in that epoch on purpose.
+    should_advance = _began_new_epoch(saved) and saved.epoch is not None and not saved.left
     if should_advance and samplers.epoch() == saved.epoch:
         assert saved.epoch is not None
         warn(
@@ -96,6 +107,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
             "must change, use a sampler with set_epoch, such as DistributedSampler."
         )
+    # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next.
     reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
     if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
         warn(
@@ -170,10 +182,10 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 
 def _old_release_note(saved: Record) -> str:
     """Return a sentence to append to a message if the state is from v0.5.0 and has sampler states, or else ""."""
-    is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
-    if not is_old:
-        return ""
-    return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
+    states = saved.sampler_states
+    if saved.has_sampler_states and states is not None and states.latest is None:  # v0.5.0 did not save `latest`
+        return " This state is from shardfeed v0.5.0, which did not save the training loop's changes to a sampler."
+    return ""
 
 
 def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
@@ -195,9 +207,9 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     is_fresh_sampler = checksum(new.start) == old.origin  # its state is the one with which the saved run began
     if is_fresh_sampler and counts_epochs_internally(saved):
         return f"{problem}. {_OWN_STATE}"
-    # A fresh sampler with an `epoch` attribute differs only by leftovers from an earlier epoch, which are harmless.
-    if saved.epoch is None or not is_fresh_sampler:
-        warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
+    if is_fresh_sampler and saved.epoch is not None:
+        return ""  # the sampler has an `epoch` attribute, so it differs only by harmless leftovers of an earlier epoch
+    warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
     return ""
 
 
@@ -215,15 +227,16 @@ def resharding_mismatch(
     if _replay_matches(saved, replayed) and new.ranks == 1:
         return ""  # each rank reads all rows
     cannot_resume = f"Cannot resume mid-epoch after the world size changed from {old.ranks} to {new.ranks}"
-    # Old states have no saved.share, and `old` then assumes the new global batch size. That assumption is wrong if the
-    # size is not divisible by the old number of ranks.
-    if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks):
-        saved_size_text = "" if saved.share is None else f" of {old.global_batch}"
+    # States from early releases have no share, so `old` is a guess that assumes the new global batch size. The guess is
+    # wrong if that size is not divisible by the old number of ranks: 4 ranks cannot have had a global batch of 6.
+    old_is_guessed = saved.share is None
+    if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks != 0):
+        saved_size_text = "" if old_is_guessed else f" of {old.global_batch}"
         return (
             f"{cannot_resume}: the global batch size is now {new.global_batch}. Set batch_size to keep the saved "
             f"global batch size{saved_size_text}, or resume from the end of an epoch."
         )
-    in_order = replayed.in_order if saved.share is None else saved.in_order
+    in_order = replayed.in_order if old_is_guessed else saved.in_order
     has_out_of_order_batches = bool(saved.progress.early)
     if has_out_of_order_batches or (not in_order and old.ranks > 1):
         return (

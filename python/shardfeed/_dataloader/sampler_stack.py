@@ -56,10 +56,7 @@ class SamplerStack:
         self.outer = outer
         self.generator = generator
         self.members = nested_samplers(outer, _wrapped_samplers)
-        with_set_epoch = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
-        with_epoch_attribute = (member for member in with_set_epoch if _integer(member, "epoch") is not None)
-        # The member that has set_epoch, or None. One that also has an `epoch` attribute is preferred.
-        self.epoch_sampler: Any = next(with_epoch_attribute, with_set_epoch[0] if with_set_epoch else None)
+        self.epoch_sampler: Any = _find_epoch_sampler(self.members)  # the member that has set_epoch, or None
         self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
@@ -86,7 +83,7 @@ class SamplerStack:
         Some samplers shuffle to compute their length, so the generators are temporarily set to the snapshot `start`.
         """
         with self.undoing_draws(), suppress(Exception):
-            self.restore(start._replace(epoch=None))
+            self.restore(start._replace(epoch=None))  # None leaves the current epoch unchanged
             return len(self.outer if sized is None else sized)
         return None  # len raised an exception
 
@@ -145,7 +142,16 @@ class SamplerStack:
 
 def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
     """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
-    return map(next, repeat(iterator))
+    return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
+
+
+def _find_epoch_sampler(members: list[Any]) -> Any:
+    """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
+    candidates = [member for member in members if callable(_attribute(member, "set_epoch"))]
+    for member in candidates:
+        if _integer(member, "epoch") is not None:
+            return member
+    return candidates[0] if candidates else None
 
 
 def _wrapped_samplers(member: object) -> list[object]:

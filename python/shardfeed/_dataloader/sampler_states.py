@@ -13,8 +13,14 @@ that, so the Record contains the latest states too. sampler_trial.py continues f
 
 A rank never loads another rank's states, since they may contain that rank's indices.
 
-In a Record, sampler_states.start and .latest are those two lists of states. sampler_states.now is the checksum of
-.latest, and .origin is the checksum of the states at the start of the run.
+Record.sampler_states has these fields, among others:
+
+    start    the states at the start of the saved iteration
+    latest   the states when the Record was saved
+    now      the checksum of latest
+    origin   the checksum of the states at the start of the run
+
+Record.now is separate: it has the sampler's epoch and the random number generators when the Record was saved.
 """
 
 from __future__ import annotations
@@ -93,9 +99,11 @@ def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> b
         return False
     if not saved.latest_states or expected.start == actual.start:
         return False
-    # The starting states differ. Trust the replay only if a newly created sampler ended up in the saved state.
-    is_fresh_sampler = checksum(actual.start) == expected.origin
-    return was_changed or not is_fresh_sampler
+    # The starting states differ, so the replay is suspect. It is trusted in one case only: it began with a newly
+    # created sampler, and ended in the saved state.
+    began_fresh = checksum(actual.start) == expected.origin
+    ended_as_saved = not was_changed
+    return not (began_fresh and ended_as_saved)
 
 
 class Attributes:
@@ -107,13 +115,17 @@ class Attributes:
 
     def restore(self) -> None:
         """Restore the copied attributes."""
-        for present, copy in self._pairs:
-            present.clear()
-            present.update(copy)
+        for live, copied in self._pairs:
+            live.clear()
+            live.update(copied)
 
     def are_untouched(self) -> bool:
         """Report whether every attribute still refers to the same object."""
-        return all(list(map(id, present.values())) == list(map(id, copy.values())) for present, copy in self._pairs)
+        return all(_value_ids(live) == _value_ids(copied) for live, copied in self._pairs)
+
+
+def _value_ids(attributes: dict[str, Any]) -> list[int]:
+    return list(map(id, attributes.values()))
 
 
 def stateful(samplers: SamplerStack) -> list[Any]:

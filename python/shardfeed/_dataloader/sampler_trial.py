@@ -77,10 +77,13 @@ class SamplerTrial:
             new_batches = self._remaining_batches(lockstep.new_iterator())
             self._same_final_states = final_states == sampler_states.take(samplers)
         self._same_batches = list(map(fingerprint, new_batches)) == list(map(fingerprint, self._replayed_batches))
-        # If the following epoch was as short as the remainder, a loaded position lasts until the next iter(sampler).
-        self._keeps_position = next_epoch_length == len(new_batches) and len(new_batches) < self._max_batches
-        yields_only_remainder = len(new_batches) in (len(self._replayed_batches), length - saved.drawn)
+        # Suppose that 4 of 10 batches were drawn before saving. If the state has a position, the new iterator yields 6.
+        new_count = len(new_batches)
+        yields_only_remainder = new_count in (len(self._replayed_batches), length - saved.drawn)
         self.has_position = saved.drawn > 0 and yields_only_remainder  # true in cases 2 and 3
+        # If the following epoch also had only 6, the sampler keeps a loaded position until the next iter(sampler).
+        # Two counts that were both cut off at _max_batches prove nothing.
+        self._keeps_position = next_epoch_length == new_count and new_count < self._max_batches
 
     def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_rest: bool) -> Iterator[Index]:
         """Load the latest states, and return the iterator for the rest of the epoch.
@@ -88,37 +91,42 @@ class SamplerTrial:
         `replayed` must come from a fresh replay, and `is_exact` means that this replay reproduced the saved indices.
         `skips_rest` means that the training loop will skip the rest of the epoch.
         """
-        samplers, saved = self._samplers, self._saved
-        load_latest(samplers, saved)
+        load_latest(self._samplers, self._saved)
         if not self.has_position:  # case 1
             if not is_exact and self._replayed_batches and not skips_rest:
                 warn(UNCHECKED)
             return replayed
 
-        # If both iterators saw the loaded state, they should agree. If they do not, the state is incomplete, and an
-        # exact replay is the more reliable of the two.
+        # Case 2. The two iterators can be compared only if both of them saw the loaded state.
         iterators_agree = self._same_batches and self._same_final_states
-        distrusts_new = self._loads_immediately and not iterators_agree
-        prefers_replayed = distrusts_new and is_exact
-        if prefers_replayed and not self._keeps_position:  # case 3, with no position to consume
+        if iterators_agree or not self._loads_immediately:
+            return self._start_new_iterator(skips_rest)
+
+        # The iterators disagree, so the state is incomplete. Only an exact replay is more reliable than the state.
+        if not is_exact:
+            warn(UNCHECKED)
+            return self._start_new_iterator(skips_rest)
+        if not self._keeps_position:  # case 3, with no position to consume
             return replayed
 
-        # A new iterator is required: for its batches in case 2, or to consume the position in case 3.
-        lacks_order = prefers_replayed and not self._same_batches  # case 3 if true, otherwise case 2
-        # Case 3 fully explains a different order. Any other disagreement gets a warning.
-        only_order_differs = lacks_order and self._same_final_states
-        if distrusts_new and not only_order_differs:
+        # Case 3 explains different batches, but not different states at the end of the epoch.
+        if not self._same_final_states:
             warn(UNCHECKED)
+        new = self._start_new_iterator(skips_rest)
+        return new if self._same_batches else self._replay_while_advancing(new)
+
+    def _start_new_iterator(self, skips_rest: bool) -> Iterator[Index]:
+        """Return iter(sampler). If the training loop will not read from it, make it consume the loaded position now."""
         self._lockstep.enter(Stage.CONTINUE)
-        with samplers.undoing_draws():
+        with self._samplers.undoing_draws():
             new = self._lockstep.new_iterator()
-            must_consume_position = saved.exhausted or (skips_rest and self._keeps_position)
+            must_consume_position = self._saved.exhausted or (skips_rest and self._keeps_position)
             if must_consume_position:  # a generator function reads its position only at the first next()
                 next(new, None)
             elif skips_rest and self._lockstep.is_active:  # match the next() call that other ranks may make above
                 with self._lockstep.temporarily_reset():
                     next(new, None)
-        return self._replay_while_advancing(new) if lacks_order else new
+        return new
 
     def _restore_checkpoint(self) -> None:
         """Restore the samplers' states and all random number generators to the time of the checkpoint."""

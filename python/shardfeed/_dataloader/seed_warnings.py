@@ -238,30 +238,32 @@ def _difference_from_earlier(this: _SeenIteration) -> str:
 
 def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     """Return the warning for two iterations that begin with the same rows, or ""."""
-    same_in_torch = this.batch.shared_origins(earlier.batch)
-    if not same_in_torch:  # the two batches have no generator in common
+    states_match = this.batch.shared_origins(earlier.batch)  # one bool for each generator that both batches used
+    if len(states_match) == 0:
         return ""
-    # Work out whether PyTorch would have used the same random numbers (fixed noise) or different ones.
+    # Work out what PyTorch would have done. With several generators, it may repeat some numbers and vary others.
     if this.in_loop:
-        # Without workers, we restore the generators after each batch, so equal states prove nothing. Each iteration
-        # draws a base seed, however, and equal base seeds show that the program has reseeded.
+        # Without workers, we restore the generators after each batch, so equal states alone prove nothing. Each
+        # iteration draws a base seed, however, and equal base seeds show that the program has reseeded.
         is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
-        has_fixed_noise = is_seeded_again and any(same_in_torch)
-        has_other_noise = not is_seeded_again
+        torch_would_repeat = is_seeded_again and any(states_match)
+        torch_would_vary = not is_seeded_again
     else:
-        has_fixed_noise = any(same_in_torch)
-        has_other_noise = not all(same_in_torch)
-    has_same_loader = earlier.comparer() is this.comparer()
+        torch_would_repeat = any(states_match)
+        torch_would_vary = not all(states_match)
+    is_other_loader = earlier.comparer() is not this.comparer()
+
     if this.batch.seed != earlier.batch.seed:  # shardfeed used different random numbers
-        # A notebook cell that is run again creates a new loader with the same seed, perhaps at a different epoch.
-        is_run_again = not has_same_loader and this.base_seed == earlier.base_seed
+        if is_other_loader and this.base_seed == earlier.base_seed:
+            return ""  # rerunning a notebook cell creates a new loader with the same seed, perhaps at a different epoch
         batches_differ = this.batch.content != earlier.batch.content
-        return _NEW_NOISE if has_fixed_noise and batches_differ and not is_run_again else ""
+        return _NEW_NOISE if torch_would_repeat and batches_differ else ""
+
     # shardfeed used the same random numbers.
-    may_be_second_view = not has_same_loader and (earlier.is_first or earlier.is_beginning())
+    may_be_second_view = is_other_loader and (earlier.is_first or earlier.is_beginning())
     if not may_be_second_view:
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
-    return _EQUAL_VIEWS if has_other_noise else ""
+    return _EQUAL_VIEWS if torch_would_vary else ""
 
 
 def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:

@@ -17,6 +17,9 @@ batch (Accelerate). It is "all" for a single rank without sharding, and "unknown
 
 This works only for known implementations of __iter__. For example, a subclass that assigns each rank a contiguous block
 would put different rows in each step.
+
+A Record describes one iteration. Its `given` counts the batches that the training loop has received, and `drawn` those
+taken from the sampler, including prefetched ones.
 """
 
 from __future__ import annotations
@@ -107,15 +110,21 @@ def iterates_as(sampler: object, known: set[str]) -> bool:
 
 
 def saved_share(saved: Record, record: Record) -> Share | None:
-    """Return the saved rank's Share if the world size has changed and both shardings are known, or else None."""
+    """Return the saved rank's Share if the world size has changed and both shardings are known, or else None.
+
+    `saved` is from the checkpoint, and `record` describes the current iteration.
+    """
     old, new = saved.share, record.share
     assert new is not None
     if old is None and saved.world_size != record.world_size:
         # v0.4.0 and earlier did not save the share. Assume the same kind of sharding; the checksum will verify it.
         old = new._replace(rank=saved.rank, ranks=saved.world_size)
-    if old is None or "unknown" in (old.kind, new.kind) or old.kind == new.kind == "all":
+    if old is None or "unknown" in (old.kind, new.kind):
         return None
-    return None if (saved.world_size, old.ranks) == (record.world_size, new.ranks) else old
+    if old.kind == "all" and new.kind == "all":  # neither run is sharded
+        return None
+    ranks_changed = saved.world_size != record.world_size or old.ranks != new.ranks
+    return old if ranks_changed else None
 
 
 def rescale_position(saved: Record, record: Record) -> Record | None:
@@ -161,7 +170,8 @@ class Order:
         samplers.restore(saved.first or saved.start)  # the generator states from before the first next()
 
         # Keep enough rows for the saved batches and one more step, with either the old or the new global batch size.
-        global_batch = max(share.global_batch, (saved.share or share).global_batch)
+        old_share = saved.share or share  # older versions did not save the share
+        global_batch = max(share.global_batch, old_share.global_batch)
         rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
         fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31
         self._rows = array("i", rows) if fits_int32 else list(rows)
@@ -172,9 +182,11 @@ class Order:
         batches_of_positions = _deal(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):
             checksum = extend(checksum, fingerprint([self._rows[position] for position in positions]))
-        return checksum == record.checksum and (
-            self._total_rows is None or len(_deal(self._total_rows, share)) == record.length
-        )
+        if checksum != record.checksum:
+            return False
+        if self._total_rows is None:  # there is no epoch length to compare
+            return True
+        return len(_deal(self._total_rows, share)) == record.length
 
 
 def _deal(size: int, share: Share) -> Any:

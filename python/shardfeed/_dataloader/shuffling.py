@@ -7,9 +7,10 @@ would then be shuffled like epoch 0.
 To detect this, the saved state contains each generator's origins: checksums of its state before each of the run's first
 iterations. After resuming, a generator counts as unrestored in two cases:
 
- 1. Its state matches one of its origins, and is not the state that was saved.
- 2. It is torch's generator, there is only one rank, and it still has the seed that it had at load_state_dict, which was
-    not the saved seed.
+ 1. The program has seeded it as at the start of the run. Its state then matches one of its origins, and differs from
+    the saved state.
+ 2. The program has left torch's generator with a different seed. For example, the saved seed is 1, but the seed was 2
+    at load_state_dict and is still 2. This is checked only in a run with one rank.
 
 The loader then shuffles with a copy of the saved generator, and leaves the program's generator unchanged.
 

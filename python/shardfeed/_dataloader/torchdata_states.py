@@ -94,6 +94,7 @@ class TorchdataState:
         # The number of rows that torchdata's BatchSampler had yielded, or None if the saved loader did not use one.
         self._rows_at_snapshot: int | None = None
         self._is_v0_10 = self._iterator_state is None
+        # This may set _rows_at_snapshot, and replace _sampler_state and _iterator_state.
         self._unwrap_batch_sampler_state(samplers)
         self._matching_sampler(samplers)  # fail early if the sampler does not match
 
@@ -122,11 +123,9 @@ class TorchdataState:
     def _saved_epoch(self, samplers: SamplerStack) -> int | None:
         """Return the epoch in the state of a StatefulDistributedSampler, or None if there is none."""
         has_epoch = isinstance(self._sampler_state, Mapping) and "epoch" in self._sampler_state
-        return (
-            int(self._sampler_state["epoch"])
-            if has_epoch and _is_distributed(self._matching_sampler(samplers))
-            else None
-        )
+        if has_epoch and _is_distributed(self._matching_sampler(samplers)):
+            return int(self._sampler_state["epoch"])
+        return None
 
     def fill(self, record: Record, samplers: SamplerStack) -> None:
         """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
@@ -141,7 +140,10 @@ class TorchdataState:
             record.sampler_states = record.sampler_states._replace(start=[])
         record.length = samplers.length(record.start)
         record.data = dataset_checksum(samplers.dataset)
-        record.base_seed = torch.initial_seed() >> 1 if self._base_seed is None else self._base_seed
+        if self._base_seed is None:
+            record.base_seed = torch.initial_seed() >> 1  # the shift makes an unsigned 64-bit seed fit in an int64
+        else:
+            record.base_seed = self._base_seed
         if not self.left:
             self._check_counts(record, samplers)
         # Recover the order, in one of the three ways listed at the top. The global generators are restored afterwards.
@@ -150,10 +152,11 @@ class TorchdataState:
                 sampler.generator.set_state(self._iterator_state["generator"].cpu())
                 self._draw(record, samplers, self.given, ahead=0)
             elif self._sampler_state is not None and not _is_distributed(sampler):  # case 2
-                self._load_sampler(record, samplers, sampler)
+                self._load_sampler(record, samplers, sampler)  # sets self.left if the epoch turns out to be over
             elif not self.left:  # case 3
                 self._draw_twice(record, samplers, sampler)
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
+                # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
                 warn(
                     f"The state saved by torchdata does not record the shuffle order of {type(sampler).__name__}, so "
                     "earlier shuffles may repeat. To avoid this, restore the random number generator that shuffles the "
@@ -170,7 +173,8 @@ class TorchdataState:
         sampler: Any = samplers.outer if self._rows_at_snapshot is None else getattr(samplers.outer, "sampler", None)
         shuffle_keys = {"generator", "yielded"}  # the state of the iterator of torchdata's RandomSampler
         has_shuffle = isinstance(self._iterator_state, Mapping) and set(self._iterator_state) == shuffle_keys
-        if self._iterator_state is not None and (not has_shuffle or self._sampler_state is not None):
+        has_only_shuffle = has_shuffle and self._sampler_state is None
+        if self._iterator_state is not None and not has_only_shuffle:
             raise _load_error("Restoring the state of a custom sampler iterator is not supported.", _WITHOUT_STATE)
         cannot_load_state = self._sampler_state is not None and not any(
             sampler is each for each in sampler_states.stateful(samplers)
@@ -226,7 +230,7 @@ class TorchdataState:
 
     def _draw_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
         """Run a stateless sampler twice, and raise ValueError if the two orders differ."""
-        self._draw(record, samplers, self.given, _EXTRA_COMPARED if self.given else 0)
+        self._draw(record, samplers, self.given, ahead=_EXTRA_COMPARED if self.given else 0)
         checksum = record.checksum
         if samplers.epoch() is not None:
             samplers.epoch_sampler.set_epoch(record.epoch)  # set_epoch may reseed the sampler's generator
@@ -254,16 +258,20 @@ class TorchdataState:
         before = samplers.snapshot()
         remaining = sum(1 for _ in islice(samplers.outer, limit))
         epoch_length = self.given if self.left else record.length
-        yields_too_many = epoch_length is not None and epoch_length - self._batches_at_snapshot < remaining < limit
-        starts_again = self._batches_at_snapshot > 0 and yields_too_many
-        if starts_again and self.given != epoch_length:
+        starts_again = False
+        if epoch_length is not None and self._batches_at_snapshot > 0:
+            expected_remaining = epoch_length - self._batches_at_snapshot
+            starts_again = expected_remaining < remaining < limit
+        if starts_again and self.given != epoch_length:  # starting over is correct only after the epoch's last batch
             raise _load_error(
                 f"The saved state does not record the position of {type(sampler).__name__} within its epoch.",
                 _AT_THE_END,
             )
         self.left = self.left or starts_again
         # Counting has advanced the sampler. Undo that, unless it has reached the saved position at the epoch's end.
-        is_at_saved_end = self.left and remaining == self.given - self._batches_at_snapshot
+        # The saved position lies beyond the snapshot by the batches that were delivered after the snapshot was taken.
+        batches_since_snapshot = self.given - self._batches_at_snapshot
+        is_at_saved_end = self.left and remaining == batches_since_snapshot
         if not is_at_saved_end:
             samplers.restore(before)
             sampler.load_state_dict(typed_json.loads(serialized_state))
@@ -272,6 +280,6 @@ class TorchdataState:
             assert record.sampler_states is not None
             start = [serialized_state if each is sampler else None for each in sampler_states.stateful(samplers)]
             record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
-            self._draw(record, samplers, self.given - self._batches_at_snapshot, ahead=1)
+            self._draw(record, samplers, batches_since_snapshot, ahead=1)
         elif epoch is not None:
             samplers.set_epoch(max(epoch, samplers.epoch() or 0))  # the program may have set the next one

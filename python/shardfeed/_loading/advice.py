@@ -93,9 +93,10 @@ def _overlap(sampler: OwnSampler, rows: int, world_size: int) -> str:
     indices_per_rank, batch_size = sampler.indices()
     if world_size == 1 or sampler.has_rank():
         return ""
+    # With 1000 rows, 4 ranks and batches of 10, a sharding sampler yields fewer than 1040 indices in total.
     padding = batch_size * world_size  # a sampler that shards may pad the last batch of each rank
     total_exceeds_dataset = indices_per_rank * world_size >= rows + padding
-    each_rank_reads_all = indices_per_rank >= rows > 1
+    each_rank_reads_all = rows > 1 and indices_per_rank >= rows  # for a dataset so small that padding hides the excess
     if not total_exceeds_dataset and not each_rank_reads_all:
         return ""
     return (

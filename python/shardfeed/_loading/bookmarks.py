@@ -72,8 +72,9 @@ class Bookmarks:
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
             _report_jump(feed, self._reached, (epoch, batch))
             # Drop the answers at or after the new position, and cache a fresh one.
-            self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _CACHE_SIZE)
-            self._reached = epoch, batch
+            earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
+            self._seen = deque(earlier, maxlen=_CACHE_SIZE)
+            self._reached = epoch, batch  # set first, because ask() never looks beyond _reached
             self.ask(feed, epoch, batch)
         self._reached = epoch, batch + 1
         if self._is_unchecked:
@@ -88,11 +89,12 @@ class Bookmarks:
     def known(self, epoch: int, batch: int) -> str:
         """Return the newest cached bookmarks at or before the given position."""
         wanted = self.limit(epoch, batch)
-        earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
-        if not earlier:
+        # If a position was cached more than once, its latest answer wins.
+        usable = {position: text for position, text in self._seen if position <= wanted}
+        if not usable:
             return self._loaded
-        position, text = max(earlier, key=lambda seen: seen[0])
-        return text if position == wanted else _with_count_position(text, position)
+        nearest = max(usable)
+        return usable[nearest] if nearest == wanted else _with_count_position(usable[nearest], nearest)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
         """Return the bookmarks to send to a new reader process. Unless they were loaded, they are marked by as_own."""
@@ -100,7 +102,10 @@ class Bookmarks:
         return known if known == self._loaded else as_own(known)
 
     def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
-        """Request the bookmarks for resuming at (epoch, batch). Use the cache if the reader process does not answer."""
+        """Request, cache and return the bookmarks for resuming at (epoch, batch).
+
+        If the reader process does not answer, return the nearest cached bookmarks instead.
+        """
         epoch, batch = self.limit(epoch, batch)
         if feed is None or feed.forked or feed.broken:  # there is no reader process that this process can use
             return self.known(epoch, batch)
@@ -132,8 +137,10 @@ def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
 
 def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
     """Tell Go that the training loop has jumped, so that it does not count the skipped batches as delivered."""
-    last_delivered = {"Epoch": reached[0], "Index": reached[1] - 1}
-    destination = {"Epoch": position[0], "Index": position[1]}
+    from_epoch, from_batch = reached
+    to_epoch, to_batch = position
+    last_delivered = {"Epoch": from_epoch, "Index": from_batch - 1}
+    destination = {"Epoch": to_epoch, "Index": to_batch}
     if feed is not None:
         with suppress(RuntimeError):  # if the process has exited, reading the next batch reports it
             feed.calls().call({"Jump": (last_delivered, destination)})

@@ -94,7 +94,11 @@ def refusal(error: ValueError, file: str) -> ValueError:
 
 
 class Count:
-    """Tracks the program's counted position, and translates it to the Loader's position."""
+    """Tracks the program's counted position, and translates it to the Loader's position.
+
+    Batches can be skipped in two ways. Those that the program skips to resume (`skip`) are part of the counted
+    position. Those passed to Loader.skip (`skipped`) are missing from the program's count, so they go into the shift.
+    """
 
     skipped = 0  # batches passed to Loader.skip before the first iteration; they are added to the shift
 
@@ -117,16 +121,19 @@ class Count:
         return is_past_start or _needs_saved_epoch(position, reader)
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
-        """Return the (epoch, batches) pairs that the Loader must yield for the program's next iteration."""
+        """Return the (epoch, batches) pairs for the program's next iteration, and advance the count by one epoch.
+
+        The first call also loads the saved state into `position`.
+        """
         if self.saved is not None:
             self.shift = self._load(self.saved, position, reader) + self.skipped
             self.saved = None
         epoch_length = reader.table["batches"]
         remaining = max(0, epoch_length - self.skip)
-        start = max(0, self._counted_batches(epoch_length) + self.shift)
+        batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
-        return parts(0, start, remaining, epoch_length)
+        return parts(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
 
     def _counted_batches(self, epoch_length: int) -> int:
         """Return the counted position as a number of batches since the start of the run."""
@@ -149,7 +156,7 @@ class Count:
         # The counted position is unreliable, so resume at the saved one.
         was_loaded = self._load_state(state, position, reader)
         if not was_loaded:
-            return 0
+            return 0  # with no saved position either, fall back on the counted one
         epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
         return int(epoch * epoch_length + batch - counted)
 
@@ -168,6 +175,7 @@ class Count:
     def _is_count_valid(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
         state = saved["state"]
+        # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
             return False
@@ -201,9 +209,12 @@ def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
 def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:
     """Report whether training may continue at the counted position although the saved state is incompatible."""
     current = position.state(reader)
+    # "tail" is the option that says what happens to the rows that do not fill an epoch's last batch.
     same_run = is_of_run(state, position, reader) and state.get("tail") == current.get("tail")
-    if same_run and state["batch"] % reader.parse_order(state["order"]).accumulation > 0:
-        return False  # the state was saved in the middle of an optimizer step
+    if same_run:
+        batches_per_optimizer_step = reader.parse_order(state["order"]).accumulation
+        if state["batch"] % batches_per_optimizer_step > 0:
+            return False  # the state was saved in the middle of an optimizer step
     if needs_state(reader):
         return False
     if reader.table["sources"]:  # for a mixture, only the global batch size may have changed

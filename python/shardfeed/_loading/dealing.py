@@ -36,8 +36,9 @@ class Dealer:
 
         next_epoch_steps is None without overlap_epochs.
 
-        Normally a step is taken from `steps` only when it can be submitted. A nonzero lookahead instead fixes how far
-        ahead steps are taken, so that a custom sampler runs at the same times even if the prefetch depth changes.
+        lookahead is the number of steps to take from `steps` in advance, or 0 to follow the prefetch depth. A fixed
+        number makes a custom sampler run at the same times even if the depth changes. For example, with a lookahead
+        of 8 and a depth of 3, three steps are in flight and five wait to be submitted.
         """
         in_flight: dict[int, Step] = {}  # submitted steps, by ticket
         unsubmitted: deque[Step] = deque()  # steps that were read ahead, but not yet submitted
@@ -46,8 +47,9 @@ class Dealer:
             """Submit steps until the prefetch depth is reached."""
             self.pool.grow()  # adjusts the number of workers for num_workers="auto"
             depth = self.pool.pacer.depth()
-            missing = (lookahead or depth) - len(in_flight) - len(unsubmitted)
-            unsubmitted.extend(islice(steps, max(0, missing)))
+            steps_wanted = lookahead or depth
+            steps_held = len(in_flight) + len(unsubmitted)
+            unsubmitted.extend(islice(steps, max(0, steps_wanted - steps_held)))
             while unsubmitted and len(in_flight) < depth:
                 step = unsubmitted.popleft()
                 in_flight[self._submit(step)] = step
@@ -73,7 +75,8 @@ class Dealer:
     def again(self, step: Step) -> Any:
         """Run one step again in the middle of an iteration, and return its result."""
         # A separate Dealer leaves this one's speculative steps alone.
-        [(_, result)] = Dealer(self.pool, self._waiting_for).results(iter([step]), None, 0)
+        dealer = Dealer(self.pool, self._waiting_for)
+        [(_, result)] = dealer.results(iter([step]), next_epoch_steps=None, lookahead=0)
         return result
 
     def discard(self, unless: int | None = None) -> None:
@@ -92,15 +95,17 @@ class Dealer:
             if speculative_step == step:
                 self._speculative.popleft()
                 return ticket
-        self.discard()
+        self.discard()  # any speculative steps were guessed wrong
         return self.pool.submit(step, step.number)  # the number selects the worker, round-robin
 
-    def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, free_slots: int) -> None:
-        """Fill the free slots of the queue with steps of the next epoch, once the current epoch has no more."""
-        self.pool.return_loans()  # used batch buffers normally return to a worker with its next task, but none may come
+    def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, max_speculative: int) -> None:
+        """Submit steps of the next epoch until max_speculative of them are in flight."""
+        # A used batch buffer normally returns to its worker with the next task. At the end of an epoch there may be no
+        # next task, so return the buffers now.
+        self.pool.return_loans()
         with suppress(OSError, ValueError):  # the next epoch will raise the error itself
-            unused_slots = max(0, free_slots - len(self._speculative))
-            for step in islice(next_epoch_steps or (), unused_slots):
+            free_slots = max(0, max_speculative - len(self._speculative))
+            for step in islice(next_epoch_steps or (), free_slots):
                 ticket = self.pool.submit(step, step.number)
                 self._speculative.append((ticket, step))
 

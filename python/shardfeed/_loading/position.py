@@ -160,9 +160,10 @@ class Position:
             return
         if step is None or step.last:  # the iteration has delivered either no batch or all of them
             return
-        state = {**claim.settings, **self._next_start()}
-        same_run = not self.changed and claim.settings["order"] in (state["order"], OWN_SAMPLER)
-        same_position = (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)
+        loaded = {**claim.settings, **self._next_start()}
+        # With OWN_SAMPLER, any loaded "order" is accepted, because it is a note that changes with every batch.
+        same_run = not self.changed and claim.settings["order"] in (loaded["order"], OWN_SAMPLER)
+        same_position = (loaded["epoch"], loaded["batch"]) == (step.epoch, step.number + 1)
         if not (self._loaded and same_run and same_position):
             raise RuntimeError(OLD_ITERATOR)
         # The loaded state is exactly where this iteration already is, so the iteration can continue.
@@ -212,7 +213,10 @@ class Position:
             for batch in loader: ...  # epoch 4, seeded with 4
         """
         repeat = _repeat(epoch, self._told)
-        return (epoch - repeat + repeat * _REPEAT_STRIDE) % 2**62 if repeat else epoch
+        if repeat == 0:
+            return epoch
+        last_set_epoch = epoch - repeat
+        return (last_set_epoch + repeat * _REPEAT_STRIDE) % 2**62
 
     def follow(self, sampler_epoch: int | None) -> None:
         """Start the next iteration in the custom sampler's epoch, if the program has changed that epoch."""
@@ -225,7 +229,8 @@ class Position:
             return
         if start["batch"] and not _note(start).last:  # in mid-epoch, OwnSampler.resume verifies the sampler instead
             return
-        self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0} if self._loaded else {}
+        if self._loaded:
+            self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0}
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
         self._go_to(sampler_epoch)
@@ -242,14 +247,7 @@ class Position:
         self._named = False
         self.has_skipped = False
 
-        # Restore the custom sampler's epoch from the state's note. If the note has none, use the state's own epoch
-        # where the two must be equal. Otherwise the state is from an older release, and sampler_epoch stays None.
-        self.sampler_epoch = _note(loaded).epoch if has_epoch else None
-        lacks_sampler_epoch = has_epoch and self.sampler_epoch is None
-        is_handwritten = "order" not in loaded
-        is_start_of_run = loaded["epoch"] == loaded["batch"] == 0
-        if lacks_sampler_epoch and (is_handwritten or is_start_of_run):
-            self.sampler_epoch = loaded["epoch"]
+        self.sampler_epoch = _saved_sampler_epoch(loaded) if has_epoch else None
         self._told = None if self.sampler_epoch is None else loaded["epoch"] - _note(loaded).repeat
 
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
@@ -280,6 +278,7 @@ class Position:
         state = _with_own_bookmarks(state)
         epoch, batch, _ = _resume(state, reader)
         # Locate the last skipped batch, rather than the one after it, which may be in the next epoch.
+        # With 10 batches per epoch, skipping 6 from batch 4 thus ends at "batch": 10 of the same epoch.
         epochs_ahead, last_skipped = divmod(batch + batches - 1, length)
         if epochs_ahead and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: this exceeds the maximum length of a Stream.")
@@ -313,7 +312,9 @@ class Position:
 
     def is_loaded(self) -> bool:
         """Report whether the next iteration starts from a loaded state. A pickle counts only if made in mid-epoch."""
-        return bool(self._loaded) and (not self._copied or self._loaded["batch"] > 0)
+        if not self._loaded:
+            return False
+        return bool(self._loaded["batch"] > 0) if self._copied else True
 
     def left_behind(self, reader: Reader) -> int | None:
         """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
@@ -439,6 +440,7 @@ class Position:
         if is_endless(reader):  # an endless Stream never yields a batch twice
             return
         is_owner = self._claim is claim and self.step is claim.step
+        # An outer iteration with only one batch so far may itself be a peek, whose iterator is still alive.
         was_peek = claim.given == 1 and outer.given > 1
         if is_owner and was_peek:
             self._history.pop()  # forgets the peek's call of next()
@@ -520,6 +522,18 @@ def _note(state: Mapping[str, Any]) -> SamplerNote:
     return parse_note(state.get("order")) or SamplerNote()
 
 
+def _saved_sampler_epoch(state: State) -> int | None:
+    """Return the custom sampler's epoch in a state, or None if the state is from a release that did not save it."""
+    noted_epoch = _note(state).epoch
+    if noted_epoch is not None:
+        return noted_epoch
+    is_handwritten = "order" not in state
+    is_start_of_run = state["epoch"] == 0 and state["batch"] == 0
+    if is_handwritten or is_start_of_run:  # the sampler's epoch must then equal the Loader's
+        return int(state["epoch"])
+    return None
+
+
 def _settings(reader: Reader, place: Place) -> State:
     """Return the entries of a state that identify the run, such as its seed and sampling order."""
     request = reader.request
@@ -579,8 +593,9 @@ def _after_change(state: State, reader: Reader) -> State:
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
         # The saved epoch is finished. Move past its last optimizer step, even if drop_last omits that step.
-        steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
-        skip = max(reader.table["batches"], (steps - 1) * reader.accumulation() + 1)
+        optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
+        first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
+        skip = max(reader.table["batches"], first_batch_of_last_step + 1)
     return {**state, **_settings(reader, reader.place), "batch": skip}
 
 

@@ -89,9 +89,10 @@ class Runner:
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record where the next iteration starts. Workers that take over from a saved run are seeded differently."""
+        # An uninterrupted run would not start new workers here: in mid-epoch, or after epoch 0 with persistent workers.
         resumes_later_epoch = is_loaded and epoch > 0
-        continues_workers = skip > 0 or (resumes_later_epoch and self._persistent)
-        self._resumed_at = f"{epoch} {skip}" if continues_workers else ""
+        takes_over = skip > 0 or (resumes_later_epoch and self._persistent)
+        self._resumed_at = f"{epoch} {skip}" if takes_over else ""
 
     def batches(
         self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
@@ -148,9 +149,10 @@ class Runner:
             native,
             self.drops,
         )
-        # Choose whether to check the transform for the use of random numbers, and for being stateful.
-        spec.notes_draws = bool(self.seed_warning)
-        spec.notes_memory = self.drops or bool(source.files and source.files.streams())
+        spec.notes_draws = bool(self.seed_warning)  # whether to check the transform for the use of random numbers
+        # Whether to check that the transform is stateless, which matters to shardfeed.write and to Streams.
+        is_for_write = self.drops
+        spec.notes_memory = is_for_write or bool(source.files and source.files.streams())
         spec.origins = request.get("Origins", False)
         spec.drop_bad = request.get("DropBad", False)
         spec.epoch = epoch
@@ -242,7 +244,8 @@ class Runner:
         """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
         request, table = reader.request, reader.table
         workers = 1 if self.has_one_worker else table["workers"]
-        if table["streams"] or self.drops:  # Streams buffer rows for a fixed depth, and write limits its own memory
+        is_for_write = self.drops
+        if table["streams"] or is_for_write:  # Streams buffer rows for a fixed depth, and write limits its own memory
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)
         grows = self.grows and (auto or not request["OwnSampler"])

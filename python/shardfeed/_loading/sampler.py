@@ -63,7 +63,9 @@ class OwnSampler:
     def shown_epoch(self) -> int | None:
         """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
         for sampler in self._nested():
-            epoch = _plain(getattr(sampler, "epoch", None)) if hasattr(sampler, "set_epoch") else None
+            if not hasattr(sampler, "set_epoch"):
+                continue
+            epoch = _plain(getattr(sampler, "epoch", None))
             if isinstance(epoch, int) and 0 <= epoch < 2**62:
                 return int(epoch)
         return None
@@ -156,9 +158,11 @@ class OwnSampler:
             samples = following
 
     def _with_allowed(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
-        """Return the batches of an epoch, and the rows that may replace a bad one, or None if all may."""
+        """Return the batches of an epoch, and the rows that may replace a bad one, or None for no restriction."""
+        if not rows:  # skip_bad is off, so no row is ever replaced
+            return self._batches(), None
         # The rows that a list or a built-in PyTorch sampler can yield are known in advance.
-        known = known_rows(self._sampler, rows) if rows else ALL
+        known = known_rows(self._sampler, rows)
         if known is None:  # for any other sampler, find them out from the batches that it yields
             sampled = SampledRows(self._batches(), rows)
             return sampled, Allowed(sampled.rows)
@@ -167,7 +171,7 @@ class OwnSampler:
         return self._batches(), Allowed(lambda: known)
 
     def _apply_drop_last(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
-        """Apply drop_last."""
+        """Omit the partial batch if drop_last is set."""
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
     def _batches(self) -> Iterator[list[Any]]:

@@ -74,12 +74,12 @@ def parse_note(order: object) -> SamplerNote | None:
         return None
     epoch, repeat, rank, batch, indices, last = found.groups()
     return SamplerNote(
-        None if epoch is None else int(epoch),
-        int(rank or 0),
-        int(batch or 0),
-        indices,
-        last is not None,
-        int(repeat or 0),
+        epoch=None if epoch is None else int(epoch),
+        rank=int(rank or 0),
+        batch=int(batch or 0),
+        indices=indices,
+        last=last is not None,
+        repeat=int(repeat or 0),
     )
 
 
@@ -87,11 +87,11 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
     """Return the state for this rank, given a single state, a merged state, or a list with one state per rank."""
     if not is_sequence(states):
         return _of_rank(_checked(states), rank)
-    states = [_of_rank(_checked(state), rank) for state in states]
-    if not states:
+    rank_states = [_of_rank(_checked(state), rank) for state in states]
+    if not rank_states:
         raise ValueError(f"{caller} received an empty list. Pass a state dict, or a list with one state per rank.")
-    first = states[0]
-    for index, state in enumerate(states):
+    first = rank_states[0]
+    for index, state in enumerate(rank_states):
         differing_key = difference(first, state)
         if differing_key is not None:
             raise ValueError(
@@ -99,10 +99,12 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
                 f"but state 0 has {first.get(differing_key)!r}. "
                 f"All states passed to {caller} must have been saved by the same run at the same step."
             )
-    if any(BOOKMARKS in state for state in states):
-        return {**first, BOOKMARKS: _all_bookmarks(states)}
-    # With a custom sampler, pick this rank's own state. Other states have no "rank", and are all equal.
-    return next((state for state in states if state.get("rank") == rank), first)
+    if any(BOOKMARKS in state for state in rank_states):
+        return {**first, BOOKMARKS: _all_bookmarks(rank_states)}
+    for state in rank_states:
+        if state.get("rank") == rank:  # only states with a custom sampler have a "rank"
+            return state
+    return first
 
 
 class NoStateError(ValueError, KeyError):
@@ -149,8 +151,9 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     has_custom_sampler = parse_note(first_state["order"]) is not None
     if not has_custom_sampler:
         return dict(first_state)
-    # Drop the digest under "indices", since the notes include it. torch.distributed.checkpoint would not restore that
-    # key anyway, because it loads only the keys that a new Loader's state has.
+    # A rank's state may have its digest under a separate key, "indices". _all_notes moves each digest into its rank's
+    # note, so drop that key. torch.distributed.checkpoint would not restore it anyway, because it loads only the keys
+    # that a new Loader's state has.
     shared = {name: value for name, value in first_state.items() if name != "indices"}
     return {**shared, "order": _all_notes(states)}
 
@@ -180,8 +183,8 @@ def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     if not isinstance(order, str) or not _NOTE_OF_RANK.match(order):
         return state
     notes = {int(number): note for number, note in _NOTE_OF_RANK.findall(order)}
-    rank = rank if rank in notes else next(iter(notes))
-    return {**state, "rank": rank, "order": notes[rank]}
+    saved_rank = rank if rank in notes else next(iter(notes))
+    return {**state, "rank": saved_rank, "order": notes[saved_rank]}
 
 
 def difference(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
@@ -204,8 +207,9 @@ def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]
 
 def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
     """Join the space-separated bookmarks of several states, without duplicates."""
-    texts = dict.fromkeys(state.get(BOOKMARKS, "") for state in states)
-    return " ".join(dict.fromkeys(word for text in texts for word in text.split()))
+    distinct_texts = dict.fromkeys(state.get(BOOKMARKS, "") for state in states)
+    distinct_words = dict.fromkeys(word for text in distinct_texts for word in text.split())
+    return " ".join(distinct_words)
 
 
 def _checked(state: object) -> Mapping[str, Any]:

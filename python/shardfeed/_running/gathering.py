@@ -72,15 +72,16 @@ def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], t
     """Join a round, wait for the other ranks, and return those that did not arrive."""
     verdict_key = f"{round_number}/verdict"
     try:
-        # A rank is present in this round if its "rounds of" counter is greater than the round number.
-        store.set(f"rounds of {rank}", str(round_number + 1))
+        # Each rank stores the number of rounds that it has reached: 1 in round 0, 2 in round 1, and so on.
+        rounds_reached = round_number + 1
+        store.set(f"rounds of {rank}", str(rounds_reached))
         is_last = store.add(f"{round_number}/present", 1) >= len(ranks)
         timed_out = not is_last and not _wait_for_key(store, verdict_key, timeout)
         may_decide = is_last or timed_out
         if may_decide and store.add(f"{round_number}/judges", 1) == 1:  # only the first such rank writes the verdict
-            missing = (
-                [] if is_last else [other for other in ranks if store.add(f"rounds of {other}", 0) <= round_number]
-            )
+            missing: list[int] = []
+            if timed_out:
+                missing = [other for other in ranks if store.add(f"rounds of {other}", 0) < rounds_reached]
             store.set(verdict_key, json.dumps(missing))
         return list(json.loads(store.get(verdict_key)))
     except RuntimeError as error:

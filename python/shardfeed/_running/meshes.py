@@ -21,8 +21,8 @@ _PREFIX = "mesh_"  # PyTorch describes a dimension's process group as "mesh_<nam
 
 def place_in(mesh: Any) -> tuple[int, int]:
     """Return this process's row-major index in the mesh, and the size of the mesh."""
-    is_mesh = isinstance(mesh, getattr(sys.modules.get("torch.distributed.device_mesh"), "DeviceMesh", ()))
-    if not is_mesh:
+    module: Any = sys.modules.get("torch.distributed.device_mesh")  # None if the program has not imported it
+    if not hasattr(module, "DeviceMesh") or not isinstance(mesh, module.DeviceMesh):
         raise TypeError(f'mesh must be a data-parallel DeviceMesh, such as mesh["dp"], but got {type(mesh).__name__}.')
     for name, size in zip(mesh.mesh_dim_names or (), mesh.shape):
         if size > 1 and _words(name) & _MODEL_WORDS:
@@ -65,11 +65,13 @@ def may_share_rows() -> bool:
         return False
     fsdp_groups = _groups_of_fsdp()
     if all(group.size() == 1 for group in groups.values()):
-        # The listed dimensions have one rank each, so an unlisted one spans all ranks. For example, with dp=1 and tp=8,
-        # only "dp" is listed. If the data-parallel dimension is listed, the unlisted one must be model-parallel,
-        # unless FSDP uses it.
-        data_dimension_is_listed = not _SOLE_DATA_DIMENSION_NAMES.isdisjoint(groups)
-        return data_dimension_is_listed and not any(group.size() > 1 for group in fsdp_groups)
+        # dimensions() omits a dimension that spans all ranks: with dp=1 and tp=8, it lists only "dp".
+        # Here every listed dimension has one rank, so the answer depends on what the omitted dimension is for.
+        lists_data_dimension = any(name in _SOLE_DATA_DIMENSION_NAMES for name in groups)
+        if not lists_data_dimension:
+            return False  # the omitted dimension may be the data-parallel one
+        fsdp_uses_omitted_dimension = any(group.size() > 1 for group in fsdp_groups)
+        return not fsdp_uses_omitted_dimension
     unknown = [group for name, group in groups.items() if not _is_data(name) and group not in fsdp_groups]
     return any(group.size() > 1 for group in unknown)
 

@@ -59,37 +59,55 @@ class Ranks:
         Arguments take precedence over detected values, and the default is rank 0 of 1. If only world_size was passed,
         it must be either the detected world size, which selects the detected rank, or 1, which selects rank 0.
         """
-        if self._process is not None and _of_torch() not in (None, self._process):
+        self._check_mesh_owner()
+        if self._rank is not None and self._world_size is not None:
+            place = Place(self._rank, self._world_size, known=True)
+        elif (detected := self._detect()) is not None:
+            detected_rank, detected_size = detected
+            place = self._complete_arguments(detected_rank, detected_size, known=True)
+        elif self._has_argument() and self._last is not None:
+            place = self._last  # the process group that supplied the omitted value may have been destroyed
+        else:
+            place = self._complete_arguments(default_rank=0, default_size=1, known=self._world_size is not None)
+        rank, size = place.rank, place.world_size
+        if rank >= size:
+            raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
+        self._last = place
+        return place
+
+    def _check_mesh_owner(self) -> None:
+        """Raise ValueError if the Loader was created with a mesh, and the global rank or world size has changed."""
+        if self._process is None:
+            return
+        current = _of_torch()
+        if current is not None and current != self._process:
+            owner_rank, owner_size = self._process
             raise ValueError(
-                f"This Loader was created with the mesh of rank {self._process[0]} of {self._process[1]}, and cannot "
+                f"This Loader was created with the mesh of rank {owner_rank} of {owner_size}, and cannot "
                 "be used with a different rank or world size. Create a new Loader on each rank, and load the "
                 "original Loader's state_dict() into it."
             )
-        rank, size = self._rank, self._world_size
-        detected = self._detect()
-        has_argument = rank is not None or size is not None
-        if detected is None and has_argument and self._last is not None:
-            return self._last  # the process group that supplied the other value may have been destroyed
-        known = detected is not None or size is not None
-        detected_rank, detected_size = detected or (0, 1)
-        size = size or detected_size or 1
-        if rank is None:
-            if size not in (1, detected_size):
-                raise ValueError(f"rank is required when world_size={size}. Pass a rank from 0 to {size - 1}.")
-            rank = integer("rank", detected_rank, 0) if size == detected_size else 0
-        if rank >= size:
-            raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
-        self._last = Place(rank, size, known)
-        return self._last
+
+    def _has_argument(self) -> bool:
+        return self._rank is not None or self._world_size is not None
+
+    def _complete_arguments(self, default_rank: int, default_size: int, known: bool) -> Place:
+        """Return the rank and world_size arguments, with the defaults in place of omitted ones."""
+        size = self._world_size or default_size or 1
+        if self._rank is not None:
+            return Place(self._rank, size, known)
+        if size == default_size:
+            return Place(integer("rank", default_rank, 0), size, known)
+        if size == 1:
+            return Place(0, 1, known)
+        raise ValueError(f"rank is required when world_size={size}. Pass a rank from 0 to {size - 1}.")
 
     def _detect(self) -> tuple[int, int] | None:
-        """Detect the rank and world size. Return None if there is no group, or if both were passed as arguments."""
-        if self._rank is not None and self._world_size is not None:
-            return None
+        """Return the rank and world size from a framework or torchrun, or None if none of them provides these."""
         group = _of_torch()
         if group is None:
             return _of_jax() or _of_torchrun()
-        if self._rank is not None or self._world_size is not None:
+        if self._has_argument():
             return group
         # With no arguments, prefer a framework's data-parallel rank to the global one.
         data_parallel = self.of_strategy or _of_accelerate() or _of_fabric()
@@ -97,8 +115,7 @@ class Ranks:
 
     def warn_of_mesh(self) -> None:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
-        has_argument = self._rank is not None or self._world_size is not None
-        if self._has_warned or has_argument:
+        if self._has_warned or self._has_argument():
             return
         uses_global_rank = self.find().world_size == group_size() and not _of_accelerate()
         if uses_global_rank and meshes.may_share_rows():
@@ -126,20 +143,33 @@ def warn_if_launched() -> None:
 
     Their environment variables are not used as the rank, because the processes may be independent runs.
     """
-    names = [size for size, _ in _MPI] + ["SLURM_STEP_NUM_TASKS"]
-    # An sbatch script is a single process, even though it sees the SLURM_NTASKS of the whole job.
-    is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
-    is_batch_script = is_outside_srun and not _env_int("SLURM_PROCID")
-    if not is_batch_script and "SLURM_STEP_NUM_TASKS" not in os.environ:
-        names.append("SLURM_NTASKS")
-    # Find a variable that counts several processes. Failing that, a PMIX_RANK above 0 also implies several.
-    name = next((name for name in names if _env_int(name) > 1), "PMIX_RANK")
-    if _env_int(name):
+    name = _variable_showing_several_processes()
+    if name is not None:
         warn(
             f"srun or mpirun started several processes ({name} is {_env_int(name)}), but each process will read the "
             "whole dataset. Call init_process_group or jax.distributed.initialize before the training loop, or pass "
             "rank and world_size to the Loader. If the processes are independent runs, pass rank=0, world_size=1."
         )
+
+
+def _variable_showing_several_processes() -> str | None:
+    """Return the name of an environment variable that shows that several processes were started, if there is one."""
+    count_names = [total_name for total_name, _ in _MPI]
+    if "SLURM_STEP_NUM_TASKS" in os.environ:
+        count_names.append("SLURM_STEP_NUM_TASKS")
+    elif not _is_sbatch_script():  # such a script is one process, but sees the SLURM_NTASKS of the whole job
+        count_names.append("SLURM_NTASKS")
+    for name in count_names:
+        if _env_int(name) > 1:
+            return name
+    if _env_int("PMIX_RANK") > 0:  # there must also be a rank 0
+        return "PMIX_RANK"
+    return None
+
+
+def _is_sbatch_script() -> bool:
+    is_outside_srun = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ
+    return is_outside_srun and _env_int("SLURM_PROCID") == 0
 
 
 def local_ranks() -> int:
@@ -154,7 +184,8 @@ def local_ranks() -> int:
     launchers.append((_env_int("SLURM_STEP_NUM_TASKS"), _slurm_tasks()))
     for total_tasks, local_tasks in launchers:
         if local_tasks:
-            ranks_per_task = max(1, world_size // (total_tasks or world_size or 1))  # a task may start several ranks
+            # A task may start several ranks: with 16 ranks and 2 tasks, each task has started 8.
+            ranks_per_task = max(1, world_size // total_tasks) if total_tasks else 1
             return local_tasks * ranks_per_task
     if torch_group:  # Lightning and mp.spawn start one rank for each GPU
         return min(world_size, _gpus() or world_size)
@@ -198,8 +229,9 @@ def _launcher_cores(local: int) -> int:
 
     The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
     """
-    names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", "SLURM_STEP_TASKS_PER_NODE", *(here for _, here in _MPI)]
-    counts = {name: _slurm_tasks() if name.startswith("SLURM") else _env_int(name) for name in names}
+    names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
+    counts = {name: _env_int(name) for name in names}
+    counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
     # The environment entries that mark a process as one of these ranks, such as b"LOCAL_WORLD_SIZE=8".
     rank_vars = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
     cores, pid = 0, os.getppid()
@@ -241,9 +273,11 @@ def _of_fabric() -> tuple[int, int] | None:
     if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
         return None
     groups = meshes.dimensions()
-    others = groups.keys() - {"data_parallel", "tensor_parallel"}
     group = groups.get("data_parallel")
-    return None if group is None or others else (group.rank(), group.size())
+    has_only_fabric_names = groups.keys() <= {"data_parallel", "tensor_parallel"}
+    if group is not None and has_only_fabric_names:
+        return group.rank(), group.size()
+    return None
 
 
 def _of_jax() -> tuple[int, int] | None:
@@ -255,7 +289,8 @@ def _of_jax() -> tuple[int, int] | None:
         if getattr(state, "client", None) is None:
             return None
         # Only the TPU backend assigns its own process numbers. The others use the numbers in this state.
-        if not getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True):
+        may_be_tpu = getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True)
+        if not may_be_tpu:
             return (state.process_id, state.num_processes) if state.num_processes > 1 else None
     # The backends are running, or this may be a TPU, where there is no way to avoid starting them.
     jax = sys.modules["jax"]

@@ -76,7 +76,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
 def _listed(indices: Any, row_count: int) -> bytes | None:
     """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
-        if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):
+        if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
             indices = [index for batch in indices for index in batch]
         return set_of(indices, row_count)
     return None
@@ -95,9 +95,8 @@ class SampledRows:
         self._batches = batches
         self._row_count = row_count
         self._seen = numpy.zeros(row_count, bool)
-        self._indices_left = min(
-            max(_INDICES_PER_ROW * row_count, _MIN_INDICES), _MAX_INDICES
-        )  # the indices still to examine
+        limit = max(_INDICES_PER_ROW * row_count, _MIN_INDICES)
+        self._indices_left = min(limit, _MAX_INDICES)  # the indices still to examine
         # The batches that rows() has read ahead, followed by the exception that ended them, if any.
         self._ahead: deque[list[object] | Exception] = deque()
 
@@ -124,7 +123,8 @@ class SampledRows:
         """Take the sampler's next batch, and mark its valid indices as seen until the limit is reached."""
         batch = next(self._batches)
         if self._indices_left > 0:
-            self._indices_left -= max(1, len(batch))
+            self._indices_left -= max(1, len(batch))  # empty batches count too, or rows() might never return
+            # The test for int only saves time: isinstance is slow for an abstract class such as Integral.
             numbers = [int(index) for index in batch if type(index) is int or isinstance(index, Integral)]
             in_range = [index for index in numbers if -self._row_count <= index < self._row_count]
             self._seen[in_range] = True

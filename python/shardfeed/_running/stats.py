@@ -137,7 +137,7 @@ class Times:
     def begin_iteration(self) -> float:
         """Record that a new iteration requests its first batch, and return the current time."""
         self.pacer.flush()
-        return self.ask(None)
+        return self.ask(given=None)
 
     def ask(self, given: float | None) -> float:
         """Record a batch request, and return the current time. given is when the previous batch was delivered."""
@@ -167,7 +167,8 @@ class Times:
         if asked is not None:
             waited = perf_counter() - asked
             self.wait += waited
-            self.pacer.latest.wait += waited if is_recent else 0
+            if is_recent:
+                self.pacer.latest.wait += waited
 
     def stats(self, setup: Setup, go_stats: Json | None = None) -> Stats:
         """Return the statistics. go_stats contains the reader process's statistics, or is None for a DataLoader."""
@@ -202,9 +203,8 @@ class Times:
         slowest_stage = max(stages, key=stages.__getitem__).replace("_", " ")
         cause, advice = diagnose(report)
         if cause:
-            fix = suggest_fix(
-                cause, slowest_stage, report, replace(setup, for_images=self._for_images(slowest_stage, go_stats))
-            )
+            image_fix = self._for_images(slowest_stage, go_stats)
+            fix = suggest_fix(cause, slowest_stage, report, replace(setup, for_images=image_fix))
             advice += f"; {fix}. The slowest loading stage is {slowest_stage}"
         return Stats(
             batches=self.batches,
@@ -251,6 +251,7 @@ class Times:
         # If every iteration had only one batch, there are no recent steps. Use the first steps instead, unless their
         # time was mostly worker startup.
         first_steps = meter.gaps if meter.gaps.steps else start
+        # need * workers is the time that building their batches took.
         is_mostly_startup = self.runs_code and first_steps.need * max(1, pacer.workers) <= first_steps.wait / 2
         if not recent.wait and not is_mostly_startup:
             recent += first_steps
@@ -259,6 +260,7 @@ class Times:
 
         has_little_data = self.batches < _FEW_BATCHES and not stall.wait
         report.is_short = self.runs_code and has_little_data  # Go measures its own stages, even for few batches
+        # If the gaps take 20% of the time, and the sampler runs for half of each gap, it accounts for another 10%.
         sampling_in_gaps = report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
         report.sampling = recent.share(recent.sampling) + sampling_in_gaps
         report.ended = round(recent.ended / max(1, recent.steps))  # the mean number of workers with no data left
@@ -270,7 +272,8 @@ class Times:
         report.fetch = recent.need_of_step() * pacer.workers  # the mean time for one worker to build a batch
         report.computing = recent.computing / (recent.need or 1)
         # Memory is the limit if the workers have reached a cap that is lower than the one in the settings.
-        report.lacks_memory = pacer.workers == pacer.most_workers < pacer.settings.most_workers()
+        is_at_cap = pacer.workers == pacer.most_workers
+        report.lacks_memory = is_at_cap and pacer.most_workers < pacer.settings.most_workers()
         report.read_threads = self.read_ahead.threads
         report.read_batch_size = self.read_ahead.batch_rows
         report.prefetch_factor = pacer.settings.factor
