@@ -117,7 +117,9 @@ class Record:
     checksum: int = 0  # the checksum of the indices of all drawn batches
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler used an RNG for its first batch
-    key: tuple[int, int, int] | None = None  # the ROOT, EPOCH and REPEAT parts of the batch seeds (map_reader.py)
+    # The three numbers from which map_reader.py derives the batches' seeds: a seed of torch, a number that identifies
+    # the epoch, and a count of the immediately preceding iterations with that epoch.
+    key: tuple[int, int, int] | None = None
     share: Share | None = None  # how the sampler shards the rows; v0.4.0 and earlier did not store this
     in_order: bool = True  # whether the loader yields its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
@@ -158,12 +160,11 @@ class Record:
 
     def is_own(self, saved: Record) -> bool:
         """Report whether `saved` has the same rank and world size as this record, both globally and in the sampler."""
-        same_share = (
-            saved.share is None
-            or self.share is None
-            or (saved.share.rank, saved.share.ranks) == (self.share.rank, self.share.ranks)
-        )
-        return (saved.rank, saved.world_size) == (self.rank, self.world_size) and same_share
+        if saved.rank != self.rank or saved.world_size != self.world_size:
+            return False
+        if saved.share is None or self.share is None:  # the samplers cannot be compared
+            return True
+        return saved.share.rank == self.share.rank and saved.share.ranks == self.share.ranks
 
     @property
     def ended(self) -> bool:
@@ -197,7 +198,9 @@ def batches_to_compare(state: Mapping[str, Any]) -> int | None:
     record = from_state(state)
     if record is None:
         return 0
-    return None if record.iterable or record.over else record.given  # the ranks' data may end at different batches
+    if record.iterable or record.over:  # the ranks' data may end at different batches
+        return None
+    return record.given
 
 
 def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:

@@ -80,7 +80,7 @@ def has_set_later_epoch(saved: Record, epoch: int | None) -> bool:
 
 
 def _began_new_epoch(saved: Record) -> bool:
-    """Report whether the saved iteration is known to be the first with its epoch number."""
+    """Report whether the saved iteration is known not to repeat the epoch of the iteration before it."""
     if saved.key is None:
         return False
     earlier_iterations_of_epoch = saved.key[2]

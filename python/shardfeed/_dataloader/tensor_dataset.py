@@ -29,7 +29,9 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
     while rows is not None and _is_unmodified(dataset, Subset, "__getitems__"):
         rows = rows_in(dataset.indices, rows)
         dataset = dataset.dataset
-    if rows is None or not _is_unmodified(dataset, TensorDataset, "__getitem__") or hasattr(dataset, "__getitems__"):
+    if rows is None or not _is_unmodified(dataset, TensorDataset, "__getitem__"):
+        return None
+    if hasattr(dataset, "__getitems__"):  # PyTorch would call this instead of __getitem__
         return None
     try:
         return [_select(tensor, rows, context) for tensor in dataset.tensors]
@@ -47,7 +49,9 @@ def _is_unmodified(dataset: UserDataset, kind: type, method: str) -> bool:
 def as_rows(indices: Index) -> Array | None:
     """Convert indices to an int64 array. Return None unless they are a non-empty, flat sequence of integers."""
     if type(indices) in (list, tuple, range):
-        packed = as_int64(indices) if indices and _INTEGERS.issuperset(map(type, indices)) else None
+        if not indices or not _INTEGERS.issuperset(map(type, indices)):
+            return None
+        packed = as_int64(indices)
         return None if packed is None else numpy.frombuffer(bytearray(packed), numpy.int64)
     if type(indices) is torch.Tensor and is_dense(indices) and indices.dtype in (torch.int32, torch.int64):
         indices = indices.numpy()

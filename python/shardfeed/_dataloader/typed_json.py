@@ -86,9 +86,10 @@ def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](content)
     if name in _MAPPINGS:
-        return _MAPPINGS[name](dict(zip(*content)))
+        return _MAPPINGS[name](dict(zip(*content)))  # content is [keys, values]
     if name == "defaultdict":
-        return defaultdict(_FACTORIES[content[0]], content[1])
+        factory_name, items = content[0], content[1]
+        return defaultdict(_FACTORIES[factory_name], items)
     if name in _PATHS:
         return _PATHS[name](content)
     if name == "bytes":
@@ -102,5 +103,5 @@ def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
         return numpy.frombuffer(bytearray(data), dtype).reshape(shape)
     if name == "generic":
         return content[()]  # the scalar in a zero-dimensional array
-    fields = dict(zip(*content))
+    fields = dict(zip(*content))  # a named tuple or dataclass, stored as [field names, values]
     return classes[name](**fields)

@@ -205,6 +205,7 @@ class Reader:
         )
         feed.workers = None
         try:
+            # Once the transforms have run in this process, they stay here, even for a new reader process.
             if workers.are_wanted() and not self._in_loop:
                 feed.workers = InWorkers.start(spec, workers, feed)
         finally:
@@ -230,7 +231,8 @@ class Reader:
     def _stop_prefetching(self) -> None:
         """Stop reading ahead into the next epoch."""
         if self._ahead is not None and self.feed is not None:
-            self.feed.end(self._ahead[0])
+            queue, _ = self._ahead
+            self.feed.end(queue)
         self._ahead = None
 
     def ready(self) -> Feed:
@@ -250,8 +252,8 @@ class Reader:
         feed = self.ready()
         queue = self._take_prefetched_queue(feed, epoch, skip) if prefetch_next else None
         # After a mid-epoch resume, prefetching the next epoch would download shards that this epoch no longer needs.
-        prefetch_next = prefetch_next and skip == 0
-        queue = queue or feed.start(epoch, skip, _NO_END if prefetch_next else epoch + 1)
+        reads_into_next_epoch = prefetch_next and skip == 0
+        queue = queue or feed.start(epoch, skip, _NO_END if reads_into_next_epoch else epoch + 1)
         # These are looked up once, because the loop below is a hot path.
         make_batch = self._layout.batch
         take = feed.take
@@ -280,7 +282,7 @@ class Reader:
                 yield new_tuple(Step, fields), batch  # faster than Step(*fields)
                 del batch  # lets the batch buffer be reused
             is_queue_valid = self.feed is feed and self.table["order"] == order
-            if prefetch_next and is_queue_valid and self._ahead is None:
+            if reads_into_next_epoch and is_queue_valid and self._ahead is None:
                 self._ahead = queue, epoch + 1
                 queue = None  # keep the queue open for the next iteration
         finally:
@@ -342,7 +344,8 @@ class Reader:
         used = micro_batch * self.request["BatchSize"]
         if micro_batch and not step.padded:  # in an epoch's last step, earlier micro-batches may not have been full
             used = min(used, len(offsets) - len(step.samples))
-        return range(first + offsets.start, first + global_batch + 1, offsets.step)[used:]
+        positions_of_rank = range(first + offsets.start, first + global_batch + 1, offsets.step)
+        return positions_of_rank[used:]
 
     def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
         """Validate a custom sampler's steps. Have Go expand buckets into rows, and look up each row's source."""
@@ -362,9 +365,12 @@ class Reader:
             step = step._replace(sources=sources)
         return step._replace(samples=samples)
 
-    def _positions_from_samples(self, step: int, samples: list[int]) -> list[int]:
-        """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank."""
-        return [step * self.table["samples"] + sample for sample in samples]
+    def _positions_from_samples(self, step_number: int, samples: list[int]) -> list[int]:
+        """Return seeding positions for the rows of buckets or Streams, computed so as not to depend on the rank.
+
+        With 1000 samples in the data, sample 7 in step 3 gets position 3007.
+        """
+        return [step_number * self.table["samples"] + sample for sample in samples]
 
     def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
         """Validate a custom sampler's indices if Go is going to read those rows."""

@@ -56,9 +56,10 @@ class Stepper:
         steps = self._steps(span)
         with closing(steps):
             for step in steps:
+                # Take the following steps from the same iterator, so that the outer loop continues after them.
                 steps_to_merge = size() // self._reader.request["BatchSize"]
-                for more in islice(steps, steps_to_merge - 1):
-                    step.samples.extend(more.samples)
+                for following in islice(steps, steps_to_merge - 1):
+                    step.samples.extend(following.samples)
                 first = step.positions[0]
                 yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 

@@ -184,7 +184,8 @@ class BatchBuilder:
 
     def _wrap_transform(self, transform: Transform, tracking: Tracking | None) -> Callable[[Sample], Sample]:
         """Return a function that applies the transform to a row, or to a list of rows if it is batched."""
-        # Without tracking, the functions of `passing` preserve the stored types of values, which `known` lists.
+        # `tracking` finds the values that write()'s transform leaves unchanged. Without it, the functions in passing.py
+        # call the transform, and preserve the stored types of values. `known` lists those types.
         known = getattr(self._source.collator, "_known", passing.NOTHING) if self._for_write else passing.NOTHING
         if self._is_batched:
             if tracking is None:
@@ -290,7 +291,7 @@ class BatchBuilder:
             samples = self._transform_batched(step, rows) if self._is_batched else self._samples(step, rows)
         self._status[CURRENT_ROW] = NO_ROW
         if self._dropped:
-            rows[:] = self._kept(rows)
+            rows[:] = self._kept(rows)  # in place, because build() reports these rows
             if not rows:  # few collators accept an empty list
                 return Batch()
         seed_collator = seeder("collate", self._spec.seed, step.epoch, self._spec.rank)
@@ -358,7 +359,7 @@ class BatchBuilder:
         # Without a custom sampler, positions are global, so a sample's seed need not depend on the rank.
         rank_key = spec.rank if spec.own_sampler else "all"
         seed_key = "sample", spec.seed, step.epoch, rank_key
-        preloaded = self._preload(step, rows, seed_key)
+        preloaded = self._preload(step, rows, seed_key)  # may replace rows, and set _has_lost_rows or add to _dropped
         if transform is None:
             if self._uses_getitems:
                 return preloaded  # the result of __getitems__ may have a form that only the collator understands
@@ -440,7 +441,9 @@ class BatchBuilder:
                 self._state_watch.after_call()
             if random_states is not None:
                 self._used_random = random_states != get_states()
-            if k < 2:  # after a whole batch, a generator may have advanced too far to be recognized
+            # Check after the first two samples. By the end of the batch, a random number generator may have
+            # advanced too far to be recognized.
+            if k < 2:
                 self._generators.look()
 
             if stacks_early:
@@ -492,6 +495,7 @@ class BatchBuilder:
                         rows[k], _ = self._replace(step, row, error, seed)
             if not self._skipped:  # no single row is to blame
                 raise
+        # The bad rows have now been replaced or dropped, so read the batch again with the same seed.
         seed()
         return self._read_kept(step, rows) if self._dropped else self._read(step, rows)
 
@@ -523,7 +527,7 @@ class BatchBuilder:
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
             payload = self._reader.exchange({"Held": step.samples.number}, self._warnings.append)
             return _source_rows(payload, step.samples.names, files)
-        return _source_rows(self._payload(step, rows), None, files)
+        return _source_rows(self._payload(step, rows), names=None, files=files)
 
     def _keep_files(self) -> None:
         """Fetch the previous held rows' image files before they are discarded, if any of the images is still in use."""
@@ -696,6 +700,7 @@ def _reads_batches(data: UserDataset) -> bool:
     """
     method = getattr(type(data), "__getitems__", None)
     for module, name in ("torch.utils.data", "Subset"), ("datasets", "Dataset"), ("shardfeed", "Dataset"):
-        if method is getattr(getattr(sys.modules.get(module), name, None), "__getitems__", None):
+        known_class = getattr(sys.modules.get(module), name, None)  # None if its module has not been imported
+        if method is getattr(known_class, "__getitems__", None):
             return False
     return callable(method)
