@@ -24,13 +24,15 @@ psutil = pytest.importorskip("psutil")
 
 FILES, PATIENCE = 6, 300
 
-# It has a process of its own, since other tests fork. For each line of input, it takes so many workers and prints their pids.
+# The cluster runs in its own process, because other tests fork. Each line of input is a number of workers. The program
+# scales the cluster to that number, and prints the workers' pids.
 CLUSTER = """
 import os, sys
 from dask.distributed import Client, LocalCluster
 
 if __name__ == "__main__":
-    with LocalCluster(n_workers=0, threads_per_worker=1, host="127.0.0.1", dashboard_address=None, memory_limit=0) as cluster, Client(cluster) as client:
+    cluster = LocalCluster(n_workers=0, threads_per_worker=1, host="127.0.0.1", dashboard_address=None, memory_limit=0)
+    with cluster, Client(cluster) as client:
         print(cluster.scheduler_address, flush=True)
         for line in sys.stdin:
             cluster.scale(int(line))
