@@ -122,7 +122,7 @@ func (o *options) runData(cmd *cobra.Command) error {
 	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
 	clearLine()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 && !fault.IsPassing(err) {
-		err = fmt.Errorf("%w (set or increase --skip-bad to skip bad rows)", err)
+		err = fmt.Errorf("%w (set --skip-bad to skip bad rows)", err)
 	}
 	if report.FirstBatch == 0 {
 		return err
