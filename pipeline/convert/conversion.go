@@ -76,8 +76,7 @@ func (c *conversion) unifySchemas(ctx context.Context, a output.Attempt, parts [
 	if !c.plan.Typed {
 		return nil
 	}
-	const tensors = false // must match the argument of coltype.Fields in tableWriter.write
-	return output.Fit(ctx, a, parts, tensors, c.shardRows)
+	return output.Fit(ctx, a, parts, storesTensors, c.shardRows)
 }
 
 // write writes this part's output tables, skipping those that an earlier attempt has recorded as finished.

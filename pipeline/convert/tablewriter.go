@@ -38,6 +38,9 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
+// storesTensors is the tensors argument of coltype.Fields and output.Fit, which must agree on the column types.
+const storesTensors = false
+
 // write appends typed rows, widening the column types (w.columnTypes) if the rows require it.
 func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
@@ -50,8 +53,7 @@ func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
 	if w.lostRace {
 		return nil
 	}
-	const tensors = false
-	keys := coltype.Fields(w.columnTypes, tensors)
+	keys := coltype.Fields(w.columnTypes, storesTensors)
 	// Create the writer for the first rows. Afterwards, update it in case the column types have widened.
 	if w.typed == nil {
 		w.typed, err = typed.Create(w.dir, typed.Config{Keys: keys, RowsPerShard: w.shardRows, Format: w.table.Traits().CombinedFormat()})
