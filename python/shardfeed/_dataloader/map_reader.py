@@ -184,14 +184,9 @@ class MapReader:
         if generators is not None:
             generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
-        return Result(
-            batch,
-            seconds=perf_counter() - began,
-            unseeded=unseeded,
-            native=self._recorder.report(),
-            first=first_random_batch,
-            read_ahead=read_ahead,
-        )
+        seconds = perf_counter() - began
+        # There is no failure or mark. Positional arguments are faster than keywords.
+        return Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
 
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
         """Return the FirstBatchFinder that should watch a task, or None.

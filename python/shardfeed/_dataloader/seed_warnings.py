@@ -150,8 +150,9 @@ class LoaderSetup:
         dataset = self._dataset()
         same_dataset = dataset is not None and dataset is other._dataset()
         same_init = self._init is not None and self._init is other._init
-        same_files = self._files is not None and self._files == other._files
-        return same_dataset or same_init or same_files
+        if same_dataset or same_init:
+            return True
+        return self._files is not None and self._files == other._files
 
 
 class _SeenIteration:

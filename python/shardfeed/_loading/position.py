@@ -629,8 +629,9 @@ def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str 
     """
     # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
     # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
-    prefers_note = in_group() or "indices" not in saved
-    if note is not None and note.batch == saved["batch"] and prefers_note:
-        return note.indices if note.rank == rank else None
+    if note is not None and note.batch == saved["batch"]:
+        prefers_note = in_group() or "indices" not in saved
+        if prefers_note:
+            return note.indices if note.rank == rank else None
     is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
     return None if is_copy_of_rank_0 and in_group() else saved.get("indices")
