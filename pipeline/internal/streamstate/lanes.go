@@ -7,7 +7,6 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // This file chooses the numbers of lanes and slots. A lane is one of the independent sequences of rows that a
