@@ -185,9 +185,9 @@ func (b *Batch) Column(name string) Column {
 //
 // A pipeline calls Move on the batches that user code returns.
 //
-// The prepare function of loader.Map may also call Move on its input. Both Move and the loader then release
-// the input, so a moved batch tolerates one extra Release. If the source of that input will use it again,
-// call Retain first.
+// The prepare function of loader.Map may also call Move on its input batch. Move and loader.Map then each
+// release that batch, which is one Release more than usual. A moved batch tolerates this, but its slab may be
+// freed early. If the iterator that yielded the batch will use it again, call Retain before Move.
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
 	if refs < 1 {

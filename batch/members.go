@@ -36,8 +36,11 @@ type tree struct {
 	keys    []keyField      // the fields, flattened for decoding JSON objects
 	finders sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
 
-	hasUnmarshaler bool  // some type in the tree has an Unmarshal method, so the file format matters
-	fieldsErr      error // why the struct cannot be read field by field; if set, only its UnmarshalJSON can read it
+	hasUnmarshaler bool // some type in the tree has an Unmarshal method, so the file format matters
+
+	// fieldsErr is normally nil. It is set if only the type's UnmarshalJSON method can decode a row, and
+	// says why the fields cannot be used, for example because none is exported.
+	fieldsErr error
 }
 
 // rowTrees and objectTrees cache a *tree per reflect.Type, for batch rows and JSON objects respectively.
@@ -82,11 +85,12 @@ func scanTreeOf(t reflect.Type) (*tree, error) {
 }
 
 // addFields recursively adds the fields of struct type t to m. Their column names start with prefix.
+// enclosing lists t and the structs that contain it, to stop at recursive types.
 //
-// If t is embedded, hidden lists the column names that the outer structs already use; they shadow
-// t's fields. enclosing lists t and the structs that contain it, to stop at recursive types.
-func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) error {
-	taken, err := m.addDirectFields(t, prefix, hidden, enclosing)
+// outerNames is nil unless t is embedded. It then lists the column names that the outer structs use.
+// As in Go, an outer field shadows an embedded one: in struct{ Base; ID int }, Base.ID is skipped.
+func (m *member) addFields(t reflect.Type, prefix string, outerNames []string, enclosing []reflect.Type) error {
+	taken, err := m.addDirectFields(t, prefix, outerNames, enclosing)
 	if err != nil {
 		return err
 	}
@@ -100,9 +104,9 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 }
 
 // addDirectFields is the first step of addFields. It adds one member for each usable field of t,
-// and returns the column names now in use: hidden, plus the names of these fields.
-func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) ([]string, error) {
-	taken := slices.Clone(hidden)
+// and returns the column names now in use: outerNames, plus the names of these fields.
+func (m *member) addDirectFields(t reflect.Type, prefix string, outerNames []string, enclosing []reflect.Type) ([]string, error) {
+	taken := slices.Clone(outerNames)
 	for f := range t.Fields() {
 		isRecursive := slices.Contains(enclosing, indirect(f.Type))
 		embedded := f.Anonymous && isPlainStruct(indirect(f.Type)) && !isRecursive
@@ -122,7 +126,7 @@ func (m *member) addDirectFields(t reflect.Type, prefix string, hidden []string,
 			field.column = prefix + cmp.Or(jsonName, tagName(f.Tag, "parquet"), tagName(f.Tag, "csv"), f.Name)
 			taken = append(taken, field.column)
 		}
-		if !slices.Contains(hidden, field.column) {
+		if !slices.Contains(outerNames, field.column) {
 			m.members = append(m.members, field)
 		}
 	}
@@ -139,7 +143,7 @@ func (m *member) skipsField(tag reflect.StructTag) bool {
 }
 
 // addNestedFields is the second step of addFields. It descends into the members that are structs themselves.
-// taken lists the column names in use, which hide the fields of embedded structs.
+// taken lists the column names in use at m's level. It becomes the outerNames of each struct that m embeds.
 func (m *member) addNestedFields(prefix string, taken []string, enclosing []reflect.Type) error {
 	for i := range m.members {
 		field := &m.members[i]

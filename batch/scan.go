@@ -87,9 +87,9 @@ import (
 //
 // A struct is null if all its columns are null. A column without any values is compatible with every type.
 //
-// A JSON key that never has a value gets no column. Scan treats the missing column as null, except in a
-// stream or with Options.Columns. As a result, a misspelled name is not detected if the field has omitempty,
-// or is a nullable field of a nested struct.
+// A JSON key that is null or absent in every row gets no column, so Scan treats a missing column as null.
+// A misspelled field name also looks like a missing column. It goes undetected if the field has omitempty,
+// or is a nullable field of a nested struct. In a stream or with Options.Columns, a missing column is an error.
 //
 // # Differences from the struct that was written
 //
@@ -248,9 +248,10 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 		}
 		return s.rowError(row, s.scanColumn(dst, row))
 	}
+	// The value is assembled from several columns.
 	isNestedObject := s.isObject && !s.isFlattened() // a field, as opposed to the whole row
 	switch {
-	case isNestedObject && s.isAbsent(row):
+	case isNestedObject && s.isAbsent(row): // rule 3; a whole row is never null, and is passed as {} instead
 		return s.rowError(row, s.setNull(dst, row))
 	case s.isObject:
 		return s.rowError(row, s.callUnmarshalJSON(dst, row))
@@ -259,6 +260,7 @@ func (s *scanner) scan(dst reflect.Value, row int) error {
 	case isList(dst):
 		return s.scanList(dst, row)
 	}
+	// The common case is a struct, in which each child scanner sets one field.
 	for _, field := range s.fields {
 		if err := field.scan(dst.Field(field.index), row); err != nil {
 			return err
@@ -288,7 +290,8 @@ func (s *scanner) scanMap(dst reflect.Value, row int) error {
 	return nil
 }
 
-// scanList reads a list of structs, which is stored as a list for each field.
+// scanList reads a list of structs, which is stored as one list per field. Each child scanner reads one
+// of these lists, so its typ is a list type: []string for the Name field of a []Author.
 func (s *scanner) scanList(dst reflect.Value, row int) error {
 	lists := make([]reflect.Value, len(s.fields))
 	for i, field := range s.fields {
@@ -300,12 +303,15 @@ func (s *scanner) scanList(dst reflect.Value, row int) error {
 	return s.zip(dst, lists, row)
 }
 
-// zip combines parts, which has one entry per struct field, into dst. If dst is a list of structs,
-// each part is a list: {[a1 a2], [b1 b2]} becomes [{a1 b1}, {a2 b2}].
+// zip turns one list per struct field (parts) into a list of structs (dst):
+// {[a1 a2], [b1 b2]} becomes [{a1 b1}, {a2 b2}].
+//
+// It calls itself for each element of dst, with the corresponding element of every part. The recursion
+// ends when dst is a single struct, and parts holds its field values, such as {a1, b1}.
 func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
 	hasValue := func(part reflect.Value) bool { return !part.IsNil() }
 	if canBeNil(dst.Type()) && !slices.ContainsFunc(parts, hasValue) {
-		return nil
+		return nil // every field is null, so dst stays nil
 	}
 	switch dst.Kind() {
 	case reflect.Pointer:
@@ -315,6 +321,7 @@ func (s *scanner) zip(dst reflect.Value, parts []reflect.Value, row int) error {
 	case reflect.Slice:
 		dst.Set(reflect.MakeSlice(dst.Type(), parts[0].Len(), parts[0].Len()))
 	}
+	// dst is a slice or an array.
 	for k, list := range parts {
 		if list.Len() != dst.Len() {
 			return s.fields[k].rowError(row, fmt.Errorf("list length mismatch: cannot scan a list of %d values "+
@@ -348,7 +355,7 @@ func (s *scanner) setFields(dst reflect.Value, values []reflect.Value, row int) 
 			item.Set(value.Elem())
 		case field.omitsEmpty && !field.filled:
 			// The value is null and has no fill value, so the field stays zero.
-		default: // any other null
+		default: // any other null is an error, unless the field is a struct such as sql.NullString
 			if err := setNull(item); err != nil {
 				return field.rowError(row, err)
 			}

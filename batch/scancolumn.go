@@ -43,7 +43,8 @@ func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	s.position = b.Layout.index(column)
 	s.columnKind = b.Kinds[column]
 	s.filled = s.isFillConfigured(&b.Traits)
-	s.encodings = b.Traits.Encodings[column].WithFormat(traits.Unknown) // the format is kept in s.format instead
+	// Shards store a column's file format as an extra entry of its encodings. WithFormat(Unknown) removes it.
+	s.encodings = b.Traits.Encodings[column].WithFormat(traits.Unknown)
 	s.format = f.formatOf(column)
 	s.numbers = numberFormat{
 		typ:      s.values.Type,
@@ -53,7 +54,8 @@ func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	}
 	s.applyFormatRules(b.Traits.Tag) // may override the format, column kind and time unit set above
 	s.chooseSetter()
-	// bind tolerates an incompatible column that is all null. Reject it here if those nulls were text in the file.
+	// A type mismatch is normally reported later, by bind, and only if the column has non-null values.
+	// Report it now if a string field would silently lose CSV text, such as "NA", that was parsed as null.
 	incompatible := s.set == nil
 	if incompatible && s.wouldLoseText(&b.Traits) {
 		return nil, s.mismatch()
@@ -74,7 +76,10 @@ func (s *scanner) isFillConfigured(t *traits.Traits) bool {
 }
 
 // applyFormatRules makes the scanner follow the conventions of the Go library for the file's format.
-// formatTag is that library's struct tag: "json", "parquet", "csv", or "" if there is none.
+//
+// Rules about Unmarshal methods depend on s.format, the format that the column originally came from
+// (traits.Binary means Parquet or Arrow). The other rules depend on formatTag, the struct tag for the
+// files being read now: "json", "parquet" or "csv", or "" if they have none, as with shards.
 func (s *scanner) applyFormatRules(formatTag string) {
 	// parquet-go decodes a field that has its "json" option with encoding/json.
 	if s.format == traits.Binary && s.isJSONInParquet {
@@ -191,7 +196,7 @@ func (s *scanner) bytesSetter() setter {
 	if acceptsEither && isText {
 		return s.setFromText
 	}
-	return s.setFromJSON
+	return s.setFromJSON // everything else, such as a struct, a map or a []string
 }
 
 // numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
@@ -315,8 +320,9 @@ func (s *scanner) isJSONContainer(row int) bool {
 func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
 	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
-	// JSON that the file's author wrote follows the rules of encoding/json, whatever the file's format. That is
-	// all JSON in a CSV file. In a binary file, it excludes containers, which may be converted native values.
+	// JSON that was stored as text in the file follows the rules of encoding/json. In a CSV file, all JSON
+	// is of this kind. In a Parquet or Arrow file, an array or object may have been converted from a native
+	// list or struct, so it keeps the rules of that format.
 	authoredInBinary := s.format == traits.Binary && !s.isJSONContainer(row)
 	if s.format == traits.CSV || authoredInBinary {
 		p.format = traits.JSON

@@ -139,7 +139,8 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 			if caseSensitive && match != prefix+name {
 				return true
 			}
-			// As in encoding/json, an exact name wins: with the fields ID and Id, the column "Id" is not for ID.
+			// Reject a column that has the exact name of a different field, as encoding/json does: with the
+			// fields ID and Id, the column "Id" belongs to Id. f.tree.columns holds the names of all fields.
 			namedByThisField := match == m.column || match == prefix+nameInTag
 			namedByOtherField := !namedByThisField && f.tree.columns[match]
 			return namedByOtherField
@@ -180,8 +181,10 @@ func (f *finder) isAlwaysNull(m member, prefix string) bool {
 }
 
 // groupScanner returns a scanner that assembles field m from all columns that start with prefix.
+// The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
 func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 	t := indirect(m.typ)
+	// The file format of the group's first column stands for the whole group.
 	first := slices.IndexFunc(f.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
 	format := f.formatOf(f.fields[first].Name)
 	item, _ := copiedItemOf(t, format) // the innermost element type if t is a list, otherwise t
@@ -202,6 +205,7 @@ func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
 		return nil, fmt.Errorf("batch: field %s of type %v is incompatible with the nested columns with prefix %q; "+
 			"use a struct type", m.path, m.typ, prefix)
 	}
+	// The field is a struct or a list of structs.
 	if len(m.members) == 0 {
 		// The tree omits the fields of structs inside maps, nested lists and recursive types. Add them now.
 		if err := m.addFields(item, prefix, nil, []reflect.Type{item}); err != nil {

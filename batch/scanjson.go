@@ -57,8 +57,8 @@ func (p *parser) value(dst reflect.Value) error {
 		return p.value(pointToNew(dst))
 	case first != '[' && first != '{':
 		return p.scalar(dst)
-	case hasOwnEncoding(t) && !p.copiesItems(t, first):
-		return unmarshal(dst, p.Raw())
+	case hasOwnEncoding(t) && !p.decodesByItem(t, first):
+		return unmarshal(dst, p.Raw()) // leave the value to t's Unmarshal methods
 	case first == '[' && isList(dst):
 		return p.list(dst)
 	case first == '[' && t.Kind() == reflect.Map:
@@ -68,12 +68,13 @@ func (p *parser) value(dst reflect.Value) error {
 	case first == '{' && t.Kind() == reflect.Struct && t.NumField() > 0:
 		return p.object(dst)
 	}
-	return unmarshal(dst, p.Raw())
+	return unmarshal(dst, p.Raw()) // encoding/json decodes the rest, such as interfaces, or reports the mismatch
 }
 
-// copiesItems reports whether to bypass t's Unmarshal methods and decode a list or object item by item.
+// decodesByItem reports whether to bypass t's Unmarshal methods and decode a list or object item by item.
 // first is the opening bracket.
-func (p *parser) copiesItems(t reflect.Type, first byte) bool {
+func (p *parser) decodesByItem(t reflect.Type, first byte) bool {
+	// byCopy means that the library for the file's format ignores t's methods, as parquet-go does.
 	if decodingOf(t, p.format) != byCopy {
 		return false
 	}
@@ -92,12 +93,14 @@ func unmarshal(dst reflect.Value, text string) error {
 	return decoder.Decode(dst.Addr().Interface())
 }
 
-// scalar decodes a string, a number or a bool.
+// scalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
+// and leaves other values to encoding/json. If dst has Unmarshal methods, the file format decides whether
+// they are used (as for JSON files) or bypassed (as for Parquet files).
 func (p *parser) scalar(dst reflect.Value) (err error) {
 	t := dst.Type()
 	encoding := p.encodings[p.path] // "" unless the value was binary or decimal in the file
 	hasMethods := hasOwnEncoding(t)
-	bypassesMethods := hasMethods && decodingOf(t, p.format) == byCopy // as for Parquet files
+	bypassesMethods := hasMethods && decodingOf(t, p.format) == byCopy
 	usesMethods := hasMethods && !bypassesMethods
 	if bypassesMethods {
 		// This handles strings and bools. A number continues below, as if its type had no methods.
@@ -112,7 +115,7 @@ func (p *parser) scalar(dst reflect.Value) (err error) {
 
 	isText := p.Peek() == '"'
 	if isText {
-		if encoding != "" && acceptsBinary(t) {
+		if encoding != "" && acceptsBinary(t) { // a string with an encoding was binary data in the file
 			return setBase64(dst, p.Unquote(), encoding)
 		}
 		isTime := t == timeType || t == durationType
@@ -124,7 +127,7 @@ func (p *parser) scalar(dst reflect.Value) (err error) {
 
 	text := p.Raw()
 	isNumberType := numberTypes[t.Kind()] != 0 && t.Kind() != reflect.Bool
-	isDecimal := p.scale != 0 && encoding != ""
+	isDecimal := p.scale != 0 && encoding != "" // a number with an encoding was a decimal in the file
 	parsesDirectly := isNumberType && !isText && !usesMethods
 	switch {
 	case !parsesDirectly:

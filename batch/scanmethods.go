@@ -23,7 +23,7 @@ import (
 type decoding byte
 
 const (
-	byDefault decoding = iota // no format-specific rule applies
+	byDefault decoding = iota // no format-specific rule: the types of the field and the column decide
 	byCopy                    // ignore the methods and set the underlying value
 	byUnmarshalJSON
 	byUnmarshalText
@@ -31,6 +31,7 @@ const (
 )
 
 // decodingOrder is the table in the documentation of Scan. The first entry that a type supports applies.
+// If there is none, byDefault applies, which also covers the "copy" that the documentation lists for JSON.
 var decodingOrder = map[traits.Format][]decoding{
 	traits.JSON:   {byUnmarshalJSON, byUnmarshalText},
 	traits.CSV:    {byUnmarshalCSV, byUnmarshalText, byCopy},
@@ -64,7 +65,8 @@ func copiedItemOf(t reflect.Type, format traits.Format) (item reflect.Type, dept
 	return item, depth
 }
 
-// formatSetter returns the setter that decodingOrder selects, or nil if the default applies.
+// formatSetter returns the setter that decodingOrder selects. It returns nil to request the default
+// setter, which the caller chooses from the types of the field and the column.
 func (s *scanner) formatSetter() setter {
 	t := indirect(s.typ)
 	switch decodingOf(t, s.format) {
@@ -126,12 +128,13 @@ func (s *scanner) setNull(dst reflect.Value, row int) error {
 	return setNullOf(dst, s.format)
 }
 
-// setNullOf stores a null in dst, by calling UnmarshalJSON("null") if the format requires that.
+// setNullOf stores a null that is not passed as an empty CSV cell. It calls UnmarshalJSON("null") if the
+// format requires that. Otherwise, dst must be a type that can be nil, or a struct such as sql.NullString.
 func setNullOf(dst reflect.Value, format traits.Format) error {
 	if !canBeNil(dst.Type()) && decodingOf(dst.Type(), format) == byUnmarshalJSON {
 		return unmarshal(dst, "null")
 	}
-	return setNull(dst)
+	return setNull(dst) // the package-level function, which calls no Unmarshal method
 }
 
 // callWithCell passes the text of a CSV cell to UnmarshalCSV or UnmarshalText.

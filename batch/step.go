@@ -170,6 +170,9 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 			if n < p.Size && p.DropLast {
 				return
 			}
+			// All real samples fit in the first of these steps, so whatever follows this step is padding.
+			// This step gets the rest of the padding, up to its length. In the example, the first step
+			// gets 3-2 = 1, and the second gets min(2, 3-0) = 2.
 			laterPadding := len(samples) - n
 			step := Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-laterPadding)}
 			if index >= end || !yield(step) {

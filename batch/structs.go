@@ -56,8 +56,8 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	}
 	b.Nulls = e.draft.Nulls
 	b.Kinds = e.draft.Kinds
-	b.Traits.Unnumbered = unnumbered // tells Place that the sample indices are placeholders
-	b.Traits.FromStructs = true
+	b.Traits.Unnumbered = unnumbered // lets a pipeline replace the placeholders 0, 1, ... with real sample indices
+	b.Traits.FromStructs = true      // keeps a Transform's output from inheriting the file format of its input
 	return b, nil
 }
 
@@ -114,8 +114,8 @@ func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns 
 
 // addColumn encodes the values of field m as a single column.
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	// Scan can fill a struct without exported fields through a method, such as sql.Scanner's.
-	// Writing has no such method to call, so reject the struct here.
+	// A struct without exported fields cannot be written. The treeOf call in FromStructs accepts one if Scan
+	// can set it through a method, such as sql.Scanner's, so check such structs for fields here.
 	item, _ := innermostItem(m.typ)
 	if isPlainStruct(item) && scansWithoutFields(item) {
 		if _, err := treeOf(item, forJSONObjects); err != nil { // fails if there are no usable fields
