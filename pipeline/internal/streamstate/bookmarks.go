@@ -24,11 +24,11 @@ type Bookmark struct {
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	// Allowed has the IDs of the sources that may have changed in lanes that the rank has not checked. Such
-	// entries originate only in earlier releases, and are carried forward.
+	// Allowed has the IDs of the sources that an earlier resume allowed to change, and that may therefore have
+	// changed in the lanes of other ranks. Only earlier releases create such entries. This one carries them forward.
 	Allowed []int
-	// OwnOnly means that a rank resumes from its own cursor in a new reader process. Python requests this by
-	// adding ownWord, which is never saved.
+	// OwnOnly means that the rank needs only the bookmarks of its own lanes, because it resumes from its own cursor
+	// in a new reader process. Python requests this by adding ownWord, which is never saved.
 	OwnOnly bool
 }
 
@@ -59,8 +59,9 @@ func (b Bookmarks) String() string {
 // stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
 const stateBytes = 60_000
 
-// spareBytes is the part of stateBytes that must remain free when bookmarks get the highest level of detail, which
-// helps least. A cursor needs this space after the stream changes, when it must also list the leftover rows.
+// spareBytes is the part of stateBytes that Choose does not spend on the most detailed version of the bookmarks,
+// which helps least. If the stream later changes, the cursor needs this space to list the input rows that were
+// still undelivered at the change.
 const spareBytes = 36_000
 
 // Choice is a bookmark in several levels of detail, with the ID of its source. Forms[0] is the smallest version,

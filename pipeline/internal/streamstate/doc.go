@@ -5,6 +5,9 @@
 // slots, which take their rows from the lanes. A bookmark is a lane's position in its files. Package stream
 // has the details.
 //
+// A stage is a period of the run with fixed weights and epoch length. A counted dataset is one whose number of
+// rows is known, unlike that of a stream.
+//
 // # What a cursor holds
 //
 // sampler.Cursor.Order is "stream/1 ", "stream/2 " or "stream/3 ", followed by a [State] as JSON. It is the same
@@ -20,8 +23,7 @@
 //     streams.
 //   - For each stream, a fingerprint of the names and sizes of its files (listing.go). It is small
 //     for any number of files, and can still name a few that were lost or replaced.
-//   - The stages: the time spans with fixed weights and epoch length, and with one rule for how
-//     many rows a step takes from each slot (sampler.EndlessStage).
+//   - The stages (sampler.EndlessStage). Each also has one rule for how many rows a step takes from each slot.
 //
 // sampler.Cursor.Bookmarks differs between ranks. It is a list of words (bookmarks.go): the
 // bookmarks of the rank's lanes, notes on the streams that have changed, and the counts of package
@@ -37,14 +39,15 @@
 // computes how many rows each lane has given. The pipeline hands these numbers and the bookmarks to
 // each stream as a bookmark.Start (pipeline/streamplan.go).
 //
-// A different world size needs no new stage. Different weights, sources or epoch lengths do. So does a global
-// batch size that is not a multiple of the number of slots, or that does not divide the position, but this
-// does not require Config.AllowChanges.
+// A different world size needs no new stage. Different weights, sources or epoch lengths do.
+//
+// A new global batch size needs a stage if it is not a multiple of the number of slots, or if it does not divide
+// the position, which is the number of rows consumed in the epoch. This does not require Config.AllowChanges.
 //
 // For example, a stream with epochs of 40 rows begins at a global batch of 4, and gets 4 slots.
 // After 3 steps it is at position 12. At a global batch of 12, it continues with step 1 and the same
-// State. At a global batch of 6, the slots must take turns in giving two rows, so the stages
-// become:
+// State. At a global batch of 6, the slots must take turns in giving two rows, so a second stage begins
+// at epoch 0, position 12:
 //
 //	[{"rows":40,"weights":[1],"to":[0,12]},
 //	 {"global":6,"from":[0,12]}]

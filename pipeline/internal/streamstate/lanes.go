@@ -12,17 +12,19 @@ import (
 // This file chooses the numbers of lanes and slots. A lane is one of the independent sequences of rows that a
 // stream is divided into. A slot is a fixed part of the global batch, which takes its rows from the lanes.
 
-// Each lane keeps a file open and a few windows in memory, and the first batch waits for a window
-// of each. More lanes shuffle better, and let more ranks read their own files. The choice must not
-// depend on the number of ranks, or the rows would.
+// More lanes shuffle better, and let more ranks read their own files. But each lane keeps a file open and a few
+// shuffle windows (groups of rows that are shuffled together) in memory, and the first batch waits for one window
+// from each lane. The limits must not depend on the number of ranks, because the lanes determine the row order.
 const (
 	usualLanes   = 64  // the limit for one stream: see laneLimit
 	mixtureLanes = 256 // the streams of a mixture share this limit by their weights
 	fewLanes     = 8   // the limit for a stream with a small weight
 )
 
-// laneLimit returns the maximum number of lanes for one stream. With packing, it grows with the global batch:
-// each rank takes only a few packed rows per step, so a large global batch implies many ranks to supply.
+// laneLimit returns the maximum number of lanes for one stream, which is normally usualLanes.
+//
+// With packing, the limit grows by one lane per 8 rows of the global batch. Each rank takes only a few packed rows
+// per step, so a large global batch implies many ranks to supply.
 func (d Data) laneLimit() int {
 	if d.Set.Keeps() { // with Packing.Keep, each lane may buffer hundreds of megabytes of images
 		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
@@ -114,8 +116,8 @@ func (n *Next) streamsToRestart(newSlots, savedSources int) []int {
 }
 
 // chooseSlots returns State.Slots: the largest divisor of the global batch up to laneLimit, or 1
-// for the order "sequential". If the lanes of some stream don't divide that number, each row of the
-// global batch is a slot instead.
+// for the order "sequential". If that many slots cannot be distributed evenly among the lanes that some
+// stream prefers, it returns the maximum instead: one slot per row of the global batch.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.laneLimit())
 	if d.Order == "sequential" {

@@ -112,6 +112,7 @@ func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessS
 	epoch, row := at[0], at[1]
 	last := n.last()
 	settingsChanged := mixChanged || newStage.Length != last.Length || newStage.Renumbers()
+	// firstRow rounds row up to a whole step if the options require that. Doing so takes a new stage.
 	tiedToSameBatch := last.Global == d.Global && d.firstRow(tail, row) == row
 	if !settingsChanged && tiedToSameBatch {
 		return at // the last stage continues
@@ -182,8 +183,9 @@ func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.Endles
 	if row%d.Global == 0 { // the stage starts at a step boundary
 		return false
 	}
-	// The stage starts in the middle of a step, such as at row 40 with a global batch size of 32. That matters
-	// if the slots are being split, or if the epoch has rows left.
+	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32. Only a tied
+	// stage can start a step there. If the epoch has no rows left, however, the next step starts at row 0 of the
+	// next epoch, so the stage is tied only if it splits the slots.
 	epochEnd := newStage.Length
 	if tail == sampler.Drop && n.last().Global == 0 {
 		lastStepRows := newStage.Length % d.Global

@@ -158,9 +158,11 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 		sum.Counts[id].All = max(0, rows+current.offset[id])
 	}
 	if !complete {
-		// The missing records affect only the sources that may have been read during the streak.
+		// The missing records affect only the sources that may have been read during the streak: those for which
+		// Taken or All has grown. Taken counts an optimizer step in full once it has begun, so compare with the
+		// beginning of the streak's first optimizer step. Otherwise that step's rows would be overlooked.
 		start := current.start.Position
-		start.Step -= start.Step % h.Accumulation // round down to an optimizer step
+		start.Step -= start.Step % h.Accumulation
 		for id, takenAtStart := range h.Taken(start) {
 			mayHaveBeenRead := taken[id] > takenAtStart || sum.Counts[id].All > current.start.Counts[id].All
 			if mayHaveBeenRead {

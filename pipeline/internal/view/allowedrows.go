@@ -30,7 +30,9 @@ func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error
 	if sampled != nil {
 		return sampled, nil
 	}
-	nextAllowed := skipping.From(r.set.allowedFrom) // the conversion adds the method After
+	// skipping.From is the type of a function that returns the first allowed sample at or after a given one.
+	// Its method After uses that function to iterate over the allowed samples.
+	nextAllowed := skipping.From(r.set.allowedFrom)
 	isAllowed := func(row int) bool { return nextAllowed(row) == row }
 	return &Allowed{Has: isAllowed, After: nextAllowed.After}, nil
 }
@@ -57,6 +59,7 @@ func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allow
 	if err != nil {
 		return nil, err
 	}
+	// rows.From returns the first member of the bitset at or after a given row.
 	allowed := &Allowed{Has: rows.Has, After: skipping.From(rows.From).After, Limit: limit}
 	allowed.BucketRows = func(row int) int { return int(bucketRows[row]) }
 	return allowed, nil

@@ -95,8 +95,9 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	return buckets, nil
 }
 
-// openLengths chooses the list column whose lengths determine the buckets. It sets t.tokenColumn to the column's name,
-// and makes sure that t.lengths is a table that can measure it. If column is "", it guesses the column.
+// openLengths chooses the list column whose lengths determine the buckets, and sets t.tokenColumn to its name.
+// If column is "", it guesses the column. It replaces t.lengths, the table that measures the rows, only if t does
+// not already read the column as lists.
 func (t *table) openLengths(column string) error {
 	columns := t.measurableColumns()
 	isCandidate := isList
@@ -107,7 +108,7 @@ func (t *table) openLengths(column string) error {
 	if chooseErr == nil {
 		column = t.tokenColumn
 		if chosen := t.Columns()[columnIndex(t.Columns(), column)]; isList(chosen) {
-			return nil
+			return nil // the usual case
 		}
 	}
 	// With Options.Whole, a list may appear as a generic value. If that is possible here, reopen the column without
@@ -125,7 +126,9 @@ func (t *table) openLengths(column string) error {
 	return err
 }
 
-// measurableColumns returns a copy of the table's columns, with each kind changed to reflect how it is measured.
+// measurableColumns returns a copy of the table's columns for chooseTokens, with two kinds changed:
+//   - A generic value that is known to be a fixed-length list becomes "number", the kind of a token list.
+//   - Text in custom data becomes "binary", so that choosing it fails with the error about bytes.
 func (t *table) measurableColumns() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)

@@ -31,11 +31,14 @@
 // is row 7-3 = 4 of B.
 //
 // The tree says which row a number means, and not in which order the numbers are read. That is the
-// job of a sampler.Order over the top set. Each set passes up the sizes of its shards ([Sizes]), so an
-// order can still read shard by shard. An operation that destroys this locality says so in
-// [Set.Scattered]. Mix and Weighted also set Set.draw, which returns an order that may repeat and
-// omit samples. Mix numbers its samples exactly as Concat does, and differs only in that order. So
-// Set.n, the range of the numbers, can differ from [Set.Len], the length of an epoch.
+// job of a sampler.Order over the top set.
+//
+// Each set passes up the sizes of its shards ([Sizes]), so an order can still read shard by shard. If an
+// operation destroys this locality, [Set.Scattered] reports it.
+//
+// Mix and Weighted bring their own order (Set.draw), which may repeat and omit samples. The length of an epoch
+// ([Set.Len]) can therefore differ from the number of samples (Set.n). Mix numbers its samples exactly as Concat
+// does, and differs only in that order.
 //
 // Each operation also appends a "fact" to the set: a short string such as "a selection of 3 (…)", with a hash of
 // the rows. A cursor stores the facts (describe.go), so that resuming can detect a different dataset. Their

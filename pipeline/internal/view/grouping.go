@@ -57,9 +57,9 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 		Lengths:  s.lengthsFunc(),
 		Stored:   func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
-	// A unit is the data that is fetched at once, normally one or more shards. An array of equally long rows is
-	// fetched in slices, and so has more units than shards. Plan it by slice. Stored lengths describe whole shards,
-	// so they do not apply.
+	// Planning normally goes shard by shard. The exception is an array of equally long rows, whose shards are
+	// fetched in slices, so that it has more units (pieces fetched at once) than shards. Plan it slice by slice.
+	// Stored lengths describe whole shards, so they do not apply.
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 {
 		cfg.Shards = s.sizes.Units
 		cfg.Stored = nil
@@ -89,7 +89,8 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 // the shards, which allow each shard to be planned lazily. A nil result makes the plan read all lengths now,
 // with a warning if that downloads data.
 func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
-	// For a few large local shards, lazy planning would only delay the first batches.
+	// Lazy planning pays off for remote data, very many rows, or small shards. For a few large local shards, it
+	// would only delay the first batches.
 	const manyRows, largeShardRows = 1 << 27, 1 << 17
 	t := s.tables()[0]
 	remote := slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
