@@ -24,9 +24,11 @@ import (
 // Map retains such an item until the loop has used its result, and counts it toward cfg.PrefetchBytes.
 // Other items are dropped as soon as prepare returns.
 //
-// After the loop body, Map releases both the result and the item. It releases only once if prepare returned
-// the item itself, and returning the result of the item's Move method is safe too. But a modified copy, or a
-// struct that embeds the item, would release the item a second time, so prepare must call Retain first.
+// After the loop body, Map releases both the result and the retained item. prepare may return the item itself,
+// which is then released only once. It may also return the result of calling [batch.Batch.Move] on the item.
+//
+// If releasing the result also releases the item, prepare must call Retain on the item, or it is released twice.
+// Examples of such a result are a struct that embeds the item, and a modified shallow copy of the item.
 //
 // To measure how long the loop waits, use a [Mapper].
 func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {

@@ -32,7 +32,7 @@ type Feeder struct {
 	buffers []Mem // each is allocated on first use, and has Len 0 until then; Close empties the slice
 
 	busy    atomic.Bool // a loop or Close is running
-	lateErr error       // device errors after the end of a loop, for Close to return
+	lateErr error       // errors that finished loops never received, for Close to return
 	// copyTimeout limits how long awaitReadable waits for a copy.
 	copyTimeout time.Duration
 
@@ -169,13 +169,16 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			it.fail(fmt.Errorf("pinned: epoch %d: failed to make the copy stream wait for the compute stream: %w", first, err))
 			return
 		}
+		// Run the main part of the loop, until the source ends, an error occurs, or the body exits the loop.
 		err := it.copyAndDeliver(ctx, first, skip, end)
-		// Deliver the batches that are still in flight, and only then any error.
+		// Copies run ahead of the body, so the last batches are still pending. Unless the loop is already
+		// done, deliver them, and only then any error.
 		for !it.done && len(it.pending) > 0 {
 			it.deliverOldest(ctx)
 		}
 		if err != nil && !it.done {
-			it.unreported = nil // startCopy may have saved err for Close, but the loop receives it after all
+			// A failed copy is also saved in it.unreported, for Close to return. Do not report it twice.
+			it.unreported = nil
 			it.callBody(nil, err)
 		}
 	}
@@ -206,7 +209,7 @@ type iteration struct {
 	waitStart  time.Time     // when the loop began to wait
 	inBody     bool          // the body is running, or has panicked
 	done       bool          // the loop has exited or has received an error
-	unreported error         // errors that could not be passed to the loop; Close returns them
+	unreported error         // errors that this loop has not received; finish adds them to Feeder.lateErr
 
 	ctx     context.Context // the context for trace regions
 	waiting *trace.Region   // open unless the body is running

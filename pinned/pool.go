@@ -28,8 +28,8 @@ type Pool struct {
 	stats  PoolStats
 	peak   int // the highest stats.InUseBytes so far
 
-	allocating int       // total size of the slabs in device calls that are running without mu; see withoutLock
-	allocated  sync.Cond // signaled when such a call returns
+	pendingBytes int       // total size of the slabs that are being allocated or freed while mu is unlocked
+	pendingDone  sync.Cond // signaled when pendingBytes decreases
 }
 
 // PoolConfig configures a Pool. The zero PoolConfig suits most programs.
@@ -65,7 +65,7 @@ const poison = 0xDB
 // before closing the device.
 func NewPool(dev Device, cfg PoolConfig) *Pool {
 	p := &Pool{dev: dev, cfg: cfg, slabs: map[*byte]*slab{}, free: map[int][]*slab{}}
-	p.allocated.L = &p.mu
+	p.pendingDone.L = &p.mu
 	return p
 }
 
@@ -78,11 +78,13 @@ func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p
 // Get never waits for a Put, and a slow allocation does not block other calls. It tries, in order:
 //
 //  1. A free slab of the right size.
-//  2. In a pool without a limit, a free slab of up to twice that size. If allocating would take such a pool
-//     beyond twice its peak usage, Get accepts any larger slab, or else frees smaller ones.
+//  2. If the pool has no limit, a free slab of up to twice that size.
 //  3. A new slab.
 //  4. Any free slab that is large enough.
 //  5. A new slab again, after freeing smaller ones.
+//
+// A pool without a limit aims to stay within twice its peak usage. If step 3 would exceed that, Get uses any
+// larger free slab instead. If there is none, it frees smaller slabs before allocating.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
 		return nil, fmt.Errorf("pinned: invalid buffer size %d", n)
@@ -127,7 +129,7 @@ func (p *Pool) acquire(size int) (*slab, error) {
 		return s, nil
 	}
 
-	// The limit is reached, or the device is out of memory.
+	// The limit is reached, or the device is out of memory. Try a larger free slab, then the exact size again.
 	if s := p.take(p.nextFreeSize(size)); s != nil {
 		return s, nil
 	}
@@ -180,8 +182,8 @@ func (p *Pool) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	for p.allocating > 0 {
-		p.allocated.Wait()
+	for p.pendingBytes > 0 {
+		p.pendingDone.Wait()
 	}
 	var errs []error
 	for size, slabs := range p.free {
@@ -252,7 +254,7 @@ func (p *Pool) freeOutgrown(size int) {
 // makeRoom frees the smallest free slab to make space for a new one of this size, and reports whether it did.
 // It frees nothing if the new slab would exceed the limit even with all free slabs gone.
 func (p *Pool) makeRoom(size int) bool {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.allocating {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.pendingBytes {
 		return false
 	}
 	s := p.take(p.nextFreeSize(0))
@@ -291,10 +293,10 @@ func (p *Pool) forget(s *slab) {
 
 // grow allocates a slab.
 func (p *Pool) grow(size int) (*slab, error) {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.allocating {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.pendingBytes {
 		return nil, fmt.Errorf("pinned: allocating %d bytes would exceed the pool's limit of %d bytes (%d buffers "+
 			"totaling %d bytes, %d in use); raise the limit, or prefetch and retain fewer batches",
-			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.allocating, p.stats.InUse)
+			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.pendingBytes, p.stats.InUse)
 	}
 	var mem []byte
 	var err error
@@ -310,12 +312,12 @@ func (p *Pool) grow(size int) (*slab, error) {
 // withoutLock releases p.mu during a slow device call for a slab of this size, so that Put is not blocked.
 // During the call, the slab counts toward the limit, and Close waits.
 func (p *Pool) withoutLock(size int, call func()) {
-	p.allocating += size
+	p.pendingBytes += size
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
-		p.allocating -= size
-		p.allocated.Broadcast()
+		p.pendingBytes -= size
+		p.pendingDone.Broadcast()
 	}()
 	call()
 }

@@ -24,7 +24,7 @@ import (
 // against SkipBad at once, and view.Replacer chooses replacements before the step is read.
 //
 // A sample is "bad" if it fails individually (batch.SampleError), as a corrupt image does. It counts once, and
-// the step is read again with the next allowed sample: see [Pipeline.Replacements].
+// the step is read again with a different sample in its place: see [Pipeline.Replacements].
 //
 // With Config.DropBad, samples of both kinds are left out instead: see dropbad.go. They are also left out during
 // evaluation, which must not see a sample twice. skipping.EachOnce recognizes the context of an evaluation.
@@ -32,11 +32,11 @@ import (
 // The choice of replacement must not depend on the rank or on the order in which failures are found. To ensure
 // this, read restarts a step if any goroutine has discovered a lost shard in the meantime.
 type skipper struct {
-	*openData
-	batches  *batchReader
-	replacer view.Replacer
-	allowed  allowedRows
-	losses   atomic.Pointer[view.Losses]
+	*openData                             // provides the configuration (cfg), the dataset (set) and its reader
+	batches   *batchReader                // reads a step without skipping anything
+	replacer  view.Replacer               // chooses the replacements for lost samples
+	allowed   allowedRows                 // finds the rows that may serve as replacements, which excludes held-out rows
+	losses    atomic.Pointer[view.Losses] // the shards lost so far; each new loss stores a new, immutable set
 
 	mu    sync.RWMutex  // guards the fields below, and is held while losses changes
 	bad   int           // the number of distinct bad samples so far
@@ -62,8 +62,10 @@ func newSkipper(batches *batchReader) *skipper {
 	return s
 }
 
-// read returns the batch of a step. It also returns the step as it was read, with buckets expanded into rows and
-// lost samples replaced.
+// read returns the batch of a step. It also returns the step as it was read, with lost samples replaced.
+//
+// With Dataset.Bucket, each sample of a step is a bucket: a group of rows with a size limit. read first expands
+// the buckets into their rows, so the returned step lists rows.
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	step, err := s.batches.resolve(ctx, step) // bad rows are replaced, not their buckets
 	if err != nil {
@@ -94,31 +96,32 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 
 // replaceLost replaces the lost samples of a step. It does nothing with Config.DropBad or during evaluation
 // (skipping.EachOnce), because readGood drops those samples instead.
-func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.Losses) (batch.Step, error) {
+func (s *skipper) replaceLost(ctx context.Context, step batch.Step, losses *view.Losses) (batch.Step, error) {
 	if s.cfg.DropBad || skipping.EachOnce(ctx) {
 		return step, nil
 	}
-	return s.replacer.Replace(step, lost, func() (*view.Allowed, error) { return s.allowed.of(ctx, step) })
+	return s.replacer.Replace(step, losses, func() (*view.Allowed, error) { return s.allowed.of(ctx, step) })
 }
 
 // readGood reads a step, and replaces or drops its bad samples.
-func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
-	if s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
-		return s.batches.read(ctx, step)
+func (s *skipper) readGood(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+	if s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, losses.Has) {
+		return s.batches.read(ctx, step) // no sample is lost, and no bad sample may be skipped
 	}
 	if isEvaluation := skipping.EachOnce(ctx); s.cfg.DropBad && !isEvaluation {
 		return s.readDropping(ctx, step, func(_ context.Context, step batch.Step) (*batch.Batch, error) {
-			b, _, err := s.tryRead(ctx, step, lost)
+			b, _, err := s.tryRead(ctx, step, losses)
 			return b, err
 		})
 	}
-	return s.readWithReplacements(ctx, step, lost)
+	// By default, replace bad samples. Evaluation also takes this path, which then drops them instead.
+	return s.readWithReplacements(ctx, step, losses)
 }
 
 // tryRead reads a step once. skippable reports whether err is a batch.SampleError whose sample should be replaced
 // or dropped. Any other SampleError is wrapped in notBadSample, so that the sample is not skipped.
-func (s *skipper) tryRead(ctx context.Context, step batch.Step, lost *view.Losses) (b *batch.Batch, skippable bool, err error) {
-	b, err = s.readUnlessKnownBad(ctx, step, lost)
+func (s *skipper) tryRead(ctx context.Context, step batch.Step, losses *view.Losses) (b *batch.Batch, skippable bool, err error) {
+	b, err = s.readUnlessKnownBad(ctx, step, losses)
 	bad, ok := errors.AsType[*batch.SampleError](err)
 	if !ok {
 		return b, false, err
@@ -135,33 +138,34 @@ func (s *skipper) tryRead(ctx context.Context, step batch.Step, lost *view.Losse
 // readWithReplacements reads a step with batch.ReplaceBadFrom, which retries until all samples are good. It takes
 // three callbacks: one reads a step, one lists the replacements for a sample, and one counts a bad sample. During
 // evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
-func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
-	// allowed has the rows that may serve as replacements. Most steps need none, so read sets it only on finding a
-	// bad sample. The other callbacks run after that.
-	var allowed *view.Allowed
+func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+	// eligible has the rows that may serve as replacements. Most steps need none, so the read callback sets it only
+	// on finding a bad sample. The other callbacks run after that.
+	var eligible *view.Allowed
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
-		b, skippable, readErr := s.tryRead(ctx, step, lost)
+		b, skippable, readErr := s.tryRead(ctx, step, losses)
 		if skippable {
 			var err error
-			if allowed, err = s.allowed.of(ctx, step); err != nil {
+			if eligible, err = s.allowed.of(ctx, step); err != nil {
 				return nil, notBadSample{err}
 			}
 		}
 		return b, readErr
 	}
 	replacements := func(_, sample int) iter.Seq[int] {
-		candidates := allowed.After(sample)
-		if s.cfg.Whole { // rows are read individually, so a bucket cannot shrink: prefer rows that fit it
-			candidates = s.allowed.after(allowed, sample)
+		candidates := eligible.After(sample) // the sample's replacements, in the order in which to try them
+		if s.cfg.Whole {
+			// With Options.Whole, Python's workers request arbitrary rows and require exactly one result for each,
+			// so a bucket cannot shrink. Try the rows that fit its size limit first, and others as a last resort.
+			candidates = s.allowed.after(eligible, sample)
 		}
-		return filterSamples(candidates, func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
+		return filterSamples(candidates, func(other int) bool { return !losses.Has(other) && s.whyBad(other) == nil })
 	}
-	// Make replacements respect the bucket size limit. The limit goes in a separate context so that it does not
-	// reach user code, which may do its own replacing. It does not apply with Options.Whole, because Python's
-	// workers request arbitrary rows and require exactly one result for each.
+	// Without Options.Whole, ReplaceBadFrom enforces the bucket size limit, which it finds in its context. The read
+	// callback keeps using ctx, so that the limit does not reach user code, which may do its own replacing.
 	ctxWithLimit := ctx
 	if !s.cfg.Whole {
-		ctxWithLimit = grouplimit.With(ctx, func() *grouplimit.Limit { return allowed.Limit })
+		ctxWithLimit = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })
 	}
 	readReplacing := batch.ReplaceBadFrom(read, replacements, s.addBad)
 	b, err := readReplacing(ctxWithLimit, step)
@@ -186,8 +190,8 @@ func unwrapNotBadSample(err error) error {
 var errCounted = errors.New("cannot read the sample because its file is missing or corrupt")
 
 // readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
-func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
-	if k := slices.IndexFunc(step.Samples, lost.Has); k >= 0 {
+func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+	if k := slices.IndexFunc(step.Samples, losses.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errCounted}
 	}
 	if err := s.whyBad(step.Samples...); err != nil {
@@ -223,9 +227,9 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 		s.known[bad.Sample] = bad.Err
 		return nil
 	}
-	cfg, lost := &s.cfg, s.losses.Load()
-	limit := max(cfg.SkipBad, lost.SkipBad) // the source of a lost shard may have a higher SkipBad of its own
-	if s.bad+lost.Rows >= limit {
+	cfg, losses := &s.cfg, s.losses.Load()
+	limit := max(cfg.SkipBad, losses.SkipBad) // the source of a lost shard may have a higher SkipBad of its own
+	if s.bad+losses.Rows >= limit {
 		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
 	}
 	s.bad++
@@ -273,7 +277,7 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	s.losses.Store(after) // must follow the warning, because other reads start replacing these rows immediately
 	if p := s.batches.plan.Load(); p.steps > 0 && !s.isCustomData {
 		// Tell the cache about the replacement rows. Otherwise it would consider them unused and evict them
-		// first.
+		// first. An empty plan reads no rows, and custom data does not use the cache.
 		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on failure, the cache keeps using the previous steps
 	}
 	return nil

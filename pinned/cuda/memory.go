@@ -168,7 +168,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
 				len(src), d.info.Ordinal)
 		}
-		if err := t.reapCopies(copiesMayRun); err != nil { // makes the staging buffers of finished copies reusable
+		if err := t.reapCopies(notClosing); err != nil { // makes the staging buffers of finished copies reusable
 			return err
 		}
 		if len(src) > 0 && !d.allocations.isPageLocked(src) {
@@ -237,7 +237,7 @@ func (f *fence) Wait(ctx context.Context) error {
 	// If the copy is still running, register as a waiter, so that its event is not reused.
 	var end *Event
 	err := f.d.do(evenIfClosed, func(t *Thread) error {
-		err := t.reapCopies(copiesMayRun) // if this copy has finished, it may clear f.end and set f.err
+		err := t.reapCopies(notClosing) // if this copy has finished, it may clear f.end and set f.err
 		if finished := f.end == nil; finished || err != nil {
 			return cmp.Or(f.err, err)
 		}
@@ -257,7 +257,7 @@ func (f *fence) Wait(ctx context.Context) error {
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
 			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())
 		}
-		err := t.reapCopies(copiesMayRun)
+		err := t.reapCopies(notClosing)
 		return cmp.Or(f.err, err)
 	})
 	return cmp.Or(waitErr, copyErr)
@@ -273,11 +273,11 @@ func (f *fence) DelayCompute() error {
 	})
 }
 
-// copiesMayRun is the closing argument of reapCopies for all callers but Close: stop at the first running copy.
-const copiesMayRun = false
+// notClosing is the argument to pass to reapCopies, except during Close.
+const notClosing = false
 
 // reapCopies removes finished copies from the list of fences, oldest first. It stores their results
-// and recycles their events and staging buffers.
+// and recycles their events and staging buffers. It stops at the first copy that is still running.
 //
 // closing means that Close has already waited for all copies. reapCopies then returns the first copy error,
 // because the caller might never call Wait to see it.
