@@ -17,20 +17,20 @@ import (
 // seekStreams prepares the streams for an iteration that starts after skip batches of an epoch. It lets failed lanes
 // retry. It warns of too few files, sorted data, shared lanes, and replays that are long or may be inexact.
 func (d *openData) seekStreams(current *plan, epoch, skip int) {
-	plan := current.stream
-	if plan == nil {
+	lanePlan := current.stream
+	if lanePlan == nil {
 		return
 	}
 	if !d.hasEpoch(epoch) || skip < 0 {
 		return
 	}
 	optimizerSteps, _ := current.splitter.Steps(skip)
-	passed := plan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
-	replayed := 0                                     // the rows that this rank's lanes must replay
-	// mayDiffer is set if a lane replays while some rank's cursor is missing. Only that cursor might show that the
-	// stream has changed, in which case the replay yields different rows.
+	passed := lanePlan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
+	replayed := 0                                         // the rows that this rank's lanes must replay
+	// mayDiffer is set if a replay might not reproduce the original rows. That is the case when the saved state of
+	// some rank is missing, because it could have been the only one to show that the stream has changed.
 	mayDiffer := false
-	for s, component := range plan.streams() {
+	for s, component := range lanePlan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
 			continue
@@ -39,11 +39,11 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		d.warnOfFewFiles(s, component, len(passedByLane))
 		d.warnOfSorting(current, s, component)
 		s.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
-		start := plan.starts[component.ID]
+		start := lanePlan.starts[component.ID]
 		if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
 			continue
 		}
-		first, end := plan.rank.LanesOf(component.ID)
+		first, end := lanePlan.rank.LanesOf(component.ID)
 		for lane := first; lane < end; lane++ {
 			rows := s.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
 			replayed += rows
@@ -52,7 +52,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 			}
 		}
 	}
-	d.warnOfSharedLanes(plan)
+	d.warnOfSharedLanes(lanePlan)
 	if mayDiffer || replayed > longReplay*current.batches.Size {
 		d.cfg.Warn(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
 			"so rank %d has to replay about %d earlier rows. "+
@@ -69,18 +69,19 @@ const longReplay = 16
 // with the least data starts to repeat.
 const leastEvenness = 80
 
-// warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
-func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, lanes int) {
+// warnOfFewFiles warns if a stream has fewer files than the requested lanes, or if its files cannot be divided
+// evenly among the lanes that it actually uses.
+func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, actualLanes int) {
 	files := plural(len(component.Files), "file")
 	requestedLanes := s.Lanes
-	if requestedLanes > lanes && lanes == len(component.Files) {
+	if requestedLanes > actualLanes && actualLanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
-			component.Label(), files, plural(lanes, "lane"), s.Lanes))
+			component.Label(), files, plural(actualLanes, "lane"), s.Lanes))
 	}
-	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
+	if even := stream.Evenness(component.Files, actualLanes); even < leastEvenness {
 		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d lanes (parallel readers), "+
 			"so rows begin to repeat after about %d%% of the data has been read; reduce Streaming.Lanes, or use smaller files",
-			files, component.Label(), lanes, even))
+			files, component.Label(), actualLanes, even))
 	}
 }
 
@@ -95,11 +96,11 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 			component.Label()))
 		return
 	}
-	plan := current.stream
-	sourceLanes := plan.Sources[component.ID].Lanes
+	lanePlan := current.stream
+	sourceLanes := lanePlan.Sources[component.ID].Lanes
 	globalBatch := current.sampler.Global
 	// Scale the lanes up to a whole batch: 4 lanes for a quarter of the batch shuffle as well as 16 for all of it.
-	scaledLanes := sourceLanes * plan.totalWeight() / component.Weight
+	scaledLanes := sourceLanes * lanePlan.totalWeight() / component.Weight
 	if !lanes.TooFew(scaledLanes, globalBatch) {
 		return
 	}

@@ -36,9 +36,10 @@ type Data interface {
 // selected row to determine the columns. Resume detects a changed number of rows or tokens, but not changed
 // values.
 //
-// Pack and Bucket read the selected rows at each Open to find their lengths, and use no cache. The lengths
-// must be the same in every epoch. If one changes, its packed row fails with a *batch.SampleError, and Bucket
-// warns if the batches have the measured column. With Bucketing.Lengths, nothing is measured or checked.
+// Pack and Bucket read the selected rows at each Open to measure their lengths, and use no cache. The lengths
+// must be the same in every epoch. With Pack, a changed length makes its packed row fail with a *batch.SampleError.
+// Bucket only warns, and can notice the change only if the measured column is included in the batches. With
+// Bucketing.Lengths, nothing is measured or checked.
 //
 // With Options.SkipBad, a row that fails while its length is measured is treated as empty. Pack drops it, and
 // reports it to Options.Skipped with its index in data. Bucket replaces it like any bad sample. Each rank
@@ -48,9 +49,11 @@ type Data interface {
 // The options Columns, Pad, PadMultiple, MaxLength and SkipBad in Config.Options apply to custom data. Setting
 // Matrices or Whole is an error.
 //
-// Ragged bool columns are lists, as in files. Ragged uint8 columns are bytes, which are neither truncated nor
-// padded. To treat one as lists, name it in Options.Pad. When mixed with files, a column of bytes takes the kind
-// that it has in those files: text, booleans or images. Otherwise its kind comes from the first batch's Kinds.
+// Ragged (variable-length) bool columns are lists, as in files. Ragged uint8 columns are byte strings, which are
+// neither truncated nor padded. To treat such a column as lists instead, name it in Options.Pad.
+//
+// The kind of a column of bytes says what the bytes represent, such as text, booleans or images. It comes from the
+// first batch's Kinds. When the data is mixed with files, the column has the same kind as in those files instead.
 //
 // If data is a *shards.Table, such as one from records.Open, it keeps its class names and categories, and its images
 // are decoded like those of files. Pass Options.Fill and Types when you open the table: if those of the Config ask
@@ -125,8 +128,8 @@ func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 	return len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples)
 }
 
-// inheritTraits copies the file format from the input of a transform to its output. For unchanged columns,
-// it also copies the time units and encodings.
+// inheritTraits copies traits, which describe how the values were stored, from the input of a transform to its
+// output. It copies the file format for the batch as a whole, and the time unit and encodings of each unchanged column.
 func inheritTraits(out, in *batch.Batch) {
 	if out.Traits.Units != nil { // the output already has traits of its own
 		return
@@ -144,6 +147,7 @@ func inheritTraits(out, in *batch.Batch) {
 	inherited.Format = out.Traits.Format
 	for _, f := range in.Layout.Fields() {
 		unit := in.Traits.Units[f.Name]
+		// WithFormat(Unknown) removes the column's own file format, so that the format of the batch applies.
 		encodings := in.Traits.Encodings[f.Name].WithFormat(traits.Unknown)
 		if unit == 0 && encodings == nil {
 			continue

@@ -26,7 +26,8 @@ func (d *openData) warnOfOrder(p *plan) {
 
 // warnOfUnevenBuckets warns if a batch combines several buckets (see Dataset.Bucket) of unrelated lengths.
 func (d *openData) warnOfUnevenBuckets(p *plan) {
-	hasBuckets, sortedByLength := d.set.Sorted()
+	hasBuckets, sortedByLength := d.set.Sorted() // sortedByLength: neighboring buckets have similar lengths
+	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
 	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {
 		d.cfg.Warn("a batch contains buckets of very different lengths, which are all padded to the longest; " +
@@ -55,7 +56,8 @@ func (d *openData) warnOfSharedDownloads(order string) {
 		if !t.Remote() || d.belongsToStream(t) {
 			continue
 		}
-		// A download unit may contain several shards or part of one. Count whichever division is finer.
+		// A download unit is data that must be fetched in full, such as a file or row group. It may contain several
+		// shards or part of one, so count the shards or the units, whichever are more.
 		rowsPerShard, rowsPerUnit := t.Rows(), t.Units()
 		remoteShards += max(len(rowsPerShard), len(rowsPerUnit))
 		if order == "streaming" && t.Len() > 0 && hasOversizedUnit(t, machines) {

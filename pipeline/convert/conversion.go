@@ -30,7 +30,8 @@ type conversion struct {
 	progress    func(done, total int)
 }
 
-// planName is the file in a finished output that has the identity of its conversion: see output.Job.Receipt.
+// planName is the name of the "receipt", a file in the finished output that stores conversion.plan. A later run
+// reads it to check that the output is from the same conversion.
 const planName = ".plan"
 
 // newJob returns the job of a conversion to out, without its plan. A conversion with one part keeps
@@ -76,12 +77,15 @@ func (c *conversion) unifySchemas(ctx context.Context, a output.Attempt, parts [
 	if !c.plan.Typed {
 		return nil
 	}
+	// Fit rewrites the output whose column types are narrower than the common ones.
 	return output.Fit(ctx, a, parts, storesTensors, c.shardRows)
 }
 
-// write writes this part's output tables, skipping those that an earlier attempt has recorded as finished.
+// write writes this part's output tables, skipping those that an earlier attempt has recorded as finished. An output
+// table is a range of one split's rows, written as one or more shards.
 //
-// Each finished table is recorded as one "segment", with a note that lists the column types seen up to then.
+// Package output calls a finished output table a "segment". recorded.Segments has a JSON note for each, which lists
+// the column types seen up to then.
 func (c *conversion) write(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
 	if recorded.Done {

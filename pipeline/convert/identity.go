@@ -16,12 +16,15 @@ import (
 // The first part stores its identity as the job's "plan", and later parts compare theirs with it.
 type identity struct {
 	Options string `json:"options"` // the options that affect reading and the row order
-	Files   string `json:"files"`   // a hash of the files' names and their contents or versions
+	Files   string `json:"files"`   // a hash of the source files: names, and contents (local) or versions (remote)
 	Layout  string `json:"layout"`  // a hash of the columns, the shards and some rows
-	// Stamp is the first part's shards.Origin.Stamp, and may differ between parts. A part with the
-	// same Stamp has the same files, so it copies Files instead of reading them.
+
+	// Computing Files reads all local files. Stamp and Listing are cheap hashes that often make that unnecessary.
+
+	// Stamp changes if a local file is written or replaced, and differs between copies of a file. If a part has the
+	// same Stamp as the first part, it has the very same files, and reuses the first part's Files.
 	Stamp string `json:"stamp"`
-	// Listing is a hash of the files' names and sizes, and of the versions of remote files.
+	// Listing covers the files' names and sizes, and the versions of remote files. If it differs, so do the files.
 	Listing string `json:"listing"`
 	// Typed says that the shards are written by package typed. The first part decides that for all.
 	Typed bool `json:"typed,omitempty"`
@@ -81,6 +84,7 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, sumsDir str
 	}
 	dir := target.Name()
 	if !upload.IsURL(dir) {
+		// dir is the working directory of the unfinished job. Earlier versions stored their plan there as planName.
 		if exists(filepath.Join(dir, planName)) {
 			return first, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
 				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)

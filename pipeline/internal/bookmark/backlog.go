@@ -24,7 +24,8 @@ type Backlog struct {
 // Stretch is a range of consecutive files in one pass. It begins at the row From, and ends before the file
 // EndFile. Share and Windows may restrict it to some of those rows.
 type Stretch struct {
-	// The file indexes refer to the files that lane number Lane, out of Lanes lanes, reads in pass Pass.
+	// Lanes, Lane and Pass identify the list of files that From and EndFile index: the files of lane Lane in pass Pass,
+	// when the stream has Lanes lanes. After a change of the number of lanes, this is one of the old lanes.
 	Lanes, Lane, Pass int
 	From              FileRow
 	EndFile           int
@@ -42,9 +43,11 @@ func (s Stretch) SelectsRows() bool { return s.Windows != nil }
 // SelectionEnd returns the row after the last window in s.Windows, which must not be empty.
 func (s Stretch) SelectionEnd() FileRow { return s.Windows[len(s.Windows)-1].End() }
 
-// Share is one lane's part of a file that several lanes divide. Each row gets a pseudorandom 32-bit
-// number, and belongs to the share whose range has that number. The fields count the numbers that the range
-// excludes, so the zero Share has all rows, {Above: 1<<31} is the lower half, and {Below: 1<<31} the upper half.
+// Share is one lane's part of a file that several lanes divide. Each row gets a pseudorandom 32-bit number, and a
+// share contains the rows whose numbers lie in a range.
+//
+// Below is how many numbers lie below that range, and Above is how many lie above it. So the zero Share excludes
+// nothing, and {Above: 1<<31} excludes the upper half of the numbers.
 type Share struct{ Below, Above int }
 
 // ShareNumbers is how many numbers a row can get, and so the width of the zero Share.

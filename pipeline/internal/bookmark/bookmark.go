@@ -39,8 +39,8 @@ type FileRow struct{ File, Row int }
 //
 // A bookmark without rows is called a jump. It only marks the position at which the lane continues after a change.
 //
-// The fields are a stored format, which has grown twice: v0.2.0 stored the first group below (the short form),
-// v0.3.0 the first two groups, and later releases store all three. See [Bookmark.String].
+// Bookmarks saved by earlier releases lack the fields that were added later, as marked below. The oldest format,
+// from v0.2.0, is called the short form. See [Bookmark.String].
 type Bookmark struct {
 	Lane int
 	Position
@@ -54,7 +54,7 @@ type Bookmark struct {
 	Passed int     // when the bookmark was saved, training had moved past all rows below this number
 
 	// Added after v0.3.0.
-	IsRecent  bool     // whether the bookmark has this group of fields
+	IsRecent  bool     // whether the bookmark has the fields below; false if v0.3.0 or earlier saved it
 	Deal      int      // how often the number of lanes had changed when the bookmark was made
 	Losses    Losses   // the documents that the lane has left out before the section
 	OwnLosses Losses   // the documents that the section itself has left out
@@ -183,8 +183,9 @@ func (b Bookmark) End() int { return b.Before + b.Rows }
 
 // Agrees reports whether two bookmarks describe the same section: the same start, size and hash.
 //
-// A Python program that gains or loses a collator switches between the row kinds StoredRows and StoredWholeRows.
-// That changes the hash but no row, so the hashes are ignored in this case.
+// There is one exception. The lowest two bits of a hash are the section's row kind (see the constants below). Adding
+// or removing a collator in Python switches the kind between StoredRows and StoredWholeRows. That changes the hash
+// but not the rows, so the hashes are ignored if one bookmark has each of these kinds.
 func (b Bookmark) Agrees(other Bookmark) bool {
 	kind, otherKind := b.Hash%RowKinds, other.Hash%RowKinds
 	isStored := func(kind int) bool { return kind == StoredRows || kind == StoredWholeRows }

@@ -7,17 +7,19 @@ import (
 
 // Record lists the input rows whose output has not been delivered to training yet. That output is called pending.
 //
-// A lane (one of a stream's independent sequences of rows) shuffles the rows of its files (stored rows) in
-// windows, and transforms them into chunks of output rows called sections. Output row numbers lose their
-// meaning if the transform changes, but stored rows do not. So a cursor stores a Record for each current
-// section, which lets the lane resume after a change without repeating documents. A Record is immutable once
-// it is sealed.
+// A lane is one of a stream's independent sequences of rows. Its input is the rows of its files, called stored rows,
+// which it shuffles one window at a time. Its output is the transformed rows, in chunks called sections.
+//
+// If the transform changes, output row numbers lose their meaning, but stored rows do not. So the saved state has a
+// Record for each current section, which lets the lane resume after a change without repeating documents.
+//
+// [Record.Sealed] serializes a Record. It must not be modified afterward.
 type Record struct {
 	Pending   Runs        // the section's undelivered rows, as row numbers of the lane
 	Windows   []Selection // the stored rows that the pending rows were made from
-	Documents int         // the number of documents from the stored rows that are entirely pending
+	Documents int         // counts the documents of those rows in Windows whose output is all pending
 	Omitted   Losses      // the pending documents that Windows doesn't list, and that a change would lose
-	// Later has the rows of the section's last window that belong to later sections, if there are any.
+	// A window can span several sections. Later lists the stored rows that this section leaves over in its last window.
 	Later []Selection
 
 	text string // the stored form

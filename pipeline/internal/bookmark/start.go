@@ -19,6 +19,9 @@ import (
 //
 // A deal is one assignment of the files to the lanes. A run begins with deal 0, and each change of the number of
 // lanes starts the next.
+//
+// A program can skip steps by raising the step number in a cursor. The rows of skipped steps count as used, although
+// they were never delivered to training.
 
 // Start holds everything from a cursor that one rank needs to resume one stream. The zero Start is the
 // beginning of a run.
@@ -28,7 +31,7 @@ type Start struct {
 	// in a mixture. After rows 0 to 5 and 7, Passed is 6 and Reached is 8.
 	Passed, Reached []int
 
-	Deals int // the current deal, which equals the number of times that the number of lanes has changed
+	Deals int // the number of the current deal; the bookmarks may be from an older one (see [Start.Deal])
 
 	Marks    []Bookmark // the bookmarks of all lanes, from all ranks in the cursor
 	Coverage Coverage
@@ -51,7 +54,7 @@ type Start struct {
 // It is derived from the counts that each rank saves beside its bookmarks: see package tally. If no flag
 // is set, as for a cursor without counts, the bookmarks are compared with Start.Passed instead.
 type Coverage struct {
-	// Exact means that no delivered row lies beyond the bookmarks. If Start.Reached does, steps were skipped.
+	// Exact means that no delivered row lies beyond the bookmarks, so any used rows there are from skipped steps.
 	// Exact is never set together with LacksRank or Stale.
 	Exact bool
 	// LacksRank says that the bookmarks of some rank are missing.
@@ -176,6 +179,7 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		last := marks[len(marks)-1]
+		// HasWindowEnd is true for an ordinary bookmark. It is false for a jump, and for any bookmark of v0.2.0.
 		storesPassed := last.IsRecent || last.HasWindowEnd() // bookmarks of v0.2.0 do not
 		stepWasRaised := storesPassed && st.Passed[lane] > last.Passed
 		if !stepWasRaised {

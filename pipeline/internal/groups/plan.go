@@ -23,9 +23,10 @@ import (
 type Config struct {
 	Strategy Strategy
 	Size     int // the maximum number of tokens in a group
-	// Drop omits the documents that are longer than Size. Otherwise, if Split is set, it is called for each of
-	// them, and may return an error to forbid splitting it.
-	Drop  bool
+	// Drop omits the documents that are longer than Size. By default, packing splits them.
+	Drop bool
+	// Split is optional. It is called for each document that is longer than Size and not dropped, and may return an
+	// error to forbid splitting it.
 	Split func(ctx context.Context, document, tokens int) error
 
 	Name    string // the name of the dataset, for messages
@@ -33,8 +34,8 @@ type Config struct {
 	Shards  []int  // the number of documents in each shard
 	// Lengths returns the lengths of the documents from first to end-1.
 	Lengths func(ctx context.Context, first, end int) ([]int, error)
-	// Stored is optional, and avoids reading all lengths at the start. It returns a function that provides the
-	// histogram of a shard (length to number of documents), or nil if the dataset stores no histograms.
+	// Stored is optional, and avoids reading all lengths at the start. Its result, counts, returns the histogram of a
+	// shard: the number of documents of each length. counts is nil if the dataset stores no histograms.
 	Stored func() (counts func(shard int) (map[int]int, error), err error)
 
 	// The strategy GivenLengths uses GivenSize instead of Size, and Given instead of Lengths and Stored.
@@ -145,7 +146,8 @@ func (c Config) windows() (all []*window) {
 	for _, shardSize := range c.Shards {
 		documents += shardSize
 	}
-	maxDocuments := 1 << 21                                  // larger shards are split
+	maxDocuments := 1 << 21 // larger shards are split
+	// 4*c.Size non-empty documents fill at least four rows, even if each has only one token.
 	maxJoined := min(4*c.Size, documents/512, maxDocuments)  // shards are joined up to this size
 	if c.Strategy == Buckets || c.Strategy == GivenLengths { // buckets sort all documents in a single window
 		maxJoined, maxDocuments = math.MaxInt32, math.MaxInt32
@@ -186,6 +188,8 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	err = parallel.For(ctx, len(p.windows), min(8, 2*cores.Of(ctx)), func(ctx context.Context, i int) (err error) {
 		w := p.windows[i]
 		dropped := 0
+		// A histogram describes a whole shard, so it is of no use if the window has only part of one. w.starts has an
+		// entry for every shard in the window, and w.shards only for the whole ones.
 		hasOnlyWholeShards := len(w.shards) == len(w.starts)
 		if stored != nil && hasOnlyWholeShards {
 			p.Groups[i], p.Tokens[i], dropped, err = p.countStored(w, stored)

@@ -94,16 +94,17 @@ func concat(lengths []int, size int) (g grouping) {
 
 // bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
-	sorted, ends := longestFirst(lengths, size)
+	// Split and sort the documents. lengthEnds has an entry for each piece length, from size down to 0.
+	sorted, lengthEnds := longestFirst(lengths, size)
 	// endOf returns the index in sorted at which the pieces of a length end.
-	endOf := func(length int) int { return ends[size-length] }
+	endOf := func(length int) int { return lengthEnds[size-length] }
 	sorted = sorted[:endOf(1)] // drop the empty documents, which come last
 
 	// Assign each piece to a row.
 	rows := bestfit.NewRows(size)
 	rowOf := make([]uint32, 0, len(sorted)) // rowOf[i] is the row of sorted[i]
 	for length := size; length >= 1; length-- {
-		numPieces := endOf(length) - len(rowOf)
+		numPieces := endOf(length) - len(rowOf) // rowOf already covers all longer pieces
 		for range numPieces {
 			row := rows.Add(length) // the fullest row that has enough space, or a new one
 			rowOf = append(rowOf, uint32(row))

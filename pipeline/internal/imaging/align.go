@@ -18,9 +18,11 @@ import (
 
 // aligner keeps the images of a row aligned under random cropping. It is safe for concurrent use.
 //
-// Images of different sizes share a crop through a frame: the crop is chosen for the size of the largest
-// image, and then scaled to the others. The aligner also warns about masks and coordinates that are not
-// cropped and flipped like the row's primary image.
+// When images of different sizes share a crop, the crop is chosen for the largest image, and then scaled to the
+// others. The size of that largest image is called the frame.
+//
+// The primary image of a row is the one that its masks and coordinates refer to. The aligner warns if they are not
+// cropped and flipped like that image.
 type aligner struct {
 	columns  []shards.Column
 	decoders map[string]images.Decoder
@@ -62,7 +64,7 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 		cropKey := fmt.Sprint(options.Scale, options.Ratio)
 		a.crops[c.Name] = cropKey
 		sharing[cropKey]++
-		if c.Kind == "value" { // a nested value may contain several images, so it counts as two
+		if c.Kind == "value" { // a nested value may contain several images, so even one such column shares its crop
 			sharing[cropKey]++
 		}
 	}
@@ -155,7 +157,7 @@ func (f Frames) Of(column string, file []byte) image.Point {
 }
 
 // isBetterFrame reports whether p should replace other as the frame of a crop. The larger image wins, except
-// that with Options.Whole, a JPEG file always wins over other formats.
+// that with Options.Whole, a JPEG file always wins over other formats. Saved states depend on that exception.
 func (a *aligner) isBetterFrame(p, other rowImage) bool {
 	if a.whole && p.isJPEG() != other.isJPEG() {
 		return p.isJPEG()
@@ -176,6 +178,7 @@ func (f Frames) first(column string) rowImage {
 // side by a pixel.
 func sameAspect(a, b image.Point) bool {
 	skew := a.X*b.Y - a.Y*b.X // 0 if a.X/a.Y equals b.X/b.Y exactly
+	// Changing one side by a pixel changes skew by a side of the other image, so the longest side is the tolerance.
 	return max(skew, -skew) < max(a.X, a.Y, b.X, b.Y)
 }
 
@@ -317,11 +320,11 @@ func (a *aligner) inspect(files *batch.Batch, row int, primarySize image.Point) 
 			}
 		case c.Kind == "image", c.Kind == "binary" && decoded:
 			// Images are checked by compare.
-		case c.Kind == "binary" && isCoordinates(c.Name, 2): // such as a depth map in a file of its own format
+		case c.Kind == "binary" && isCoordinates(c.Name, 2): // named like a 2-D array, such as a depth map
 			found = c.Name
-		case a.whole:
+		case a.whole: // search the fields of a nested value, starting at depth 0
 			found = findCoordinates(c.Name, data, 0, 0)
-		default:
+		default: // search text, such as JSON or XML
 			found = findInText(c.Name, data, 0)
 		}
 		if found != "" {
