@@ -62,7 +62,7 @@ func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64
 }
 
 // maxEmptyPasses returns the number of passes after which a lane is certain to have read every file. If none
-// of them produces a row, no later pass will.
+// of them produces a row, no later pass will. That is one pass per group, plus one because the first may start midway.
 func (o *order) maxEmptyPasses() int { return o.Lanes + 1 }
 
 // groupOf returns the files that a lane reads in a pass. The groups rotate, so that in the long run all rows
@@ -157,9 +157,9 @@ const evenEnough = 85
 // ChooseLanes returns a number of lanes, up to limit, among which the files can be dealt evenly. slots is the
 // number of parts that the global batch is divided into.
 //
-// It prefers the largest such number that divides slots, so that no slot reads two lanes. It chooses the largest
-// of all only if that is more than twice as many. For example, with 64 slots, it prefers 32 lanes to 40, but 40
-// to 16.
+// It first finds the largest balanced number of lanes. It then gives up at most half of these lanes for a balanced
+// number that divides slots, so that no slot reads two lanes. For example, with 64 slots and at most 40 balanced
+// lanes, it returns 32 if that is balanced too. Otherwise it returns 40, because 16 is less than half of 40.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
 	isBalanced := func(lanes int) bool { return evenness(sizes, lanes) >= evenEnough }
@@ -178,12 +178,15 @@ func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	return largest
 }
 
-// stretchAt returns the stretch (range of files) that a lane is reading at a position. That is normally a
-// whole pass. After a resume with a change, it may be an entry of the backlog b, which lists the leftover
-// work.
+// stretchAt returns the stretch (range of files) that a lane is reading at a position. Normally, that is all
+// files of the lane's group in the pass at.Pass.
+//
+// A lane that was resumed with a change, such as a new transform, first reads the leftover stretches in its
+// backlog b. For a position in the backlog, stretchAt returns one of those.
 func (o *order) stretchAt(b bookmark.Backlog, lanes, lane int, at bookmark.Position) bookmark.Stretch {
 	if at.InBacklog() {
 		return b.Stretches[b.IndexOf(at)]
 	}
+	// In the normal case, the stretch is the whole pass.
 	return bookmark.Stretch{Lanes: lanes, Lane: lane, Pass: at.Pass, EndFile: len(o.groupOf(lanes, lane, at.Pass))}
 }

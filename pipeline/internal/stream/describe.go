@@ -21,7 +21,7 @@ import (
 const (
 	firstRows   = 16      // the rows in the first call of the transform
 	sampleFiles = 32      // the search first samples about this many files, since a filter may drop whole files
-	searchBytes = 1 << 30 // the search gives up after this many bytes, or a million rows (manyDropped)
+	searchBytes = 1 << 30 // the search gives up after reading this many bytes: see reachedLimit
 
 	largeResults = 1 << 24 // once the results total this many bytes, each call gets only firstRows, to save memory
 )
@@ -79,11 +79,12 @@ func (s *search) run(ctx context.Context) error {
 	if s.isDone() {
 		return nil
 	}
-	const allWindows = manyDropped // the limit on rows ends the search before this one does
+	// The search gives up after manyDropped rows, so allowing that many windows imposes no further limit.
+	const allWindows = manyDropped
 	return s.inFiles(ctx, names, allWindows)
 }
 
-// reachedLimit reports whether the search has reached its limits, and must give up.
+// reachedLimit reports whether the search must give up, having read a million rows (manyDropped) or searchBytes.
 func (s *search) reachedLimit() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
 
 // inFiles searches at most the given number of windows from the start of some files.
@@ -138,9 +139,11 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 	return nil
 }
 
-// learn sets the stream's columns from a non-empty result of the transform. A packed stream gets the token
-// columns that Packing.Choose selects, followed by the columns of Packing.Keep. Once these are set, further
-// calls only record the column names seen and the types of the Packing.Keep columns.
+// learn sets the stream's columns from a result of the transform, unless the result is empty. Without packing,
+// they are simply the result's columns.
+//
+// A packed stream gets the token columns that Packing.Choose selects, followed by the columns of Packing.Keep.
+// They are chosen once, but every call records the result's column names and the types of its Packing.Keep columns.
 func (s *Stream) learn(r *result) error {
 	if r.rows() == 0 {
 		return nil

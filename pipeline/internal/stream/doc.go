@@ -8,11 +8,14 @@
 // the number of lanes. The files are decoded by shards.Scanner. Package bookmark defines the stored
 // position of a lane, and this package has the running lanes.
 //
-// A stored row is a row of a file. The transform is the user's function, which turns stored rows into
-// documents. It reports its inputs if it says which stored row produced each document
-// ([TransformBatch.SetInputs]). A foreign transform runs in another process, such as a Python worker. A
-// cursor is the saved position of a run. A row is delivered once a step of training has had it, and
-// pending until then.
+// These terms are used throughout:
+//
+//   - A stored row is a row of a file.
+//   - The transform is the user's function that processes stored rows. Its output rows are called documents.
+//   - A transform reports its inputs if it says which stored row produced each document ([TransformBatch.SetInputs]).
+//   - A foreign transform runs in another process, such as a Python worker.
+//   - A cursor is the saved position of a run.
+//   - A row is delivered once a training step has received it, and pending until then.
 //
 // # Lanes, passes, windows and sections
 //
@@ -28,11 +31,13 @@
 // memory and shuffled. It may span files, but not passes. Its shuffled rows go to the transform
 // a few at a time, as a [TransformBatch], and the transform may return any number of rows for each.
 //
-// A section (section.go) is the consecutive rows of a lane that are made, kept in memory and
-// bookmarked as one. Without packing, it is the result of one TransformBatch. With packing, it is the packed
-// rows of a whole window, or of several windows if one gives too few, or of a part of one if its
-// documents keep large columns (fullrows.go). A packed row consists of pieces, each a document or a
-// part of one. A kept column, such as a document's images, accompanies the packed tokens: see Packing.Keep.
+// A section (section.go) is a run of consecutive rows of a lane that are produced and buffered together. Without
+// packing, it is the result of one TransformBatch. With packing, it is normally the packed rows of one window. A
+// packed row consists of pieces, each a document or a part of one.
+//
+// Packed tokens may be accompanied by kept columns, such as a document's images (Packing.Keep). To limit memory, a
+// section may then cover only part of a window. Conversely, a section may cover several windows if one produces too
+// few packed rows. fullrows.go has both rules.
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
@@ -42,12 +47,13 @@
 //
 // # Slots and ranks
 //
-// sampler.Endless divides the global batch into slots, whose number changes only with the lanes. Each lane
-// serves neighboring slots, which take its rows in turn, and each rank reads neighboring slots.
-// (If the lanes don't divide the slots, the slots at their borders alternate, so that all lanes are
-// read equally fast.) So a step has the same rows on any number of ranks, and a rank opens only the
-// lanes of its own slots. Ranks that share a lane each make all of its rows, and use their own. The
-// ranks needn't divide the slots: neighboring ranks then share the rows of a slot.
+// A slot is a fixed part of the global batch (see sampler.Endless). Each lane serves neighboring slots, which take
+// its rows in turn, and each rank reads neighboring slots. The number of slots changes only with the number of lanes.
+// So a step has the same rows on any number of ranks, and a rank opens only the lanes of its own slots. Ranks that
+// share a lane each make all of its rows, and use their own.
+//
+// The slots need not divide evenly. A slot on the border between two lanes alternates between them, so that all
+// lanes are read equally fast. A slot on the border between two ranks has its rows split between them.
 //
 // For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
 // 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one
@@ -123,11 +129,14 @@
 //
 // A cursor that would be too large stores less detailed records, so that a change skips more documents.
 //
-// The lane then jumps. It gets a backlog ([bookmark.Backlog]): a list of stretches of files, which it reads
-// before it continues with its own passes. Here the only stretch is the current window, restricted to the
-// rows that the record selects. The row numbers continue without a gap, but skip the holes, which are the
-// rows that some slots have taken ahead of others. If rows 0 to 5 and 7 were delivered, 7 is a hole, and
-// the new rows are numbered 6, 8, 9 and so on.
+// A lane that differs restarts at its pending stored rows, which is called a jump. The lane reads these rows first,
+// and then continues with its own passes. The rows to read first are its backlog ([bookmark.Backlog]), which is
+// stored as a list of file ranges, called stretches. Here the only stretch is the current window, restricted to the
+// rows that the record selects.
+//
+// After a jump, the lane's row numbers continue from the first pending row. A later number may already be used,
+// because some slots take rows ahead of others. Such a number is called a hole, and is skipped. If rows 0 to 5 and 7
+// were delivered, 7 is a hole, and the new rows are numbered 6, 8, 9 and so on.
 //
 // If the example resumes after step 2 with a transform that gives capitals, lane 1 has the backlog a1 a2
 // a3, and step 3 is B0 B1 | A1 A2. A jump depends only on the bookmarks, so ranks that share a lane
@@ -139,10 +148,11 @@
 // ([bookmark.Share]). Bookmarks of earlier releases have no records (unrecorded.go).
 //
 // After a jump, a replay from row 0 would no longer reproduce the run's rows. So the cursor marks
-// the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If it
-// allows changes, a lane without one jumps to an estimate instead (estimate.go). To learn of a change
-// that its own lanes don't show, a rank also checks the first few lanes that have bookmarks, even if it
-// doesn't read them.
+// the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If the
+// resume allows changes, a lane without a bookmark jumps to an estimated position instead (estimate.go).
+//
+// A change may not show in a rank's own lanes. So each rank also checks the first few lanes that have bookmarks,
+// even if it doesn't read them.
 //
 // Changes of the listing are handled before they get here. Package streamstate rejects new files,
 // and passes a lost or replaced file in [Order] with its old size, so that the deal stays the same.

@@ -21,9 +21,9 @@ import (
 // All lanes are read equally fast and have about equal bytes. So if a lane with a bookmark is 40 % through
 // the bytes of pass 2, the others are probably near 40 % of pass 2 as well.
 type estimate struct {
-	pass   int
-	passed float64 // the fraction of the pass's bytes that the known lane has read
-	offset int     // how many shuffled rows of its current window the known lane had used before its bookmark
+	pass         int
+	fractionRead float64 // the fraction of the pass's bytes that the known lane has read
+	offset       int     // how many shuffled rows of its current window the known lane had used before its bookmark
 	// rowsPerByte converts bytes to rows within a file. It is counted in the file that the known lane is in.
 	rowsPerByte float64
 }
@@ -43,6 +43,7 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
 	// at is the start of the lane's shuffle window. If the bookmark covers that whole window, and over half of
 	// its rows were delivered, the window's end (Until) is the better estimate.
+	// The bookmark covers mark.Rows rows, starting at row mark.Before. Training had reached row mark.Passed.
 	deliveredRows := mark.Passed - mark.Before
 	pastHalf := 2*deliveredRows > mark.Rows
 	if pastHalf && s.packsWholeWindows() && mark.HasWindowEnd() {
@@ -64,7 +65,9 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	rowsPerByte := float64(max(1, rows)) / float64(fileBytes)
 	bytesRead := float64(starts[at.File]) + float64(at.Row)/rowsPerByte
 	totalBytes := float64(starts[len(files)])
-	return &estimate{pass: current.Pass, passed: bytesRead / totalBytes, offset: mark.Offset, rowsPerByte: rowsPerByte}, nil
+	return &estimate{
+		pass: current.Pass, fractionRead: bytesRead / totalBytes, offset: mark.Offset, rowsPerByte: rowsPerByte,
+	}, nil
 }
 
 // countRows reads a file, and returns the number of its rows.
@@ -84,19 +87,19 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 	}
 }
 
-// jump returns the position at which a lane continues. lanes is the number of lanes, and before is the lane's next row.
-func (e estimate) jump(o *order, lanes, lane, before int) jump {
-	starts := o.fileOffsets(lanes, lane, e.pass)
+// jump returns the jump that restarts a lane at the estimated position, and numbers its rows from nextRow on.
+func (e estimate) jump(o *order, numLanes, lane, nextRow int) jump {
+	starts := o.fileOffsets(numLanes, lane, e.pass)
 	numFiles := len(starts) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
-	targetByte := float64(e.passed * float64(starts[numFiles]))
+	targetByte := float64(e.fractionRead * float64(starts[numFiles]))
 	// Find the first file that ends after targetByte, or else the last file.
 	file := sort.Search(numFiles-1, func(i int) bool { return float64(starts[i+1]) > targetByte })
 	byteInFile := targetByte - float64(starts[file])
 	row := int(float64(byteInFile*e.rowsPerByte) + 0.5) // the nearest row
 	next := bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
 	unknownLoss := bookmark.Losses{Uncounted: 1} // the jump may skip any number of documents
-	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: unknownLoss}
+	return jump{Backlog: bookmark.Backlog{Next: next}, before: nextRow, losses: unknownLoss}
 }
 
 // jumpEstimator returns a function that estimates the jump of a lane without bookmarks. An estimate reads a

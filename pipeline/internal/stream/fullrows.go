@@ -33,6 +33,8 @@ var keptLimits = [...]struct {
 
 // isComplete reports whether a packed section should end now, rather than take in more stored rows. rows
 // is the number of packed rows that its documents fill.
+//
+// A section normally ends with its window. Kept columns may end it sooner, and merging windows may end it later.
 func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	if s.keepsColumns() && s.reachedKeptLimit(sec, rows) {
 		return true
@@ -48,9 +50,9 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	isSparse := sec.InBacklog() && isSmallerThanWindow
 	mayMergeWindows := o.FullRows || isSparse
 	if mayMergeWindows {
-		return s.isFull(sec, rows)
+		return s.reachedMergeLimit(sec, rows)
 	}
-	return true
+	return true // the section ends with its window
 }
 
 // reachedKeptLimit reports whether a section with kept columns has many rows, or has reached one of keptLimits.
@@ -64,8 +66,8 @@ func (s *Stream) reachedKeptLimit(sec *laneSection, rows int) bool {
 	return rows >= manyRows
 }
 
-// isFull reports whether a section that packs into the given number of rows is large or dense enough.
-func (s *Stream) isFull(sec *laneSection, rows int) bool {
+// reachedMergeLimit reports whether a section that packs into the given number of rows is large or dense enough.
+func (s *Stream) reachedMergeLimit(sec *laneSection, rows int) bool {
 	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
 }
 
@@ -82,6 +84,7 @@ func (s *Stream) padding(tokens, rows int) float64 {
 func (sec *laneSection) extend(next *laneSection) {
 	continuesSameWindow := sec.until == next.until // until is where a section's last window ends
 	if continuesSameWindow {
+		// Keep only next's entry, and make it list the input rows that either section has taken from the window.
 		last := len(sec.windows) - 1
 		next.windows[0].taken = next.windows[0].taken.Union(sec.windows[last].taken)
 		sec.windows = sec.windows[:last]
@@ -118,14 +121,14 @@ type packingStats struct {
 // passEnded says that the pass has just ended.
 func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 	const enoughRows = 50 // in a section of this many rows, one partly empty row is at most 2% padding
-	// With FullRows, only a whole pass can be too small. Without it, the first few sections show the problem.
+	// With FullRows, only a whole pass can be too small. Without it, the first 25 packed rows show the problem.
 	sawWholePass := passEnded && stats.fromStart
 	sawEnoughRows := !o.FullRows && stats.rows >= enoughRows/2
 	if !sawWholePass && !sawEnoughRows {
 		return
 	}
 	padding := s.padding(stats.tokens, stats.rows)
-	sectionsAreSmall := stats.rows < enoughRows*stats.sections
+	sectionsAreSmall := stats.rows < enoughRows*stats.sections // the mean section has fewer than enoughRows rows
 	dropsMostRows := 2*stats.documents < stats.inputs
 	causedByFilter := sectionsAreSmall && dropsMostRows
 	if padding <= 0.02 || !causedByFilter {

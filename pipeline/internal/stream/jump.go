@@ -13,10 +13,10 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 type jump struct {
 	bookmark.Backlog
 	before  int             // the number of the lane's first row after the jump
-	losses  bookmark.Losses // all documents that the lane has left out so far
-	omitted bookmark.Losses // the part of losses that this jump omits, since no record names it
-	// skipped says that the program has skipped steps whose rows the records still list as pending. Those
-	// steps now drop different documents, so the user gets a warning.
+	losses  bookmark.Losses // the documents that the lane has lost during the whole run
+	omitted bookmark.Losses // the part of losses that this jump causes: pending documents that no record lists
+	// skipped reports whether the program has skipped training steps whose rows the records still list as pending.
+	// After the change, those steps contain different documents, so the user gets a warning.
 	skipped bool
 }
 
@@ -52,7 +52,8 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 		j.Holes = oldBacklog.Holes
 		return j
 	}
-	passed := 0 // training has moved past all rows below this number
+	// Training has moved past all rows below passed. Later rows are pending, except those delivered out of order.
+	passed := 0
 	for _, mark := range marks {
 		passed = max(passed, mark.Passed)
 	}
@@ -81,7 +82,7 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 		if len(record.Windows) > 0 { // the lane will read and count the overlong documents again
 			j.losses.TooLong -= mark.OwnLosses.TooLong
 		}
-		delivered := record.Pending.Gaps(mark.Before, mark.End())
+		delivered := record.Pending.Gaps(mark.Before, mark.End()) // the section's rows that are not pending
 		holes = holes.Union(delivered)
 		if len(record.Pending) > 0 {
 			j.before = min(j.before, record.Pending[0].First)
@@ -91,7 +92,9 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	// Add the rows of the last window that no section had reached.
 	if last.Record != nil {
 		leftovers.add(last, last.Record.Later)
-		if last.End() <= passed { // the loop skipped this record, which may report that those rows are unknown
+		// If the record cannot list those rows, it reports a loss of unknown size. The loop above has counted that
+		// loss, unless it skipped the section because nothing in it was pending.
+		if last.End() <= passed {
 			j.omitted.Uncounted += last.Record.Omitted.Uncounted
 		}
 	}

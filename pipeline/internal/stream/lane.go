@@ -101,7 +101,7 @@ func (l *lane) shouldSeek(row int) bool {
 // else at row 0. If the lane can't make the row, the new read session has only an error.
 func (l *lane) restart(row int) *readSession {
 	l.stop()
-	from, known := l.marks.At(row)
+	from, foundBookmark := l.marks.At(row)
 	ctx, cancel := context.WithCancel(l.stream.ctx)
 	session := &readSession{
 		cancel:         cancel,
@@ -119,7 +119,7 @@ func (l *lane) restart(row int) *readSession {
 	// A row before all bookmarks can only be reached by replaying from row 0. If the stream has changed during
 	// the run, a replay would produce different rows.
 	startsMidway := len(l.marks) > 0 && l.marks[0].Before > 0
-	needsReplay := !known && startsMidway
+	needsReplay := !foundBookmark && startsMidway
 	if needsReplay && l.order.changed.Load() {
 		session.err = fault.Optionf("pipeline: cannot rewind stream %s to a step before the loaded checkpoint because its files, transform or "+
 			"settings have changed; load an earlier state, and use the transform and files that it was saved with",
@@ -324,8 +324,9 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		if !afterLostFile {
 			return l.stream.newMismatchError(sec, mark)
 		}
-		// Right after a resume, the stream checks for changes (change.go). Given the error, that check restarts
-		// the lane at the undelivered rows in the bookmark's record.
+		// A lost file explains the difference, so the new rows are normally accepted. The exception is the check
+		// for changes right after a resume (change.go). If the bookmark lists its undelivered rows (Record), the
+		// check can restart the lane at exactly those rows, and the error tells it to do so.
 		isChecking := l.order.check.Load() != nil
 		if isChecking && known.Record != nil {
 			return l.stream.newMismatchError(sec, mark)
@@ -338,7 +339,8 @@ func (l *lane) add(session *readSession, sec *laneSection, afterLostFile bool) e
 		session.sections = append(session.sections, sec)
 	}
 	session.end = sec.end()
-	session.inFlight -= sec.reservations // 1, or 0 if release has already subtracted it
+	// The section is no longer in flight. reservations is 1, or 0 if lane.release has already subtracted the section.
+	session.inFlight -= sec.reservations
 	session.totalSections++
 	session.totalRows += sec.rows()
 	l.evict()

@@ -58,7 +58,8 @@ func (s *Stream) measure(sec *laneSection) error {
 		if err := s.checkKept(doc, length); err != nil {
 			return err
 		}
-		// The remainder of a document that was partly delivered before a resume keeps its own length.
+		// A whole document arrives here with its length still unset. Only the remainder of a document that was
+		// partly delivered before a resume already has a length, which must be preserved.
 		isWholeDocument := doc.length == 0
 		if isWholeDocument {
 			sec.pieces[i].length = length

@@ -21,10 +21,12 @@ import (
 //	old  |     0     |     1     |
 //	new  |   0   |   1   |   2   |
 //
-// New lane 1 takes the last third of old lane 0's remaining work, and the first third of old lane 1's. The
-// fraction applies separately to the current sections, to the current file, and to the bytes of the unread
-// files. If a cut falls inside a file, both lanes read the file, and each transforms its share of the
-// rows. So all new lanes reach the next pass at about the same time.
+// New lane 1 takes the last third of old lane 0's remaining work, and the first third of old lane 1's. So all new
+// lanes reach the next pass at about the same time.
+//
+// Three kinds of work are divided separately: the rows that were loaded but not delivered, the rest of the current
+// file, and the bytes of the unread files. If a cut falls inside a file, both lanes read the file, and each
+// transforms its share of the rows.
 
 // fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
 type fraction struct{ first, end, of int }
@@ -57,8 +59,9 @@ func firstUnstartedPass(old []jump) (pass int) {
 func (o *order) redeal(old []jump, lane int) jump {
 	firstFreshPass := firstUnstartedPass(old)
 	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: firstFreshPass}}}
-	// Lay the lanes out as in the diagram above. For both rows to be equally wide, a lane's width is the number of
-	// lanes in the other row. From 2 lanes to 3, old lanes are 3 wide and new ones 2, so new lane 1 covers [2, 4).
+	// Divide all work into len(old)*o.Lanes equal units, so that every old and new lane has a whole number of them,
+	// its width. From 2 lanes to 3, there are 6 units. The old lanes cover [0, 3) and [3, 6), and the new lanes
+	// cover [0, 2), [2, 4) and [4, 6).
 	oldWidth := o.Lanes
 	newWidth := len(old)
 	first, end := lane*newWidth, (lane+1)*newWidth
@@ -184,8 +187,10 @@ func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 // changeLanes restarts this rank's lanes from bookmarks (saved positions) that were saved with a different
 // number of lanes. It collects the unfinished work of each old lane, and divides it among the new lanes.
 func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
-	st := c.start                                 // the loaded state
-	oldLanes := o.EarlierLanes[st.Deal(st.Deals)] // the number of lanes when the bookmarks were saved
+	st := c.start // the loaded state
+	// Each change of the number of lanes starts a new deal (division of the files). st.Deals is the index of the
+	// current deal, and st.Deal returns the index of the oldest deal that a bookmark was saved in.
+	oldLanes := o.EarlierLanes[st.Deal(st.Deals)]
 	marks := st.ByLane(oldLanes)
 	estimateJump := s.jumpEstimator(ctx, o, marks)
 	isApproximate := st.CanChange() != nil // some bookmarks are missing or out of date

@@ -37,12 +37,12 @@ type groupYield struct {
 	storedBytes int64 // the size of the group's files
 
 	// These fields are for the estimate.
-	rows         int     // the rows that the read session has made in this pass
+	rows         int     // the rows produced in this pass since the lane last started reading, as on a resume
 	decodedBytes int64   // the size of the input that was read for them
-	share        float64 // the fraction of the group that these rows represent, up to 1
+	share        float64 // the fraction of the group's bytes that is assumed to yield rows at this rate, up to 1
 
 	// These fields are for the exact count.
-	minRows  int  // a lower bound for the rows of the whole group
+	minRows  int  // the rows known so far; unlike rows, it may include those from before a resume
 	complete bool // whether the pass has ended, so that minRows is the exact count
 }
 
@@ -72,7 +72,8 @@ func (y groupYield) estimateIsFarBelow(other groupYield) bool {
 	if other.rows < significantRows/3 || expected < significantRows {
 		return false
 	}
-	// To be conservative, assume that the unread part of each group has the mean rate.
+	// To be conservative, apply each group's rate only to its share, and assume the mean rate for the rest. That
+	// moves the rate toward the mean: with a mean of 10 and a share of 0.25, a rate of 2 becomes 10 + 0.25*(2-10) = 8.
 	mean := (y.share*rate + other.share*otherRate) / (y.share + other.share)
 	rate = mean + y.share*(rate-mean)
 	otherRate = mean + other.share*(otherRate-mean)
@@ -146,6 +147,8 @@ func (l *lane) countRowsOfPass(counter *passCounter, sec *laneSection) {
 	counter.rows += sec.rows()
 	counter.decodedBytes += sec.size
 	counter.minRows = sec.end() - counter.before
+	// The rows so far say nothing about unopened files, and little about a large file that was barely begun. So the
+	// share covers only the opened files, and at most maxExtrapolation times the bytes read.
 	currentFile := sec.until.File
 	openedBytes := counter.starts[currentFile+1] - counter.starts[counter.from.File]
 	counter.share = float64(min(openedBytes, maxExtrapolation*counter.decodedBytes)) / float64(counter.storedBytes)
@@ -187,8 +190,9 @@ func (s *Stream) CompareBookmarks() {
 		// The bytes that the lane has read are only known to the nearest file. The low estimate of its yield
 		// assumes that the current file was read completely, and the high estimate that none of it was.
 		//
-		// Both are recorded as if they were separate groups. A lane should cause a warning only if even its high
-		// estimate is too small. So only high is marked complete, which countIsFarBelow requires of the smaller side.
+		// Warn only if one lane's high estimate is far below another lane's estimate. countIsFarBelow requires the
+		// smaller yield to be complete, so only high is marked complete. Lane n records low as group 2n and high
+		// as group 2n+1, so that neither replaces the other.
 		earlierPassBytes := int64(mark.Pass) * starts[len(starts)-1]
 		low := groupYield{storedBytes: earlierPassBytes + starts[mark.Until.File+1], minRows: mark.End()}
 		high := groupYield{storedBytes: earlierPassBytes + starts[mark.File], minRows: mark.Before, complete: true}

@@ -42,8 +42,9 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		stretch := order.stretchAt(s.backlog, order.Lanes, s.lane.number, from)
 		windows, err := s.readStretch(ctx, stretch, from)
 
-		// If the file was replaced by one that ends before from.Row, continue with the next file, unless the
-		// start bookmark describes rows at this exact position. A jump is a bookmark without rows.
+		// If the file was replaced by one that ends before from.Row, continue with the next file. But if the start
+		// bookmark describes rows at this exact position, those rows cannot be reproduced, so return the error. A
+		// jump is a bookmark that has only a position, and no rows to reproduce.
 		maySkipFile := from != start.Position || start.IsJump()
 		if errors.Is(err, fault.ErrShortened) && maySkipFile {
 			nextFile := bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1}
@@ -180,12 +181,13 @@ func (s *scheduler) reserveSection(ctx context.Context) error {
 }
 
 // windowLimit returns the maximum size of a window. packedLength is the number of tokens in a packed row, or 0
-// without packing. At 4 bytes of text per token, a window fills about 180 packed rows.
+// without packing.
 func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
 	switch {
 	case s.Window > 0:
 		return shards.WindowLimit{Rows: s.Window, Bytes: 1 << 30}
 	case packedLength > 0:
+		// At 4 bytes of text per token, 768*packedLength bytes fill 768/4 = 192 packed rows.
 		return shards.WindowLimit{Rows: 1 << 17, Bytes: min(max(1<<20, 768*int64(packedLength)), 32<<20)}
 	}
 	return shards.WindowLimit{Rows: 1 << 13, Bytes: 8 << 20}

@@ -26,20 +26,20 @@ type laneSection struct {
 	before       int              // the number of its first row in the lane
 	hash         int              // see Stream.hash
 	inputs       int              // the number of stored rows that were read for it
-	size         int64            // the decoded size of those rows, in bytes
+	size         int64            // the decoded size of those input rows, in bytes
 	file         string           // the file in which its window begins, for messages
 	until        bookmark.FileRow // the row after its last window
-	reservations int              // what the section adds to readSession.inFlight: 1, or 0 after lane.release
+	reservations int              // 1 if the lane counts it as being produced (readSession.inFlight), otherwise 0
 
-	windows []sectionWindow
+	windows []sectionWindow // the windows that its stored rows come from
 	holes   bookmark.Runs   // the row numbers that it skips: see bookmark.Backlog.Holes
-	losses  bookmark.Losses // the documents that the lane has left out before it
-	leftOut int             // pending documents from before a change that the new transform hasn't made again
+	losses  bookmark.Losses // the documents that the lane has dropped before this section
+	leftOut int             // the pending documents that this section drops, since the new transform omits them
 
 	// The following fields are set only if the stream is packed.
 	tokens        int
 	tooLong       int                               // the documents that were left out for their length
-	bytes         int                               // the size of its results
+	bytes         int                               // the size of the transform's output, in bytes
 	missingInputs int                               // how many more stored rows it needs to match the size of its first window
 	shuffle       func(n int, purpose string) []int // window.shuffle of its first window
 
@@ -135,9 +135,10 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	}
 	sec.Offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
+	// Record which rows of the window this section has taken, and which remain for later sections.
 	sec.windows = []sectionWindow{{spans: w.Spans, taken: taken, later: w.picked.Slice(end, bookmark.Samples)}}
 	for i, r := range results {
-		sec.bytes += r.bytes() - r.addedBytes    // columns that were added late do not count: see optional.go
+		sec.bytes += r.bytes() - r.addedBytes    // see result.addedBytes for why these do not count
 		if unit := i - wholeBatches; unit >= 0 { // one of the extra batches
 			s.addRest(sec, w.partial[unit], r) // appends to sec.pieces
 			continue

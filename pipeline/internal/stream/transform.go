@@ -52,15 +52,17 @@ type result struct {
 	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
 	leftOut []string                // see TransformBatch.LeaveOut
 
-	addedBytes int // the size of the columns from AddOptional
+	// addedBytes is the size of the optional columns that the stream's first documents did not have. Earlier releases
+	// dropped such columns. To keep their saved states valid, the size limits for packing exclude these bytes.
+	addedBytes int
 
 	provenance // traces the output rows to their inputs, for saved states
 
 	storedOrderOnce sync.Once
-	storedOrder     []batch.Column // the columns in their stored order, cached for hashing
+	storedOrder     []batch.Column // the columns in the file's order, if the reader reordered them; see hashedColumns
 
 	locateOnce sync.Once
-	located    []batch.Origin // the cached result of locateAll
+	located    []batch.Origin // origins in the form that is reported to the user, cached by locateAll
 }
 
 func (r *result) rows() int {

@@ -75,18 +75,19 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, laneShar
 	return w
 }
 
-// pick restricts the window to the rows that were not delivered before a change. current.Windows has a selection
-// for each window of that time, which lists the entirely undelivered rows (Whole) and the partly delivered ones.
+// pick restricts the window to the rows that were not delivered before a change. saved.Windows has one selection
+// for each old window, that is, each window that was being read before the change. A selection lists the positions
+// of the entirely undelivered rows (Whole) and of the partly delivered ones (Partial).
 //
 // Usually, one selection has exactly the spans of w, and its positions apply directly. If a file has changed,
 // the windows may have different boundaries, and thus a different shuffle. pick then recomputes the shuffle of
 // each old window that overlaps w, and maps each old position to a row of a file, and that row to its new
 // position.
-func (w *window) pick(current bookmark.Stretch, files []string) {
+func (w *window) pick(saved bookmark.Stretch, files []string) {
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
-	if i := slices.IndexFunc(current.Windows, hasSameSpans); i >= 0 {
-		w.picked = current.Windows[i].Whole.Within(0, len(w.rows))
-		w.partial = current.Windows[i].Partial
+	if i := slices.IndexFunc(saved.Windows, hasSameSpans); i >= 0 {
+		w.picked = saved.Windows[i].Whole.Within(0, len(w.rows))
+		w.partial = saved.Windows[i].Partial
 		return
 	}
 	w.picked = nil
@@ -95,12 +96,12 @@ func (w *window) pick(current bookmark.Stretch, files []string) {
 		newPositionOf[w.fileRowAt(position)] = position
 	}
 	start := bookmark.FileRow{File: w.start.File, Row: w.start.Row}
-	for _, old := range current.Windows {
+	for _, old := range saved.Windows {
 		overlaps := old.End().Compare(start) > 0 && old.Start().Compare(bookmark.EndOf(w.Spans)) < 0
 		if !overlaps || old.End().File >= len(files) {
 			continue
 		}
-		oldWindow := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, current.Pass, current.Share)
+		oldWindow := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, saved.Pass, saved.Share)
 		translate := func(oldPositions bookmark.Runs) bookmark.Runs {
 			var newPositions []int
 			for position := range oldPositions.Within(0, len(oldWindow.rows)).All() {
