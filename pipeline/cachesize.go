@@ -26,8 +26,8 @@ import (
 //
 // There are two checks:
 //
-//  1. The cache must be able to hold the first steps of each source. Otherwise follow fails for training data. For
-//     what may be a test set, it warns, and the tables go on without looking ahead.
+//  1. The cache must be able to hold the first steps of each source, or follow fails. Config.Select and the order
+//     "sequential" are typical of a test set, so with them it only warns, and the tables do not prefetch.
 //  2. The cache should suffice for all sources and local ranks together. Otherwise follow warns.
 func (d *openData) follow(p *plan) error {
 	d.warnOfOrder(p)
@@ -55,9 +55,9 @@ type cacheAdvisor struct {
 	data    *openData
 	sampler sampler.Distributed
 	tables  []footprint.Table // one entry per table in view.Set.Tables; nil if the table does not use the cache
-	fetched []footprint.Table // the non-nil entries of tables; the first one is asked about the cache itself
+	cached  []footprint.Table // the non-nil entries of tables; the first one is asked about the cache itself
 
-	warnedPeak atomic.Int64 // the cacheDemand.peak that check has warned of, or 0
+	warnedPeak atomic.Int64 // the peak demand in bytes that was warned of before reading began, or 0
 	// firstShortage measures and explains the demand once, when a table first runs out of cache space. By then
 	// the actual sizes of some shards are known, and the other ranks have opened the dataset.
 	firstShortage func() (cacheDemand, string)
@@ -78,23 +78,23 @@ func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
 		table := t.Footprint()
 		a.tables = append(a.tables, table)
 		if table != nil {
-			a.fetched = append(a.fetched, table)
+			a.cached = append(a.cached, table)
 		}
 	}
 	a.firstShortage = sync.OnceValues(func() (cacheDemand, string) {
-		observedRanks := min(1+a.fetched[0].Peers(), d.cfg.World) // this process and those that share its cache
+		observedRanks := min(1+a.cached[0].Peers(), d.cfg.World) // this process and those that share its cache
 		ranks := max(d.cfg.localRanks(), observedRanks)
 		demand := a.measure(footprint.NewMeter(a.tables), ranks)
 		return demand, a.explain(demand)
 	})
-	for _, t := range a.fetched {
+	for _, t := range a.cached {
 		t.OnShortage(a.warn)
 	}
 	return a
 }
 
-// warn reports that a table has run out of cache space. If check has already warned about slow reading, that
-// warning is repeated only if the demand has grown by more than 25%.
+// warn reports that a table has run out of cache space. If the user was warned of slow reading before it began,
+// that warning is repeated only if the demand has since grown by more than 25%.
 func (a *cacheAdvisor) warn(problem string) {
 	demand, explanation := a.firstShortage()
 	warnedPeak := a.warnedPeak.Load()
@@ -107,11 +107,11 @@ func (a *cacheAdvisor) warn(problem string) {
 // check warns if the cache is too small.
 func (a *cacheAdvisor) check() {
 	needsFetching := func(t footprint.Table) bool { return !t.Complete() }
-	if !slices.ContainsFunc(a.fetched, needsFetching) {
+	if !slices.ContainsFunc(a.cached, needsFetching) {
 		return
 	}
 	meter := footprint.NewMeter(a.tables)
-	if meter.Total <= a.fetched[0].Budget(meter.Total).Bytes { // the whole dataset fits
+	if meter.Total <= a.cached[0].Budget(meter.Total).Bytes { // the whole dataset fits
 		return
 	}
 	if demand := a.measure(meter, a.data.cfg.localRanks()); demand.peak > demand.budget.Bytes {
@@ -124,7 +124,7 @@ func (a *cacheAdvisor) check() {
 func (a *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
 	demand := cacheDemand{ranks: ranks, meter: meter}
 	demand.peak = demand.meter.Peak(machineSteps(a.sampler, ranks), a.data.reader.Needs)
-	demand.budget = a.fetched[0].Budget(demand.meter.Total)
+	demand.budget = a.cached[0].Budget(demand.meter.Total)
 	return demand
 }
 
@@ -155,8 +155,8 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 	}
 }
 
-// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for prefetched
-// shards, but at most 25% more than the whole dataset.
+// recommendedSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
+// prefetched shards, but at most 25% more than the whole dataset.
 func (d cacheDemand) recommendedSize(peak int64) int64 {
 	return min(2*peak, d.meter.Total+d.meter.Total/4)
 }
@@ -164,7 +164,7 @@ func (d cacheDemand) recommendedSize(peak int64) int64 {
 // explain returns the part of a warning that states the required size, the limit and the advice.
 func (a *cacheAdvisor) explain(demand cacheDemand) string {
 	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
-		plural(demand.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
+		plural(demand.ranks, "rank"), plural(len(a.cached), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
 }
 
 // advice names a cache size that is large enough. It also names an order that fits the present size,

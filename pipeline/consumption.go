@@ -67,17 +67,18 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	}
 	// With gradient accumulation, the position consists of whole optimizer steps and some extra batches. Each
 	// optimizer step has shape.Batches batches on each of shape.Ranks ranks.
-	optimizer, extraBatches, shape, err := splitCursor(c)
+	atOptimizerStep, extraBatches, shape, err := splitCursor(c)
 	switch {
 	case err != nil:
 		return nil, err
-	case streamstate.Describes(optimizer.Order): // the run has streams
+	case streamstate.Describes(atOptimizerStep.Order): // the run has streams
 		return consumedWithStreams(c)
 	case extraBatches > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
-		return consumedWithoutStreams(optimizer, unknown)
+		return consumedWithoutStreams(atOptimizerStep, unknown)
 	}
+	// In the usual case, there are no extra batches, or they all have the same size.
 	rowsPerBatch := c.Global / shape.Batches // on all ranks together
-	return consumedWithoutStreams(optimizer, rowsPerBatch*extraBatches)
+	return consumedWithoutStreams(atOptimizerStep, rowsPerBatch*extraBatches)
 }
 
 // hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
@@ -117,7 +118,7 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 
 // consumedWithStreams is Consumed for a run with streams.
 func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
-	run, err := readRun(c)
+	run, err := readRun(c) // a savedRun, which has the sources, the position, and the counts that each rank saved
 	if err != nil {
 		return nil, err
 	}
@@ -182,20 +183,22 @@ func (r savedRun) checkRanks() error {
 }
 
 // rows returns the rows, the tokens and the padding of each source.
+//
+// Normally, these are the sums of the counts that the ranks saved. If those are missing or incomplete, only the
+// number of rows is known, because it can also be computed from the saved position.
 func (r savedRun) rows() []Consumption {
-	// The position alone determines the rows of each source, but not its tokens. The ranks' saved counts have both.
-	counts := tally.Unrecorded(r.taken(r.at))
+	counts := tally.Unrecorded(r.taken(r.at)) // the fallback: the rows drawn before the saved position, r.at
 	if len(r.counts) > 0 {
 		r.counts.CatchUp(r.at, r.taken) // updates, in place, any counts that are older than the position
 		const rank, world = 0, 1        // the share of a sole rank is the sum over all saved ranks
 		counts = r.counts.ShareOf(rank, world)
 	}
-	betweenOptimizerSteps := r.within <= 0
+	betweenOptimizerSteps := r.within <= 0 // within counts the delivered batches of an unfinished optimizer step
 	all := make([]Consumption, len(counts))
 	for id, count := range counts {
-		hasAllRanks := !count.Lost
+		isComplete := !count.Lost
 		switch {
-		case hasAllRanks:
+		case isComplete:
 			all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
 		case betweenOptimizerSteps: // fall back to All, the row count that follows from the position
 			all[id] = Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}

@@ -18,20 +18,20 @@ import (
 // counter counts the rows and tokens that a pipeline with streams delivers, for [Consumed]. Package
 // tally explains the method. A pipeline without streams has a nil counter.
 //
-// Steps are recorded when they are prefetched. If Resume leaves the steps unchanged, prefetched steps are not
-// read again, so the pipeline must keep its existing counter.
+// A step is "recorded" when it is prefetched, and "delivered" when the training loop receives it. A prefetched step
+// is not read again after a Resume that leaves the steps unchanged, so the pipeline must then keep its counter.
 type counter struct {
 	*tally.History // stores the counts, and provides Steps, Position, Record, Deliver and Resume
 	data           *openData
 
-	// plan is the plan that the counter was created for, and inUse is the one that the loader reads. They have the
-	// same steps, but may be different objects after Resume. Only inUse has the loader's recent steps in its cache.
-	plan   *plan
-	inUse  atomic.Pointer[plan]
-	latest atomic.Pointer[epochSteps] // computes the steps that are not in that cache
+	plan *plan // the plan that the counter was created for
 
-	uncounted  atomic.Pointer[stepRange] // the steps that recount must count, or nil
-	recounting sync.Mutex                // held while recount counts them
+	// The counter looks up a step's samples in the cache of the plan that the loader reads, or else computes them.
+	inUse  atomic.Pointer[plan]       // the loader's plan; after Resume, it may be a new object with the same steps
+	latest atomic.Pointer[epochSteps] // computes steps, for the epoch that was last requested
+
+	uncounted  atomic.Pointer[stepRange] // after Resume, the past steps that the saved counts omit, or nil
+	recounting sync.Mutex                // held while those steps are counted again
 }
 
 // stepRange is the steps from start up to, but not including, end.
@@ -50,7 +50,7 @@ func newCounter(data *openData, p *plan) *counter {
 		Steps:        p.steps,
 		Accumulation: batchesPerStep,
 		Taken:        taken,
-		Ahead:        2*data.cfg.Prefetch + pythonSteps,
+		Ahead:        2*data.cfg.Prefetch + pythonSteps, // the most steps that are read but not yet delivered
 	})
 	c := &counter{History: history, data: data, plan: p}
 	c.inUse.Store(p)
@@ -245,7 +245,9 @@ func (c *counter) savedCounts(saved, initialCursor sampler.Cursor) (counts tally
 	if isStale && savedByThisRank && sameSteps { // recount will add the missing steps
 		return run.counts.ShareOf(rank, world), first.Since, nil
 	}
-	run.counts.CatchUp(run.at, run.taken) // updates any stale counts in place, but only their row totals
+	// Usually the counts are up to date, and CatchUp does nothing. For stale counts, it updates the row totals of the
+	// whole run, and marks the per-rank counts as incomplete.
+	run.counts.CatchUp(run.at, run.taken)
 	return run.counts.ShareOf(rank, world), nil, nil
 }
 
@@ -269,6 +271,7 @@ func readRun(c sampler.Cursor) (r savedRun, err error) {
 	if r.State, err = streamstate.Parse(r.optimizer.Order); err != nil {
 		return r, err
 	}
+	// Rebuild the sampling order from the saved state and the global batch size alone.
 	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: runstate.Data{Global: c.Global}})
 	if err != nil {
 		return r, err

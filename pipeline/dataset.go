@@ -19,9 +19,9 @@ import (
 // Weighted and Mix draw different samples in each epoch, so call them last. If Select, Split or Weighted follows
 // either of them, all epochs use the same draw. The same is true if Pack or Bucket follows Weighted.
 //
-// Select, Split and Weighted depend on row numbers, so they freeze the list of files. They use the list from the
-// original Dataset's last Open or, if it was never opened, from their own first Open. Files that are added later
-// are ignored with a warning. A changed or removed file is an error.
+// Select, Split and Weighted depend on row numbers, so they freeze the list of files. For example, d.Select(rows)
+// reads the files that d found when it was last opened. If d was never opened, the list is fixed when the selection
+// is first opened. Files that are added later are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
 	// open opens the files and applies the operations. common has the defaults for the options of all tables. use says
 	// how later operations will read the tables: view.Direct if they only renumber rows, and higher values if they
@@ -237,23 +237,23 @@ func freeze(d Dataset) Dataset {
 }
 
 // then returns a Dataset that opens d and applies operation to it. It is compose for a single dataset.
-func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
-	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
+func (d Dataset) then(use view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
+	return compose([]Dataset{d}, use, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
-// compose returns a Dataset that opens sets in parallel and applies operation to them. need states how the
-// operation uses the underlying tables. If operations are chained, a table is opened with the highest view.Use
+// compose returns a Dataset that opens sets in parallel and applies operation to them. use states how the
+// operation reads the underlying tables. If operations are chained, a table is opened with the highest view.Use
 // among them.
-func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
+func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {
 		parts := make([]Dataset, len(sets))
 		for i, d := range sets {
 			parts[i] = freeze(d)
 		}
-		return compose(parts, need, operation)
+		return compose(parts, use, operation)
 	}
-	open := func(common shards.Options, laterNeed view.Use) (*view.Set, error) {
+	open := func(common shards.Options, laterUse view.Use) (*view.Set, error) {
 		parts := make([]*view.Set, len(sets))
 		// The datasets open in parallel, but their warnings are delivered in order.
 		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
@@ -262,7 +262,7 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 			}
 			opts := common
 			opts.Context = ctx
-			parts[i], err = sets[i].open(opts, max(laterNeed, need))
+			parts[i], err = sets[i].open(opts, max(laterUse, use))
 			return err
 		})
 		var set *view.Set

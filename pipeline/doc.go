@@ -54,23 +54,30 @@
 // Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
 // step. It reads no rows: package sampler computes any step from the seed, the epoch, the rank and
 // the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
-// streamplan.go keeps the bookmarks of streams. openData.arrangeStreams then hands the plan to the streams, and
-// openData.follow (cachesize.go) to the tables. From it, a table knows which shards to fetch next, and
-// which to evict: see shards.Table.Follow. All this happens in Open, which fails if the cache can't
-// hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.
+// streamplan.go saves and restores the file positions of streams.
+//
+// Open then passes the plan to the streams (opendata.go) and to the tables (cachesize.go). From it, a
+// table knows which shards to fetch next, and which to evict: see shards.Table.Follow. Open fails if the cache
+// cannot hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
-// which yields the batches in order. batchReader (read.go) makes one batch. It replaces buckets by
-// their rows, waits for streams, and has view.Reader copy the rows from the tables. Then it runs the
-// processors: package internal/imaging decodes images, and usercode.go calls Config.Transform.
-// If a sample can't be read and Options.SkipBad allows it, the skipper (badsamples.go) chooses another
-// one (replacements.go), and reads the step again. With streams, counter.go counts the rows and tokens
-// that the loop gets, which [Consumed] (consumption.go) reads from saved cursors.
+// which yields the batches in order. batchReader (read.go) makes one batch:
+//
+//  1. After [Dataset.Bucket], each planned sample is a group of rows, so it looks up those rows.
+//  2. It waits until any streams have produced their rows.
+//  3. It copies the rows into a batch, with view.Reader.
+//  4. It decodes images (package internal/imaging), and calls Config.Transform (usercode.go).
+//
+// If a sample cannot be read and Options.SkipBad allows it, badsamples.go chooses a replacement
+// (replacements.go), and reads the step again.
+//
+// With streams, counter.go counts the rows and tokens that the training loop receives. The counts are saved
+// in cursors, where [Consumed] (consumption.go) reads them.
 //
 // # How a run resumes
 //
 // A cursor has no list of samples. It has the epoch, the number of finished steps, the global batch,
-// the seed, the tail, and a text that describes the order and the data. Step s has the positions from
+// the seed, Config.Tail, and a text that describes the order and the data. Step s has the positions from
 // s×G to (s+1)×G-1 of the epoch's order, where G is the global batch. That holds on any number of
 // ranks, which only divide those positions among themselves. So resuming is arithmetic.
 //
@@ -82,7 +89,8 @@
 //
 // resumer (resume.go) compares the cursor with the opened data, and returns a plan and a step. In the
 // simple case, that is the plan that Open has made, and sampler.Distributed.Resume does the arithmetic.
-// The cursor may also record what the options don't say: the lanes that "streaming:auto" has chosen,
+//
+// The cursor may also record what the options don't say: how many shards "streaming:auto" chose to read at once,
 // or earlier weights of a mixture. Then package internal/runstate builds the order from that record, or
 // internal/streamstate if there are streams. Only after all checks have passed does Pipeline.adopt
 // replace the plan, and tell the tables and the streams.

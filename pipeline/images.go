@@ -13,9 +13,11 @@ import (
 // Images configures how image files are decoded. By default, they become RGB pixels of type uint8, rotated
 // according to their EXIF orientation.
 //
-// Random augmentations depend only on the seed, the epoch and the sample, and also on the step after Weighted or
-// Mix. Images in one row that have the same random crop settings and aspect ratio are cropped to the same
-// region, even if their resolutions differ.
+// Random augmentations depend only on the seed, the epoch and the sample. [Dataset.Weighted] and [Mix] can repeat a
+// sample within an epoch, so with them, augmentations also depend on the step.
+//
+// Images in one row that have the same random crop settings and aspect ratio are cropped to the same region, even
+// if their resolutions differ.
 type Images struct {
 	// Height and Width set the output size. If they are 0, each image keeps its size. The column is then ragged,
 	// and an extra column such as "image:size" contains the height and width of each image.
@@ -100,9 +102,10 @@ func (im Images) options() imaging.Options {
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Frames struct{ row imaging.Frames }
 
-// Of returns images.Decoder.Frame for an image file of a column. If file is nil, it stands for the
+// Of returns the value of images.Decoder.Frame for an image file of a column. That is the size of a reference
+// image, in which the random crop is chosen before it is scaled to the file. If file is nil, it stands for the
 // column's first image. The result is zero if the column shares no random crop.
 //
-// The frame is the size of the largest image that has the same aspect ratio and the same crop.
-// With Options.Whole, JPEG files come before others, since saved positions depend on that.
+// The reference is the row's largest image with the same aspect ratio and crop settings. With Options.Whole, a
+// JPEG file is preferred even to a larger image in a different format, so that saved runs keep their crops.
 func (f Frames) Of(column string, file []byte) image.Point { return f.row.Of(column, file) }

@@ -31,7 +31,8 @@ func (d *openData) firstTable() *shards.Table {
 	return nil
 }
 
-// hasBuckets reports whether the samples of the plan are buckets of rows.
+// hasBuckets reports whether the samples of the plan are buckets of rows (see Dataset.Bucket). reader.Tokens names
+// what the buckets are sorted by, and is empty without them.
 func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
 
 // hasEpoch reports whether an epoch exists. An endless stream has only epoch 0.
@@ -72,8 +73,9 @@ func (d *openData) arrangeStreams(p *plan) {
 			Files:        component.Files,
 			Folder:       component.Folder,
 		}
-		slack := d.laneSlack(p, component.ID, component.Weight)
-		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
+		bufferedRows := d.laneSlack(p, component.ID, component.Weight)
+		// Sections limits how many parts of a lane are produced concurrently.
+		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transforms, Sections: max(2, workers)})
 		s.Resume(p.stream.starts[component.ID])
 	}
 }
@@ -91,9 +93,10 @@ func (d *openData) laneSlack(p *plan, sourceID, weight int) int {
 	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
 	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
 
-	slotDrift := p.stream.slack(sourceID, p.stream.starts[sourceID]) // includes a margin of 4 rows per slot
+	// A lane has Slots/lanes slots. slotDrift is how many rows they are apart, with a margin of 4 rows for each slot.
+	slotDrift := p.stream.slack(sourceID, p.stream.starts[sourceID])
 	if hasLargeRows && len(p.stream.Components) == 1 {
-		// Without a mixture, no slot gets far ahead, so save memory by reducing that margin to 1 row per slot.
+		// Without a mixture, no slot gets far ahead, so save memory by removing 3 of those 4 rows.
 		slotDrift -= 3 * p.stream.Slots / lanes
 	}
 	return rowsInFlight/lanes + slotDrift
@@ -109,7 +112,7 @@ func (d *openData) fileOf(sample int, column string) string {
 	}
 	rowFile := d.reader.File(sample)
 	if column != "image" && imageFileName().MatchString(rowFile) {
-		// The row is named after an image file, which may belong to a different column. Do not blame that file.
+		// The row is named after an image file, which normally stores the column "image". Do not blame it for others.
 		return "the row of " + rowFile
 	}
 	return rowFile

@@ -39,8 +39,8 @@ type Pipeline struct {
 	batches batchReader
 	active  activeReads // lets Close cancel running reads
 
-	// Finding the columns of streams (describeStreams) may have to wait until after Open. Until then, undescribed
-	// keeps the tables' allocator, which describeStreams may switch. It is nil once the columns are known.
+	// undescribed is non-nil while the columns of streams are still unknown, which may last until Describe is called.
+	// It is the tables' allocator, which must be replaced if the columns turn out to have images to decode.
 	undescribed *switchableAllocator
 	describing  sync.Mutex // held while Describe calls describeStreams
 }
@@ -247,8 +247,9 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Transform != nil {
 		p.batches.processors = append(p.batches.processors, processor{p.cfg.transform, &p.batches.times.transform})
 	}
+	// The prefetch depth is fixed if loaderConfig.Prefetch is set. Otherwise it starts at MinPrefetch, and may grow.
 	loaderConfig := loader.Config{Workers: p.cfg.Workers, AutoWorkers: p.cfg.AutoWorkers, Prefetch: p.cfg.Prefetch, PrefetchBytes: p.cfg.PrefetchBytes}
-	if p.cfg.Prefetch == 0 { // start with the default depth, and let the loader increase it
+	if p.cfg.Prefetch == 0 { // the user has not chosen a depth
 		p.cfg.Prefetch = p.defaultPrefetch()
 		loaderConfig.MinPrefetch = p.cfg.Prefetch
 	}
@@ -318,7 +319,7 @@ func (p *Pipeline) rowBytes() int {
 	if table == nil || p.hasBuckets() || columnsPending {
 		return imageBytes
 	}
-	bytes, ragged := 8, false
+	bytes, ragged := 8, false // the estimate starts above 0, because the caller divides by it
 	for _, c := range p.columns {
 		bytes += c.RowBytes()
 		ragged = ragged || c.Ragged()

@@ -19,8 +19,11 @@ import (
 
 // plan says which samples this rank reads in each step of each epoch. It computes them from the seed,
 // and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
+//
+// The sampler produces optimizer steps, and the plan yields one step per batch. The two are the same unless
+// Config.Accumulation splits each optimizer step into several batches.
 type plan struct {
-	recent recentSteps // used only with streams
+	recent recentSteps // caches the latest steps; used only with streams
 
 	runState runstate.State      // the sampling order and its history, as cursors record them
 	sampler  sampler.Distributed // this rank's share of the order, in optimizer steps
@@ -131,7 +134,7 @@ func (p *plan) splitSteps(c Config, endless bool) {
 	rankHasShortStep := p.steps > fullSteps   // p.steps still counts optimizer steps
 	p.splitter = stepSplitter{fullSteps: fullSteps, size: divideUp(p.batches.Size, batchesPerStep), sampler: d}
 
-	// Even with DropLast, the rank has the short step if padding has filled it.
+	// Count the batches of the short step, unless DropLast has removed it. (It stays if padding has filled it.)
 	if rankHasShortStep || !c.DropLast {
 		// So that all ranks agree, assume the worst case: the most rows of any rank, in the smallest batches of any.
 		smallestShare := sampler.PerRank(d.Global, world, world-1) // the last rank's rows in a full step
@@ -183,6 +186,7 @@ func (p *plan) cursor(epoch, done int) sampler.Cursor {
 // Epoch yields the steps of an epoch, omitting the first skip steps.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
+		// p.batches handles neither streams nor gradient accumulation, so such steps are computed by index.
 		if p.stream != nil || p.splitter.accumulates() {
 			steps, at := p.Indexed(epoch)
 			for index := skip; index < steps; index++ {
@@ -192,6 +196,7 @@ func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 			}
 			return
 		}
+		// In the usual case, yield the sampler's steps. Stopping at p.steps applies Config.DropLast.
 		for step := range p.batches.Epoch(epoch, skip) {
 			if step.Index >= p.steps || !yield(step) {
 				return

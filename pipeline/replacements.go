@@ -72,8 +72,9 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 	}
 	var bySampler *view.Allowed
 	if key.external != nil {
-		samplesAfter := skipping.From(externalSamples.From).After // iterates over the bitset
-		bySampler = a.fromSampler(externalSamples.Has, samplesAfter)
+		// Bits.From finds the next sample in the bitset. The function type skipping.From makes an iterator from it.
+		replacementsOf := skipping.From(externalSamples.From).After
+		bySampler = a.fromSampler(externalSamples.Has, replacementsOf)
 	} else if hasConfigSampler {
 		bySampler = a.ofConfigSampler(step.Epoch)
 	}
@@ -93,8 +94,8 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 func (a *allowedRows) ofConfigSampler(epoch int) *view.Allowed {
 	allEpochs := a.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
-	after := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
-	sampled := a.fromSampler(has, after)
+	replacementsOf := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
+	sampled := a.fromSampler(has, replacementsOf)
 	if order, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
 		sampled.Limit = order.Limit()
 	}
@@ -116,11 +117,11 @@ func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
 	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), warnOfOversize)
 }
 
-// fromSampler builds a view.Allowed from a sampler's functions: has tests a sample, and after yields its replacements.
+// fromSampler builds a view.Allowed from two functions: has tests a sample, and others yields its replacements.
 // Replacements beyond the end of the dataset are left out.
-func (a *allowedRows) fromSampler(has func(int) bool, after func(int) iter.Seq[int]) *view.Allowed {
+func (a *allowedRows) fromSampler(has func(int) bool, others func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < a.set.Len() }
-	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(after(sample), exists) }}
+	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(others(sample), exists) }}
 }
 
 // filterSamples yields the samples that satisfy keep.

@@ -29,11 +29,11 @@ type resumer struct {
 	fresh *plan // the plan for a run that starts from the beginning
 }
 
-// continueBatches returns the plan that continues a run, and the position in it. Both c and at count batches, so
-// it converts them to and from the optimizer steps that resumeAtBoundary counts.
+// continueBatches returns the plan that continues a run from cursor c, and the position in that plan. Its argument
+// and result count batches. The methods that it calls count optimizer steps, so it converts in both directions.
 func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
-	// For example, with 3 batches per optimizer step (shape.Batches), a cursor after 7 batches becomes a saved
-	// cursor after 2 optimizer steps, and 1 extra batch.
+	// saved is c rounded down to whole optimizer steps. With 3 batches per optimizer step (shape.Batches) and a
+	// c.Step of 7, saved.Step is 2 and extraBatches is 1.
 	saved, extraBatches, shape, err := splitCursor(c)
 	if err != nil {
 		return nil, c, err
@@ -55,6 +55,7 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 	if !next.splitter.accumulates() {
 		return next, at, nil
 	}
+	// Convert the position from optimizer steps back to batches.
 	if at.Epoch != saved.Epoch { // the run continues with the next epoch
 		extraBatches = 0
 	}
@@ -119,6 +120,7 @@ func (r resumer) resumeAtBoundary(c sampler.Cursor) (*plan, sampler.Cursor, erro
 	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(r.fresh.sampler.Cursor(0, 0).Order) {
 		return r.resumeRunState(c)
 	}
+	// In the usual case, nothing has changed, so mismatch is nil and the run continues with the fresh plan.
 	at, mismatch := r.resumeSame(c)
 	supportsChanges := r.cfg.Sampler == nil && r.cfg.Select == nil
 	if mismatch == nil || !supportsChanges {
@@ -191,9 +193,9 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	}
 	at := r.positionOf(c, saved.Length())
 	data := r.cfg.runData(r.set)
-	next, err := saved.Continue(data, at)
+	resumed, err := saved.Continue(data, at)
 	if err == nil {
-		err = r.checkChanges(next.Changes)
+		err = r.checkChanges(resumed.Changes)
 	}
 	if err != nil {
 		if advice := r.oldReleaseAdvice(); advice != "" {
@@ -201,11 +203,11 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 		}
 		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", err)
 	}
-	plan, err := planOf(r.cfg, data, next.State)
+	plan, err := planOf(r.cfg, data, resumed.State)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	return r.resumeAt(plan, c, at, next.Warnings)
+	return r.resumeAt(plan, c, at, resumed.Warnings)
 }
 
 // checkChanges fails if the data of a run has changed, and Config.AllowChanges isn't set.
@@ -257,6 +259,8 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 // rows would be dropped, it returns the start of the next epoch. It does not apply to streams: see package
 // streamstate.
 func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
+	// With 10 rows and a global batch of 4, there are 2 full steps and a remainder of 2 rows. The epoch is over after
+	// 3 steps, or after 2 if Config.DropLast or Config.Tail drops the remainder.
 	fullSteps := length / c.Global
 	remainder := length % c.Global
 	tailDropsRemainder := c.Tail == sampler.Drop && remainder < max(1, r.cfg.World) // less than one row per rank
@@ -302,18 +306,18 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	}
 	whyLanesMustStay := func(id int) string { return r.laneChangeObstacle(id, c, saved, marks, counts) }
 	data := r.cfg.runData(r.set)
-	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: whyLanesMustStay}, c)
+	resumed, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: whyLanesMustStay}, c)
 	if err == nil {
-		err = r.checkChanges(next.Changes)
+		err = r.checkChanges(resumed.Changes)
 	}
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	plan, err := streamPlanOf(r.cfg, data, next.Run)
+	plan, err := streamPlanOf(r.cfg, data, resumed.Run)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	plan, at, err := r.resumeAt(plan, c, next.At, next.Warnings)
+	plan, at, err := r.resumeAt(plan, c, resumed.At, resumed.Warnings)
 	if err != nil {
 		return nil, c, err
 	}

@@ -42,12 +42,12 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	// The diagnosis uses the recent measurements in s.Pace. If there are too few, fill it in from the totals since
 	// Open. s is a copy, so the caller does not see these changes.
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
-	noWaitBetweenEpochs := s.Pace.Gaps == 0
+	noWaitBetweenEpochs := s.Pace.Gaps == 0 // Diagnose adds such waits itself, so the totals would count them twice
 	if tooFewRecentSteps && noWaitBetweenEpochs {
 		// A loader that was built with LoaderConfig reports its current wait in Pace, but not in s.Wait.
 		s.Wait = max(s.Wait, s.Pace.Stalled)
 		s.Pace.Wait = s.WaitShare()
-		s.Pace.Shortfall = s.Pace.Wait
+		s.Pace.Shortfall = s.Pace.Wait // attribute the whole wait to low throughput, not to occasional slow samples
 	}
 	if s.streams { // streams work in their own goroutines, so the workers' fetch time is meaningless
 		s.Pace.Fetch = 0
@@ -154,9 +154,10 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	defer t.mu.Unlock()
 	gathering := t.gather.Sum() // read before the times that are subtracted from it, so the result is never too high
 	tables := &t.below
-	opening := tables.Sum(timing.Opening)
-	blocked := tables.Sum(timing.Blocked)
-	// Divide the wait for the cache between Download and Decode, in the ratio of the work that filled it.
+	opening := tables.Sum(timing.Opening) // how long Open has waited for the cache
+	blocked := tables.Sum(timing.Blocked) // how long batches have waited for it
+	// Divide these waits between Download and Decode, in the ratio of the work that filled the cache. Filling is the
+	// time for all of that work, and Downloading is the part of it that was spent on the network.
 	downloadShare := min(1, float64(tables.Sum(timing.Downloading))/float64(max(1, tables.Sum(timing.Filling))))
 	cacheWait := opening + blocked
 	estimate := time.Duration(downloadShare * float64(cacheWait))

@@ -39,18 +39,21 @@ type Streaming struct {
 	// fills a share of the global batch. Ranks that share a lane each read and transform all of it. A resumed
 	// run keeps its lanes, unless Lanes is set and Config.AllowChanges is true.
 	//
-	// The default is the largest number of lanes among which the bytes can be divided evenly. It is at most the
-	// global batch size, and is capped at about 64, or at 8 with Packing.Keep. With Pack, the cap rises to an
-	// eighth of the global batch size if that is larger. In a mixture, a source with less than a quarter of the
-	// weight gets fewer lanes, down to 8.
+	// The default is the largest number of lanes among which the bytes can be divided evenly, within these limits:
+	//
+	//   - It never exceeds the global batch size.
+	//   - It is capped at about 64, or at 8 with Packing.Keep. With Pack, the cap rises to an eighth of the global
+	//     batch size if that is larger.
+	//   - In a mixture, a source with less than a quarter of the weight gets fewer lanes, down to 8.
 	Lanes int
 	// Window is the size of the shuffle window: the number of rows that a lane shuffles and packs together. By
 	// default, a window ends after 8,192 rows or 8 MiB.
 	//
-	// With Pack, the default window ends after 131,072 rows, or after 768 bytes per token of the packed length
-	// (clamped to between 1 and 32 MiB). If a filter leaves few documents, default windows are combined to keep
-	// the rows full, until the padding falls to 0.25%, there are 100 packed rows, or the pass over the files
-	// ends.
+	// With Pack, the default window ends after 131,072 rows or 768 × Packing.Length bytes, which is 3 MiB for a
+	// length of 4,096. The limit in bytes is at least 1 MiB and at most 32 MiB.
+	//
+	// If a filter leaves too few documents to fill the packed rows, default windows are combined. That stops when
+	// the padding falls to 0.25%, there are 100 packed rows, or the pass over the files ends.
 	Window int
 
 	// Foreign marks a Transform that runs in another process. It is for shardfeed's internal use. Such a
@@ -197,8 +200,8 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Origin(sample int) string { return p.reader.Origin(sample) }
 
-// ForeignRows returns the output of an unpacked Streaming.Foreign transform for each sample. The entry is nil
-// for any other sample. Only those other samples may be passed to Read.
+// ForeignRows returns, for each sample, the row that an unpacked Streaming.Foreign transform has produced. Do not
+// pass such samples to Read. A sample from any other kind of source has a nil entry, and is read with Read.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ForeignRows(ctx context.Context, samples []int) ([][]byte, error) {

@@ -69,7 +69,8 @@ func (s *streamPlan) slack(id int, start bookmark.Start) int {
 // cursor, which limits how detailed the bookmarks can be.
 func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) string {
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
-	// A partly delivered step is excluded from passed, but included in taken and ahead. All are by source and lane.
+	// passed has the rows passed before the step. taken and ahead also count the step itself if it has begun. All
+	// three are indexed by source ID and lane.
 	passed := s.rank.Passed(epoch, step)
 	taken := passed
 	firstUntouchedStep := step
@@ -83,7 +84,8 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, otherBytes int) stri
 	upToDate := map[int]bool{}       // the IDs of the streams that provide new bookmarks
 	for source, component := range s.streams() {
 		id := component.ID
-		// Call IsUnchecked before Changed, because the background check for changes may finish in between.
+		// After a resume, a stream checks in the background whether it has changed. Until then it is "unchecked", and
+		// keeps the loaded bookmarks. Call IsUnchecked before Changed, because the check may finish in between.
 		upToDate[id] = !source.IsUnchecked()
 		if source.Changed() {
 			marks.Changed = append(marks.Changed, id)
@@ -143,6 +145,8 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 	if hasAllCounts { // every rank has reported its changes, so no doubt remains
 		s.loaded.Allowed = nil
 	}
+	// Python sets OwnOnly when a rank continues from its own cursor in a new reader process. Such a rank does not
+	// need the bookmarks of other ranks' lanes.
 	isThisRank := func(saved tally.RankCounts) bool { return saved.Rank == cfg.Rank && saved.World == max(1, cfg.World) }
 	usesOtherRanksCursor := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isThisRank)
 	needsOnlyOwnBookmarks := marks.OwnOnly && !usesOtherRanksCursor
@@ -153,6 +157,7 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 		start.Deals = len(s.Sources[id].EarlierLanes) // how often the number of lanes has changed
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
 		start.Coverage = coverage
+		// Exact means that the bookmarks account for every delivered row.
 		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
 		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
@@ -160,7 +165,9 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 		start = start.RewindToBookmarks() // matters if steps were skipped after the state was saved
 		changedBefore := slices.Contains(marks.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
-		if changedBefore { // a change can leave row numbers that are never requested, and so never bookmarked
+		if changedBefore {
+			// A change can leave row numbers that are never requested, and so never bookmarked. Let a lane's
+			// bookmarks lag behind its position by up to Tolerance rows.
 			start.Coverage.Tolerance = s.slack(id, start)
 		}
 		s.starts[id] = start
@@ -174,9 +181,11 @@ func (s *streamPlan) load(marks streamstate.Bookmarks, counts tally.RunCounts, a
 
 // checkStart fails if bookmarks that a stream requires are missing.
 //
-// changedBefore means that the stream changed at an earlier resume, and mayHaveChanged that it may have. If only
-// start.Changed is set, the change is new: the packed length, a file or the number of lanes differs, and the
-// lanes have not handled that yet.
+// An unchanged stream requires none, because it can be replayed from the beginning. The other cases are:
+//
+//   - changedBefore: the stream changed at an earlier resume.
+//   - start.Changed alone: the packed length, a file or the number of lanes differs, and the lanes have yet to switch.
+//   - mayHaveChanged: an earlier resume may have missed a change in the lanes of other ranks.
 func checkStart(start bookmark.Start, changedBefore, mayHaveChanged bool) error {
 	if start.OwnOnly || start.AllowChanges { // missing bookmarks are acceptable
 		return nil
