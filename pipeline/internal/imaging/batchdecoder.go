@@ -68,12 +68,12 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	return s, nil
 }
 
-// addDecoders sets s.Columns, s.checkMasks and s.decoders. decoders has an entry for each column to decode. A
+// addDecoders sets s.Columns, s.checkMasks and s.decoders. byColumn has an entry for each column to decode. A
 // column in mode "labels" is a segmentation mask.
-func (s *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
+func (s *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, byColumn map[string]images.Decoder, warnings *columnWarnings) error {
 	var masks, others []images.Decoder
 	for _, c := range columns {
-		d, ok := decoders[c.Name]
+		d, ok := byColumn[c.Name]
 		if !ok {
 			s.Columns = append(s.Columns, c)
 			continue
@@ -165,7 +165,8 @@ func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
 	for _, d := range s.decoders {
 		for row := range rowFrames {
-			columnFrames[row] = rowFrames[row].Of(d.column, nil) // nil selects the column's first image
+			// A nested value may contain several images. Passing nil selects the first.
+			columnFrames[row] = rowFrames[row].Of(d.column, nil)
 		}
 		out, err := d.decode(ctx, current, columnFrames)
 		if current != files { // an intermediate batch

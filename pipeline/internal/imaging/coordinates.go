@@ -33,6 +33,7 @@ var (
 )
 
 // isCoordinates reports whether a numeric field with the given name and number of dimensions refers to pixels.
+// For example, "xmin" may be a scalar, "bbox" must be at least a list, and "joints" at least a list of lists.
 func isCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
 	switch {
@@ -67,7 +68,8 @@ func isIntegerGrid(c shards.Column) bool {
 	if !isInteger || len(c.Shape) < 2 {
 		return false
 	}
-	isSingleList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1 // the shape is [1, n]
+	// The shape [1, n] is only a list with an extra axis, rather than a grid of pixels.
+	isSingleList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
 	return !isSingleList && !tokensName().MatchString(c.Name)
 }
 
@@ -83,8 +85,10 @@ func hasImageSize(shape []int, size image.Point) bool {
 }
 
 // findCoordinates searches a nested value for a field that contains coordinates, and returns the field's name,
-// or "". The value is the first one in values, in the encoding of package value. lists is the number of lists
-// around the value within its field, and depth is its total nesting depth.
+// or "". The value is the first one in values, in the encoding of package value.
+//
+// lists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
+// numbers in {"bbox": [[1, 2]]}. depth only limits the recursion.
 func findCoordinates(name string, values []byte, lists, depth int) string {
 	// value.Next splits off the first value, and returns its type tag, its body and the remaining values.
 	tag, body, _, _ := value.Next(values) // a malformed value has no tag
@@ -102,7 +106,7 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 		return nameIf(name, isCoordinates(name, lists+dimensions))
 	case value.JSON, value.Text, value.Bytes:
 		return findInText(name, body, depth+1)
-	case value.Fixed:
+	case value.Fixed: // only marks the list in body as having a fixed length, so it adds no dimension
 		return findCoordinates(name, body, lists, depth+1)
 	case value.List:
 		const compared = 4 // the other items are probably like these

@@ -33,7 +33,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 		if !looksLikeMask || d.Mode == images.Labels {
 			continue
 		}
-		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1
+		changesFormat := d.Mode != "" || d.Planar || d.Type.Size() > 1 // the last means a type wider than uint8
+		// With per-column options, a mask and its image may have different crop settings.
 		mayCropDifferently := len(byColumn) > 0
 		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
 		if mayAlter && !modeIsDeliberate(d, byColumn) {
@@ -43,8 +44,8 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 	}
 }
 
-// modeIsDeliberate reports whether a column needs no warning, because the user chose a mode for this very column
-// and no class IDs are interpolated. Interpolation spoils them in any mode.
+// modeIsDeliberate reports whether the user chose a mode for this very column, which silences the warning. It
+// returns false for a column whose class IDs are interpolated, because that spoils them in any mode.
 func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
 	hasOwnMode := byColumn[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
@@ -81,7 +82,7 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 			followsFirstImage := i > 0 && !anyNamedLikeMask
 			suspectByPixels := oneChannel[i] && (hasColorColumn || followsFirstImage)
 			// A column that is named like a mask is suspect if decoding may alter or misalign it.
-			mayCropDifferently := len(byColumn) > 0
+			mayCropDifferently := len(byColumn) > 0 // per-column options can set different crops
 			mayAlter := oneChannel[i] || resized || mayCropDifferently
 			suspectByName := mayAlter && isNamedLikeMask(d.Column)
 			if suspectByPixels || suspectByName {

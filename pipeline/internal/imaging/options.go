@@ -90,7 +90,8 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 		}
 		var d images.Decoder
 		var err error
-		// Without a primary column, primaryOptions are the shared options. Masks follow those if they resize or flip.
+		// A mask inherits the size, crop and flip of the primary image. If there is no such image, primaryOptions
+		// are the shared options, and the mask inherits from those if they resize or flip.
 		inheritsGeometry := primary != "" || primaryOptions.moves()
 		if options.Mode == images.Labels && inheritsGeometry {
 			d, err = options.maskDecoder(primaryOptions, seed)
@@ -214,8 +215,10 @@ func (o Options) primaryColumn(columns []shards.Column) (name string) {
 // maskDecoder returns the decoder of a mask, which gets the crop and the flip of the primary image. It returns
 // an error if the mask's own options conflict with those.
 func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
-	hasOwnSize := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
-	mayHaveOwnSize := primary.Height != 0 && primary.Resize == 0 // the crop can then be scaled to any size
+	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
+	// an output size, without Resize. The same crop can then be scaled to the mask's size.
+	sizeDiffers := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
+	cropIsScalable := primary.Height != 0 && primary.Resize == 0
 	for _, option := range []struct {
 		name    string
 		differs bool
@@ -225,7 +228,7 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 		{"Ratio", o.Ratio != nil && !slices.Equal(o.Ratio, primary.Ratio)},
 		{"Resize", o.Resize != 0 && o.Resize != primary.Resize},
 		{"Flip", o.Flip && !primary.Flip},
-		{"Height", hasOwnSize && !mayHaveOwnSize},
+		{"Height", sizeDiffers && !cropIsScalable},
 	} {
 		if option.differs {
 			return images.Decoder{}, fmt.Errorf("Images.%s differs between the mask and its image; "+
@@ -274,6 +277,7 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	case o.Crop == "whole" && o.Height > 0:
 		d.Crop = func(_, _ int, from, _ image.Point) image.Rectangle { return image.Rectangle{Max: from} }
 	case o.Crop != "none" && o.Height > 0 && o.Resize == 0:
+		// This is "center", the default: the largest centered region that has the output's aspect ratio.
 		d.Crop = images.Center(0)
 	}
 	// Let the decoder validate the remaining options, and rewrite its error to use the public option names.
@@ -327,7 +331,7 @@ func isRange(bounds []float64, limit float64) bool {
 // not resized, their sizes.
 func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
 	d.Column = f.Name
-	d.Photo = ""
+	d.Photo = "" // a mask's decoder names its image's column here, but the layout below has only f
 	layout, err := batch.NewLayout([]batch.Field{f}, 0)
 	if err == nil {
 		layout, err = d.Layout(layout)

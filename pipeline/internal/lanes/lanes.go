@@ -29,10 +29,10 @@ type Source struct {
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
 // batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
-	var all []*choice
+	var all []*choice     // each source, with its current and its wanted number of lanes
 	var total, spent cost // the cost of all data, and of the lanes chosen so far
 	for _, s := range sources {
-		c := &choice{Source: s, lanes: 1, rows: sumsOfLargest(s.Rows), bytes: sumsOfLargest(s.Bytes)}
+		c := &choice{Source: s, lanes: 1, rowSums: cumulativeSizes(s.Rows), byteSums: cumulativeSizes(s.Bytes)}
 		c.wanted = targetLanes(s, global, world)
 		total = total.plus(c.cost(math.MaxInt32, 1)) // unlimited lanes need every unit
 		spent = spent.plus(c.cost(1, world))
@@ -76,8 +76,8 @@ func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
 // choice is the state of one source during Choose.
 type choice struct {
 	Source
-	lanes, wanted int     // the current and the target number of lanes
-	rows, bytes   []int64 // element n is the total size of the n largest units
+	lanes, wanted     int     // the current and the target number of lanes
+	rowSums, byteSums []int64 // element n is the total size of the n largest units
 }
 
 // neediest returns the source with the largest share per lane, among those that want more lanes, or nil.
@@ -114,7 +114,7 @@ type cost struct {
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
-// cost returns the source's worst-case cost with the given number of lanes.
+// cost returns the source's cost in the worst case, where the lanes begin with its largest units.
 func (c *choice) cost(lanes, world int) cost {
 	if c.Share == 0 {
 		return cost{}
@@ -127,9 +127,9 @@ func (c *choice) cost(lanes, world int) cost {
 		lanesPerRank++
 	}
 	return cost{
-		rows:      sumOfLargestN(c.rows, lanes),
-		bytes:     sumOfLargestN(c.bytes, lanes),
-		rankBytes: sumOfLargestN(c.bytes, lanesPerRank),
+		rows:      sumOfLargestN(c.rowSums, lanes),
+		bytes:     sumOfLargestN(c.byteSums, lanes),
+		rankBytes: sumOfLargestN(c.byteSums, lanesPerRank),
 	}
 }
 
@@ -149,8 +149,8 @@ func (c cost) exceeds(limit, before cost) bool {
 		c.rankBytes > max(limit.rankBytes, before.rankBytes)
 }
 
-// sumsOfLargest returns the sums of the largest 0, 1, 2… sizes.
-func sumsOfLargest[T int | int64](sizes []T) []int64 {
+// cumulativeSizes returns the running totals of the sizes, largest first: [2, 5, 3] gives [0, 5, 8, 10].
+func cumulativeSizes[T int | int64](sizes []T) []int64 {
 	sums := []int64{0}
 	for _, size := range slices.SortedFunc(slices.Values(sizes), func(a, b T) int { return cmp.Compare(b, a) }) {
 		sums = append(sums, sums[len(sums)-1]+int64(size))
@@ -158,5 +158,5 @@ func sumsOfLargest[T int | int64](sizes []T) []int64 {
 	return sums
 }
 
-// sumOfLargestN returns the sum of the n largest sizes, from a result of sumsOfLargest.
+// sumOfLargestN returns the sum of the n largest sizes, from a result of cumulativeSizes.
 func sumOfLargestN(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

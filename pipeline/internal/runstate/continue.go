@@ -104,6 +104,7 @@ func (c *comparison) continueSingle() error {
 	case c.at.Position == 0 && saved.Order.equalExceptLanes(order): // use the new lanes
 		return nil
 	}
+	// The order has changed in mid-epoch, or in more than its lanes. checkOrder chooses the error.
 	return c.checkOrder("the dataset", saved.Order, order)
 }
 
@@ -113,7 +114,7 @@ func (c *comparison) continueMixture() error {
 	if err != nil {
 		return err
 	}
-	c.State = c.saved.upTo(c.at)
+	c.State = c.saved.upTo(c.at) // a copy, without the history if the run was rewound to before its last stage
 	// Describe the current mixture as a stage that begins here. It is added only if something has changed.
 	stage := c.now.last()
 	stage.Epoch, stage.Position = c.at.Epoch, c.at.Position
@@ -158,7 +159,8 @@ func (c *comparison) updateHistory(stage Stage, ids []int) {
 			c.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
 		}
 	default:
-		// Keep the whole saved history, even if the program has rewound and upTo has dropped it.
+		// Nothing has changed, so the saved history is still valid. Restore it, in case it was dropped from
+		// c.State because the run was rewound.
 		c.Stages = c.saved.Stages
 		for id, source := range c.saved.Sources {
 			c.Sources[id].Grown = source.Grown

@@ -33,8 +33,11 @@ func parseDescription(order, description string) (State, error) {
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture is parseDescription for a mixture. parts are the arguments in the order's name: "WEIGHT×ORDER
-// at OFFSET" for each source whose weight is not 0.
+// parseMixture is parseDescription for a mixture. It combines two lists:
+//
+//   - A fact such as "mixture weights [0.75 0 0.25]" has the share of every source.
+//   - parts, the arguments in the order's name, has an entry such as "3×keyed/1(60000) at 0" for each source
+//     whose share is not 0. The entry contains the source's exact integer weight and its order.
 func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	// The facts of the sources are followed by the weights and the epoch length.
 	if len(facts) < 3 {
@@ -46,7 +49,7 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 		return State{}, ErrUnknown
 	}
 	s := State{Stages: []Stage{{Length: length.count}}}
-	// weights.shares lists every source. Each one whose share is not 0 gets its exact weight from the next part.
+	// Walk both lists together. A source whose share is 0 has no part, and keeps the weight 0.
 	for id, share := range strings.Fields(weights.shares) {
 		var source Source
 		component := Component{ID: id}

@@ -1,20 +1,24 @@
-// Package runstate records what a resume needs beyond the options: the chosen lanes, and past
-// changes of the mixture. It also decides whether a saved run may resume with the current data.
-// It serves runs whose rows are all counted. Package streamstate does the same
-// for runs with a stream.
+// Package runstate decides whether a saved run may resume with the current data. It also records what a resume
+// needs beyond the options: past changes of the mixture (the weighted sources that the run draws from), and the
+// chosen number of lanes (sequences of shards that are read in parallel).
+//
+// It serves runs whose rows are all counted. Package streamstate does the same for runs with a stream.
 //
 // # What a cursor holds
 //
-// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It is the same on all
-// ranks. It stores neither the world size nor a position for each source, since the order is a pure function
-// of the seed, the epoch and the position. One string, Cursor.Order, identifies the order.
+// A sampler.Cursor is the saved position of a run. It has the seed, the global batch size, an epoch, a step,
+// and the tail (how an epoch's last, incomplete batch is handled). It is the same on all ranks. It stores neither
+// the world size nor a position for each source, since the sampling order is a pure function of the seed, the
+// epoch and the position.
 //
-// For most runs, the options define the order, and that text only describes it and the data, so
-// that a resume notices a difference. An example is "keyed/1(60000)". If the sources have names,
-// the order is "streaming:auto", or the mixture has changed, the text continues with
-// " over course/1 " and a [State] as JSON. ("course/1" is the stored name of that format.)
-// [State.Text] writes the data's part of the text. [Parse] returns a State for either form: for the
-// first, it reads the description (description.go).
+// The string Cursor.Order identifies the order and the data, as in "keyed/1(60000) over DATA". DATA has one of
+// two forms:
+//
+//   - Usually it is a plain description, which only lets a resume notice a difference (description.go).
+//   - If the sources have names, the order is "streaming:auto", or the mixture has changed, it is the format
+//     name "course/1" followed by a [State] as JSON.
+//
+// [State.Text] writes DATA, and [Parse] returns a State for either form.
 //
 // A State has two lists. Sources has every source that the run has ever had, and its index there is
 // its ID. A source keeps its ID when others come and go, and the ID selects its seed. Stages has
@@ -48,9 +52,9 @@
 // Continue first finds the ID of each current source (match.go): by name if both mixtures have
 // names, and otherwise by position. It then checks that each known source still has its old rows
 // (source.go). If the weights, the epoch length or the sources differ, it appends a stage that
-// begins at the cursor's position. The earlier stages stay as they are. They are dropped only if
-// the run has read nothing yet, or if the program has set its position back to before the last
-// stage (State.upTo).
+// begins at the cursor's position. The earlier stages are normally kept. The new stage replaces them if the run
+// has read nothing yet. If the program has rewound the run to before the last saved stage, only that saved stage
+// is kept (State.upTo).
 //
 // Build passes all stages to sampler.Staged, which computes how many samples each stage has drawn from each
 // source. This requires only the weights and the duration of each stage, and not the files of sources that
@@ -80,10 +84,12 @@
 // Continue fails for any difference that would move rows which were already read: fewer rows, different rows
 // under an old name, a different order, selection or packing, or rows appended to a source that has a
 // selection.
-// A source that is being read may grow only between epochs, and in a mixture only if it is plain
-// files. Without a mixture, growth needs no stage, since epochs then don't depend on each other.
 //
-// With "streaming:auto", a new stage chooses new lanes for the new weights, and a source switches
-// to them when it has been read to its end. A mixture within the mixture keeps its lanes for good,
-// since its own sources don't end together.
+// Rows may be appended to an active source only between epochs. In a mixture, that source must also read its
+// files directly, rather than be packed or concatenated. Without a mixture, growth needs no new stage, since
+// epochs then don't depend on each other.
+//
+// With "streaming:auto", a new stage chooses new lanes for the new weights. A source switches to the new lanes
+// when it finishes its current pass. A nested mixture never switches, because its own sources finish their
+// passes at different times.
 package runstate

@@ -18,9 +18,12 @@ type Fact struct {
 	text   string
 	source string // the prefix that names a nested source, such as "source 1: source 0: ", or ""
 	kind   kind
-	count  int    // the number in the text, for the kinds table, orderedRows, epochLength, packedLength and tooLong
-	shares string // the space-separated weights, for the kind mixtureWeights
-	rule   string // the text without the counts that are derived from the rows; used to compare a dataset that has grown
+	count  int    // the number that the fact states, such as 60000; parseFact sets it only for some kinds
+	shares string // for a fact that lists a mixture's weights, those weights, separated by spaces
+
+	// rule is the part of the fact that must stay the same when a table grows. It is usually the whole text, but
+	// omits counts that follow from the rows: "12 buckets of ..." becomes "buckets of ...".
+	rule string
 }
 
 // kind says what a Fact describes.
@@ -177,6 +180,9 @@ func (f *Fact) UnmarshalText(text []byte) error {
 
 // Order is a sampler.Order.String, such as "streaming/1(900 in 3 shards 5d0c…, 2 lanes, global batch 8)".
 // It is zero for a source that was never read.
+//
+// "streaming-evenly" is the variant of "streaming" that is used if the number of lanes is chosen automatically.
+// Family and equalExceptLanes treat the two as the same order.
 type Order struct {
 	text    string
 	Family  string // the name of the order, without the suffix "-evenly"

@@ -36,7 +36,8 @@ func (d Data) Sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// byLength reports whether each step is made of length buckets that are adjacent in size, which overrides Order.
+// byLength reports whether each sample is a bucket (a group of rows), and the buckets are to be read by length.
+// Each step then takes buckets of similar length, to reduce padding. That replaces the order named by d.Order.
 func (d Data) byLength() bool {
 	_, sorted := d.Set.Sorted() // whether the samples are buckets that are sorted by length
 	return sorted && d.Order != "sequential" && d.Sampler == nil
@@ -64,7 +65,7 @@ func (d Data) chooseLanes() [][]int {
 	return bySource
 }
 
-// ChooseLanes returns the lanes that [Auto] gives each part of the set, or nil for other orders.
+// ChooseLanes returns the numbers of lanes of all sources as one flat list. It returns nil unless the order is [Auto].
 func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
 
 // OrderWith returns the order of the whole dataset. lanes is a result of ChooseLanes.
@@ -90,8 +91,9 @@ func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 		case d.Order == Auto:
 			return sampler.StreamingEvenly(s.Sizes().Units, d.Global, lanesOf[s]), nil
 		case strings.HasPrefix(d.Order, "streaming"):
-			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, 0)
+			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, 0) // 0 takes the lanes from the name, if any
 		}
+		// All other orders, including the default, work on single shards.
 		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, 0)
 	})
 }
@@ -148,18 +150,18 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	for i, stage := range s.Stages {
 		for _, component := range stage.Components {
 			source := sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}}
-			if orders := present[component.ID]; orders != nil {
-				// advance sets rows, order and added to their values in this stage.
-				if err := orders.advance(i, component.Lanes); err != nil {
-					return nil, fmt.Errorf("%s: %w", orders.label(component.ID), err)
+			if history := present[component.ID]; history != nil {
+				// Look up the source's row count and order in stage i, and the order of any newly appended rows.
+				if err := history.advance(i, component.Lanes); err != nil {
+					return nil, fmt.Errorf("%s: %w", history.label(component.ID), err)
 				}
-				source.Rows, source.Order, source.Added = orders.rows, orders.order, orders.added
+				source.Rows, source.Order, source.Added = history.rows, history.order, history.added
 			}
 			stages[i].Sources = append(stages[i].Sources, source)
 		}
 	}
-	for id, orders := range present {
-		s.Sources[id].Order = parseOrder(orders.order.String())
+	for id, history := range present { // each has now advanced to the last stage
+		s.Sources[id].Order = parseOrder(history.order.String())
 	}
 	return sampler.Staged(stages...)
 }

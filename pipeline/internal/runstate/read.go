@@ -17,15 +17,16 @@ type Read struct{ Rows, Passes int }
 // Read returns how much of each source the run has consumed before a position, which may lie beyond the end of
 // its epoch. Skipped and dropped rows count as consumed, since nothing records them.
 //
-// global is the global batch size. With gradient accumulation, within is the number of rows already consumed
-// in the current optimizer step, or -1 if that is unknown.
+// global is the global batch size. at is the start of an optimizer step. within is the number of rows consumed
+// since then: usually 0, positive in the middle of gradient accumulation, and -1 if unknown.
 func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Read, error) {
 	at.Position += max(0, within)
 	if at.Position >= s.Length() {
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
 	s = s.upTo(at) // drops the history if the position lies before the last stage
-	// A streaming order mixes each position in the global batch (a slot) independently. Other orders have no slots.
+	// A slot is an index in the global batch. A streaming mixture draws the sources for each slot independently, so
+	// the counts depend on the number of slots. For other orders, that number is 0.
 	slots := 0
 	if s.anyActiveOrder(Order.streams) {
 		slots = global
@@ -87,8 +88,10 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 	return sampler.Drawn(stages, slots, s.anyActiveOrder(Order.streamsEvenly), seed, at.Epoch, at.Position)
 }
 
-// read adds up the samples that were drawn from a source in each stage. Appended rows lengthen the current pass:
-// if 15 samples were drawn from 10 rows, and the source then grows to 20 rows, its second pass ends after 15 more.
+// read adds up the samples that were drawn from a source in each stage, and counts its complete passes.
+//
+// Appended rows lengthen the current pass. For example, 13 samples from 10 rows are one pass and 3 rows of the
+// second. If the source then grows to 20 rows, the second pass has 20 - 3 = 17 rows left.
 func (s Source) read(id int, drawn []map[int]int) (r Read) {
 	inCurrentPass := 0
 	for stage, samples := range drawn {

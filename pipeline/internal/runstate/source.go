@@ -21,7 +21,7 @@ const newSourceAdvice = "restrict the dataset to its original files, and add the
 // continueSource checks that source i of the current mixture has the rows of the saved source id, possibly
 // followed by new rows. It then updates that source in the result.
 func (c *comparison) continueSource(i, id int) error {
-	saved, now := c.Sources[id], c.now.Sources[i]
+	saved, now := c.Sources[id], c.now.Sources[i] // c.Sources starts as a copy of the saved sources
 	set := c.sources[i].Set
 	saved.Name = cmp.Or(now.Name, saved.Name)
 	label := saved.label(id)
@@ -31,7 +31,7 @@ func (c *comparison) continueSource(i, id int) error {
 	moved := saved.Paths != nil && !slices.Equal(saved.Paths, now.Paths)
 	firstFiles := listing(set, saved.Files.Count) // a fingerprint of as many files as the source had when saved
 	filesChanged := saved.Files.differs(firstFiles)
-	savedRows := set.Rows() // corrected below if the source has grown
+	savedRows := set.Rows() // the row count when saved: the current count, unless growth is found below
 	updated := saved        // the source's entry in the result
 	switch {
 	case !slices.Equal(saved.Facts, now.Facts): // the only acceptable cause is appended rows
@@ -194,21 +194,21 @@ func (s Source) usesRowIndices(table Fact) bool {
 	})
 }
 
-// checkOrder fails if the order of a source has changed. It accepts an order that differs only
-// because of a new global batch, but only between epochs.
+// checkOrder fails if the order of a source has changed. The one change that it accepts is a new global batch
+// size between epochs.
 func (c *comparison) checkOrder(label string, saved, now Order) error {
 	differsBeyondBatch := saved.base != now.base // base omits the global batch size and the lanes
 	batchIsUnchanged := saved.Global == c.data.Global
 	switch {
 	case saved == now:
 		return nil
-	case differsBeyondBatch || batchIsUnchanged:
+	case differsBeyondBatch || batchIsUnchanged: // a new global batch size does not explain the difference
 		return orderChangedError(label, saved, now)
 	case c.at.Position > 0:
 		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
 			"order depends on it; keep the original size until the epoch ends")
 	}
-	return nil
+	return nil // the global batch size has changed between epochs
 }
 
 func orderChangedError(label string, saved, now Order) error {

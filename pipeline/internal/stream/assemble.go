@@ -12,12 +12,13 @@ import (
 // order, packs the documents into fixed-length rows if the stream is packed, and hands the rows to the lane.
 //
 // It also keeps statistics for warnings, per pass over the lane's files. After a resume with a changed stream,
-// a lane first reads leftover rows, called its backlog. These do not show how many rows the transform usually drops.
+// a lane first reads leftover rows, called its backlog. A backlog is not typical of the data, so it is ignored
+// when judging how many rows the transform drops.
 type assembler struct {
 	lane    *lane
 	session *readSession // the session that receives the sections
 
-	holes    bookmark.Runs   // row numbers that are already used, and must be skipped
+	holes    bookmark.Runs   // row numbers to skip, because they were delivered before the stream changed
 	losses   bookmark.Losses // the documents that the lane has dropped so far
 	heldBack *laneSection    // a section that needs more documents before it is packed, or nil
 
@@ -148,6 +149,7 @@ func (a *assembler) checkProgress(sec *laneSection) error {
 		a.droppedRows = 0
 		return nil
 	}
+	// Files rotate among the lanes with each pass, so this lane has seen them all only after maxEmptyPasses passes.
 	if sec.Pass > a.lastPassWithOutput+a.lane.order.maxEmptyPasses() {
 		return stream.noRowsError("the input files")
 	}

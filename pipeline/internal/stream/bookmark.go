@@ -8,11 +8,13 @@ import (
 
 // This file saves and restores the position of a running lane (one of a stream's independent sequences of rows).
 //
-// A lane produces its rows in chunks called sections. A bookmark says where in the files a section starts. The
-// bookmark's record lists the input rows that training has not received yet. The record is only needed if the
-// run resumes with a change, such as a new transform. The lane then jumps: it restarts with those rows, which
-// are called its backlog. A cursor, the saved state of a run, stores all of these. Package bookmark defines
-// the format.
+// A lane produces its rows in chunks called sections. A bookmark says where in the files a section starts. A
+// cursor, the saved state of a run, stores the bookmarks in a format that package bookmark defines.
+//
+// That is enough unless the run resumes with a change, such as a new transform. For that case, a bookmark also
+// has a record, which lists the input rows that training has not received yet.
+//
+// After a change, the lane restarts with those rows. The restart is called a jump, and the rows are its backlog.
 
 // startMark returns a bookmark without rows that points to the start of the lane.
 func (l *lane) startMark() bookmark.Bookmark {
@@ -36,10 +38,10 @@ func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	return mark
 }
 
-// Bookmarks returns the bookmarks that a cursor stores for a lane, each in several levels of detail. at
-// says which rows of the lane were delivered.
+// Bookmarks returns the bookmarks that a cursor stores for a lane. Each comes in several levels of detail, so that
+// the cursor can choose one that fits its size limit.
 //
-// hasBegun says that some lane of the stream has delivered a row.
+// at says which rows of the lane were delivered. hasBegun says that some lane of the stream has delivered a row.
 func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all []bookmark.Forms) {
 	o := s.order.Load()
 	l := o.lanes[lane]
@@ -67,7 +69,7 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 		for detail, r := range records {
 			form := mark
 			form.Record = r
-			form.IsRecent = true
+			form.IsRecent = true // use the current format, even if the bookmark was loaded from an older one
 			forms[detail] = &form
 		}
 		if !marks.IsEssential(i) {
@@ -98,12 +100,13 @@ func (l *lane) remember(marks bookmark.List, forget bool) {
 		l.marks = nil
 		l.backlog = marks.Backlog()
 	}
+	// Each bookmark is inserted. If the lane already has one for the same row, it is normally replaced.
 	for _, mark := range marks {
 		i, exists := l.marks.Search(mark.Before) // look for a bookmark that starts at the same row
 		if exists && !l.marks[i].Agrees(mark) {
 			l.stop() // discard the buffered section, so that it is made again and compared with this bookmark
 		} else if exists && l.marks[i].Contents != nil {
-			continue // the lane's own bookmark is more detailed
+			continue // the two agree, and the lane's own bookmark is more detailed
 		}
 		l.marks = l.marks.With(mark)
 	}

@@ -24,9 +24,9 @@ import (
 // rank learn of a change that its own lanes don't show.
 const probedLanes = 8
 
-// check is the search for a change after a resume. Resume creates it, the first reader begins it,
-// and all readers wait for it. If it succeeds, it removes itself from the order. If it fails, it
-// stays there with its error until Retry or Resume replaces it.
+// check is the search for a change after a resume. Resume creates it, and stores it in Stream.order, the state
+// that all lanes share. The first reader begins it, and all readers wait for it. If it succeeds, it removes
+// itself. If it fails, it stays there with its error until Retry or Resume replaces it.
 type check struct {
 	start bookmark.Start
 	begun bool
@@ -47,12 +47,12 @@ func (s *Stream) Resume(st bookmark.Start) {
 	coversAllRanksAndSteps := !st.Coverage.Stale && !st.LacksNeededRank()
 	o.complete.Store(coversAllRanksAndSteps)
 
-	// A jump renumbers the rows. So the lanes must forget their sections if those or the cursor come from a
-	// changed stream, or if the check may lead to a jump.
+	// The lanes normally keep the sections that they have in memory. But a jump renumbers the rows, so they forget
+	// them if there may have been a jump in this process or in the saved run, or if the check may cause one.
 	changedInMemory := o.changed.Swap(st.Changed)
 	forget := changedInMemory || st.Changed
 	if needsCheck && !forget {
-		forget = st.CanChange() == nil
+		forget = st.CanChange() == nil // nil means that the bookmarks are complete enough for an exact jump
 	}
 	for number, marks := range st.ByLane(o.Lanes) {
 		if lanesDiffer { // the bookmarks belong to the old lanes, and only the check uses them
@@ -154,7 +154,9 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	firstDiff := slices.IndexFunc(differences, func(d *mismatchError) bool { return d != nil })
 	anyDiffers := firstDiff >= 0
 
-	var coverageErr error // set if the cursor is missing bookmarks that this resume needs
+	// coverageErr is set if the cursor is missing bookmarks that this resume needs. That is fatal only if a lane
+	// differs and changes are not allowed. Otherwise the resume continues, but is approximate.
+	var coverageErr error
 	switch {
 	case anyDiffers: // a jump requires up-to-date bookmarks
 		coverageErr = st.CanChange()
@@ -196,9 +198,9 @@ func (s *Stream) planJumps(ctx context.Context, o *order, st bookmark.Start, fou
 	differs := func(lane int) bool { return found.differences[lane] != nil }
 	estimateJump := s.jumpEstimator(ctx, o, found.marks)
 
-	// Unless Coverage.Exact is set, a lane may have delivered rows beyond its last bookmark, and those can't be
-	// compared. If an earlier release saved such a lane, it is assumed to have changed if any probed lane has.
-	// All ranks probe the same lanes, so they decide alike.
+	// A lane normally jumps only if it differs from its bookmarks. But unless Coverage.Exact is set, it may have
+	// delivered rows beyond its last bookmark, and a change in those cannot be seen. If such a lane was saved without
+	// records, it jumps whenever a probed lane differs. All ranks probe the same lanes, so they decide alike.
 	suspectUncomparedRows := !st.Coverage.Exact && slices.ContainsFunc(found.probed, differs)
 	jumps := make([]*jump, o.Lanes)
 	group, reading := errgroup.WithContext(ctx)
@@ -241,7 +243,8 @@ func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) boo
 // the first difference of each lane, and the probed lanes.
 func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*mismatchError, probed []int, err error) {
 	differences = make([]*mismatchError, o.Lanes)
-	// A jump has no rows to compare, but one that an earlier release saved still qualifies its lane as a probe.
+	// A lane can be probed if its bookmarks show where it was reading, and one of them has rows to compare (is not
+	// a jump). Any bookmark in the format of an earlier release (not IsRecent) also qualifies.
 	isComparable := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
 	canCompare := func(lane int) bool {
 		return slices.ContainsFunc(marks[lane], isComparable) && st.KnowsWindow(lane, marks[lane])
@@ -309,7 +312,8 @@ func (l *lane) compare(ctx context.Context, marks bookmark.List) (*mismatchError
 			return nil, err
 		}
 		row = sec.end()
-		// If a bookmark begins inside the new section, the boundaries of the sections have moved.
+		// Bookmarks begin where sections do (Before and before are their first rows). If the bookmark for this
+		// section's last row begins later than the section, the boundaries of the sections have moved.
 		if mark, _ := marks.At(row - 1); mark.Before > sec.before {
 			return &mismatchError{}, nil
 		}

@@ -9,9 +9,15 @@ import (
 
 // This file traces the output of a stream back to its input, so that a run can resume with a different transform.
 //
-// Rows of the files (stored rows) are shuffled within a window, where a row's position is its index after
-// shuffling. The transform turns them into documents, and packing may cut these into pieces. A section is a
-// chunk of the resulting output rows. Output is pending until it has been delivered to training.
+// Data takes these steps:
+//
+//  1. Rows are read from the files. These are the stored rows.
+//  2. They are shuffled within a window. A row's position is its index in the shuffled window.
+//  3. The transform turns them into documents. The output of one call is a result, with a row for each document.
+//  4. Packing may cut a document into several pieces. Otherwise the document is a single piece.
+//  5. The pieces form output rows, in chunks called sections.
+//
+// Output is pending until it has been delivered to training.
 //
 // A unit is the smallest set of stored rows that a document can be traced to: a single row, or all rows of one
 // call if the transform does not report its inputs.
@@ -57,8 +63,8 @@ type part struct {
 	unit int
 }
 
-// sectionUnit is a unit whose output the section tracks piece by piece. Its Whole and Pieces stay empty,
-// since they depend on the step: recordOf fills them in a copy.
+// sectionUnit is a unit whose output the section tracks piece by piece. Unit.Whole and Unit.Pieces, which list the
+// pending output, stay empty here because they change with every step. recordOf sets them in a copy.
 type sectionUnit struct {
 	bookmark.Unit
 	window    int
@@ -83,16 +89,18 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 	}
 	units := map[unitKey]int{} // the index of each unit in c.units
 	for i, p := range sec.pieces {
-		// p is row p.row of the result of one transform call. input is its stored row among that call's inputs.
+		// A piece embeds its result, so p.window, p.origins (the stored rows) and p.siblings describe the whole
+		// transform call. p.row is the piece's document, and input is the index of its stored row in p.origins.
 		input := s.tracedInput(p.result, p.row)
 		isWholeDocument := s.packing == nil || !p.isPart()
 		c.pieces[i].window = int32(p.window)
 		// siblings lists only the inputs that produced several documents.
 		isOnlyDocument := input != unknownInput && p.siblings[input] == nil
-		if isWholeDocument && isOnlyDocument {
+		if isWholeDocument && isOnlyDocument { // the usual case
 			c.pieces[i].position = int32(p.origins[input].position)
 			continue
 		}
+		// Otherwise, describe the piece as a part of a unit, which is created on first use.
 		unitIndex, ok := units[unitKey{p.result, input}]
 		if !ok {
 			unitIndex = len(c.units)
@@ -129,7 +137,7 @@ func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
 			documents = []int{p.row}
 		}
 	}
-	u := bookmark.Unit{Bits: bookmark.LongBits}
+	u := bookmark.Unit{Bits: bookmark.LongBits} // keep all bits of each document's fingerprint (its hash)
 	for _, o := range origins {
 		u.Positions = bookmark.AppendRun(u.Positions, o.position, o.position+1)
 	}
@@ -168,7 +176,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	for i, p := range c.pieces {
 		switch {
 		case p.isWholeRow() && isPending[i]:
-			r.Documents++
+			r.Documents++ // counts the documents of entirely pending stored rows
 		case p.isWholeRow():
 			delivered[p.window] = append(delivered[p.window], int(p.position))
 		case isPending[i]:
@@ -196,6 +204,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			partial[u.window] = append(partial[u.window], u.Unit)
 		}
 	}
+	// In each window, select the stored rows without delivered output, and the partly delivered units.
 	if len(pending) > 0 {
 		for i, w := range sec.windows {
 			undelivered := w.taken.Without(bookmark.RunsOf(delivered[i]))
@@ -203,6 +212,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			r.Windows = bookmark.AppendSelection(r.Windows, selection)
 		}
 	}
+	// The section may end in the middle of its last window. Record the rest of that window separately.
 	last := sec.windows[len(sec.windows)-1]
 	r.Later = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, Whole: last.later})
 	return r.Sealed()
