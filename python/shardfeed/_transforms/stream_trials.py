@@ -54,11 +54,13 @@ class StreamTrials:
             self._unknown.discard(job.transform)
             return _result_without_call()
         answer = self._ask_trial_process(job, run_job)
-        if answer is None or (answer.has_bad_rows and not answer.has_rows):  # the trial has failed
+        # If the job failed there, or produced only errors, the TrialProcess itself may be the cause.
+        if answer is None or (answer.has_bad_rows and not answer.has_rows):
             return _run_here(job, run_job)
-        if answer.has_rows:
+        if answer.has_rows:  # the usual case
             self._note_columns_found(job.transform, answer.keys)
             return [answer.result]
+        # The transform dropped every row. Accept a few such results, since it may just be a filter.
         self._empty_jobs += 1
         if self._empty_jobs > _MAX_EMPTY_JOBS:
             # The transform may be dropping its rows because of errors that occur only in the TrialProcess.
@@ -117,6 +119,7 @@ def _run_here(job: jobs.Job, run_job: RunJob) -> list[Any]:
 def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
     """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
     description, columns = run_job(job)
+    # Keep only the time spent, and the keys of the arrays that packing omits ("LeftOut").
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     has_rows = any(len(column.values) for column in columns)
     return _Answer(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])

@@ -51,8 +51,9 @@ class Tokens:
         optional: Sequence[str] = (),
         is_trial: bool = False,
     ) -> None:
-        self.left_out: list[str] = []  # keys that contain arrays, but are in neither names nor keep
-        self._names, self._tokens, self._keys = names, tokens, keys
+        # The keys that contain arrays, but are in neither names nor keep. Go warns that the batches omit them.
+        self.left_out: list[str] = []
+        self._listed_columns, self._token_key, self._row_keys = names, tokens, keys
         self._optional = optional
         self._is_trial = is_trial
         self._columns: list[_TokenColumn] = []  # empty until a row reveals the columns
@@ -64,9 +65,9 @@ class Tokens:
         row_with_kept = row
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
-        matches_earlier_rows = self._columns and type(row) is dict and row.keys() == self._keys
+        matches_earlier_rows = self._columns and type(row) is dict and row.keys() == self._row_keys
         if not matches_earlier_rows:
-            self._check_keys_and_find_columns(row)  # may fill in _keys, _undecided and _columns
+            self._check_keys_and_find_columns(row)  # may fill in _row_keys, _undecided and _columns
         if self._undecided:
             self._find_arrays(row)
         for column in self._columns:
@@ -95,10 +96,10 @@ class Tokens:
 
     def _add_arrays(self, rows: list[Sample]) -> bool:
         """Add rows in bulk if their keys and array dtypes match the previous row. If not, just return False."""
-        if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._keys)}:
+        if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._row_keys)}:
             return False
         try:
-            values = {key: list(map(itemgetter(key), rows)) for key in self._keys}
+            values = {key: list(map(itemgetter(key), rows)) for key in self._row_keys}
         except KeyError:
             return False
         if not all(column.continues_with(values.get(column.name, [])) for column in self._columns):
@@ -131,33 +132,36 @@ class Tokens:
                 f"Sequence packing requires rows that are dicts, but the transform returned {type(row).__name__}. "
                 'Return a dict such as {"input_ids": ids}.'
             )
-        if not self._keys:
-            self._keys.update(row)
-        differing_keys = self._keys.symmetric_difference(row)
+        if not self._row_keys:
+            self._row_keys.update(row)
+        differing_keys = self._row_keys.symmetric_difference(row)
         if differing_keys.difference(self._optional):
             raise ValueError(
-                f"The transform returned rows with different keys: {sorted(self._keys, key=str)} and "
+                f"The transform returned rows with different keys: {sorted(self._row_keys, key=str)} and "
                 f"{sorted(row, key=str)}. Return the same keys for every row. To make a key optional, add it to the "
                 "Stream's `fill` option (per-token values) or to pack(keep=...) (per-document values)."
             )
-        if self._names is not None:  # keys that the user did not list are not packed, so they may belong in left_out
-            known = {*self._names, *self._undecided, *self.left_out}
+        if self._listed_columns is not None:  # unlisted keys are not packed, so they may belong in left_out
+            known = {*self._listed_columns, *self._undecided, *self.left_out}
             self._undecided += [
-                name for name in dict.fromkeys([*row, *self._keys]) if isinstance(name, str) and name not in known
+                name for name in dict.fromkeys([*row, *self._row_keys]) if isinstance(name, str) and name not in known
             ]
         if not self._columns:
             self._choose_columns(row)
 
     def _choose_columns(self, row: Mapping[Any, Sample]) -> None:
-        """Create the per-token columns based on a row, unless it is an empty document that doesn't reveal them."""
+        """Create the per-token columns: those that the caller listed, or else the row's lists of numbers.
+
+        An empty document doesn't reveal its lists of numbers, so it leaves their detection to a later row.
+        """
         # If token_key is "", the token column is unknown. A sole per-token column is then taken to be the tokens.
-        token_key = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
-        names = self._names or [
+        token_key = self._token_key or next((name for name in _TOKEN_NAMES if name in row), "")
+        names = self._listed_columns or [
             name
             for name, value in row.items()
             if name == token_key or (isinstance(name, str) and _numeric_length(value))
         ]
-        if self._names is None and _numeric_length(row.get(token_key)) == 0:
+        if self._listed_columns is None and _numeric_length(row.get(token_key)) == 0:
             return  # the token column is empty
         if not names and any(_numeric_length(value) == 0 for value in row.values()):
             return  # the token column is unknown, and all lists are empty
@@ -175,7 +179,8 @@ class Tokens:
                 )
         is_only_candidate = not token_key and len(names) == 1
         self._columns = [_TokenColumn(name, is_tokens=name == token_key or is_only_candidate) for name in names]
-        if self._names is None and token_key:  # a detected list is per-token only if it is as long as the tokens
+        # A detected list whose length differs from the tokens' is not per-token, so later rows need not have a list.
+        if self._listed_columns is None and token_key:
             for column in self._columns:
                 column.is_needed = _numeric_length(row[column.name]) == _numeric_length(row[token_key])
         if self._is_trial:
@@ -311,7 +316,7 @@ def _has_huge_integer(value: Sample) -> bool:
 def _common_type(runs: Sequence[Array]) -> str:
     """Return the dtype for the concatenated runs: a 32-bit type if it suffices, or else a 64-bit type."""
     float_sizes = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
-    if float_sizes:
+    if float_sizes:  # a mix of floats and integers gets float64, because float32 would round integers above 2**24
         return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(runs) else "float64"
     return "int32" if all(map(_fits_int32, runs)) else "int64"
 

@@ -86,14 +86,17 @@ class TrialProcess:
         return False
 
     def _wait(self) -> Any:
-        """Return the answer, or None if the process is blocked or too slow."""
+        """Return the answer, or None if the process is blocked or too slow.
+
+        A fork is blocked if all its threads are asleep, and their context switch counts have stopped changing.
+        """
         began = last_ran = time.monotonic()
         switches = None
         while not self._pipe.poll(_BLOCKED_SECONDS / 10):
             now = time.monotonic()
             if self._is_fork:
                 earlier = switches
-                switches = _switches(self._pid)
+                switches = _switch_counts_if_asleep(self._pid)
                 is_awake = switches is None
                 if is_awake or switches != earlier:  # the counts change whenever a thread wakes and sleeps again
                     last_ran = now
@@ -120,6 +123,7 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
         warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but _wait handles that
         pid = os.fork()
     if pid == 0:  # in the child, where _serve never returns
+        # The first argument is a setup step, which detaches from the parent's files and then returns `function`.
         _serve(partial(_leave_parent, function, pipe, lifeline), pipe, lifeline)
     return pid
 
@@ -131,7 +135,7 @@ def _connection(end: socket.socket) -> Connection:
     return Connection(end.detach())
 
 
-def _switches(pid: int | None) -> list[bytes] | None:
+def _switch_counts_if_asleep(pid: int | None) -> list[bytes] | None:
     """Return the context switch counts of a process's threads, or None if any thread isn't sleeping."""
     switches = []
     for path in glob.glob(f"/proc/{pid}/task/*/status"):
