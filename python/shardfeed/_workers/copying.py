@@ -1,8 +1,10 @@
 """Copy a row, because the code that produced it may reuse the same dict or array for the next row.
 
-Rows from shardfeed's files contain some special values. Code, StoredInt, StoredFloat and StoredList are numbers and
-lists that remember their type in the file. An image may have an "original", which represents its encoded bytes and can
-create the image again. A lazy image is one that is decoded only when its pixels are used.
+Rows from shardfeed's files contain some special values:
+
+  - Code, StoredInt, StoredFloat and StoredList are numbers and lists that remember their type in the file.
+  - An image may have an "original", which represents its encoded bytes and can create the image again.
+  - A lazy image is decoded only when its pixels are used.
 """
 
 from __future__ import annotations
@@ -45,13 +47,13 @@ def copy_row(value: Sample) -> Sample:
 
 def _copy_other(value: Sample) -> Sample:
     """Copy a value whose type has no fast path in copy_row."""
-    if isinstance(value, int):
+    if isinstance(value, int):  # a subclass such as an IntEnum, which is treated as immutable too
         return value
     if (original := originals.unopened(value)) is not None:  # an image whose encoded bytes haven't been read yet
         return original.image()
     if type(value) is StoredList:
         return StoredList(copy_row(list(value)), value.stored, value.column)
-    if isinstance(value, numpy.generic):
+    if isinstance(value, numpy.generic):  # NumPy scalars are immutable, except for structured ones (void)
         return value.copy() if isinstance(value, numpy.void) else value
     if _is_instance(value, "torch", "Tensor"):
         return value.detach().clone()
@@ -99,7 +101,7 @@ def _copy_image(image: Any) -> Any:
 
     The copy remembers the file that the image came from, so that write() can store that file instead of re-encoding.
     """
-    original = originals.untouched(image)
+    original = originals.untouched(image)  # None if the image has no original, or has been decoded or edited
     if original is not None:
         return original.image()  # a new image from the same encoded bytes
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):

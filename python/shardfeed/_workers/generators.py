@@ -4,8 +4,9 @@ shardfeed seeds only the global generators, so such code isn't reproducible. To 
 with an earlier copy. If it has advanced along the same sequence of numbers, it is unseeded. If it has jumped to a
 different sequence, the user's code has seeded it, which is fine.
 
-Code that sets the same seed again and then uses the generator also looks as if it had advanced. A generator that has a
-seed method is therefore only a suspect the first time, and is reported the second time.
+Code that calls generator.seed(0) before each use can also look as if it had advanced, if 0 was the initial seed. But
+such a generator tends to end up in the same state each time, whereas an unseeded one keeps advancing. A generator that
+has a seed method is therefore only a suspect when it first advances, and is reported if it advances again.
 """
 
 from __future__ import annotations
@@ -43,8 +44,10 @@ class GeneratorWatch:
     def __init__(self, code: list[object], in_loop: bool) -> None:
         self.unseeded = ""  # the type name of an unseeded generator, once one is found
         self._code, self._in_loop = code, in_loop
-        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []  # (generator, earlier copy) pairs
-        self._known: dict[int, RandomGenerator] = {}  # every generator found so far, by id
+        # The generators that may still turn out to be unseeded, each paired with an earlier copy.
+        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []
+        # Every generator found so far, by id. This keeps a search from adding back one that was dropped from _watched.
+        self._known: dict[int, RandomGenerator] = {}
         self._suspects: set[int] = set()  # the ids of generators that seem to have advanced once
         self._batches = 0
         self._is_checking = False  # whether the current batch is checked

@@ -63,7 +63,8 @@ class InitGenerators:
         """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
 
         Comparing outputs would miss a generator that is given the seed it already had. So each generator first gets a
-        mark: a harmless change to its state that any seeding erases. It is untouched if both output and mark survive.
+        mark: a harmless change to its state that any seeding erases. A generator that has the same output and still has
+        its mark afterwards is "untouched". All others are recorded.
         """
         before = [(each, copy_of(each)) for each in self._reachable_generators()]
         marks = {id(each): _mark(each) for each, _ in before}  # None for a type that cannot be marked
@@ -89,7 +90,10 @@ class InitGenerators:
             self._seed(key)
 
     def end_batch(self) -> bool:
-        """Report whether a generator reseeded for a resume has been used. Only batches 1, 2, 4, 8, ... are checked."""
+        """Report whether WARNING applies, because a generator that was reseeded for a resume has been used.
+
+        Only batches 1, 2, 4, 8 and so on are checked.
+        """
         self._batches += 1
         is_power_of_two = self._batches & (self._batches - 1) == 0
         if not self._unused or not is_power_of_two:

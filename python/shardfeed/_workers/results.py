@@ -172,14 +172,14 @@ class WriteTransform(NamedTuple):
             advise_column(error, row)
             raise
         if type(result) is dict or not isinstance(result, (list, Iterator)):
-            return result
+            return result  # the usual case: a single row, or None
         if self.has_one_column and isinstance(result, list):
             if not result:
                 return []
             first_item = next((item for item in result if item is not None), None)
             if _is_numeric(first_item):
                 return (result,)  # a row with one column
-        return rows_of(drained(result)) or None
+        return rows_of(drained(result)) or None  # a list or generator of rows
 
     def of_rows(self, rows: list[Sample]) -> list[Sample]:
         """Transform several rows, and return copies of the output rows."""
@@ -198,7 +198,11 @@ class WriteTransform(NamedTuple):
 
 
 def _is_numeric(item: object) -> bool:
-    """Report whether a list item could be part of a tensor. Only types count, so all rows are treated alike."""
+    """Report whether a list item could be part of a tensor, rather than a row of its own.
+
+    Anything but None, a mapping, a string or bytes qualifies, and a tuple is judged by its parts. The numbers
+    themselves are ignored, so that all rows are treated alike.
+    """
     if isinstance(item, tuple):
         if not all(map(_is_numeric, item)):
             return False
@@ -240,8 +244,8 @@ def call_together(
 ) -> list[Sample]:
     """Call a batched transform on a range of rows. If the call fails, retry row by row to find the bad rows.
 
-    Return one entry per input row. The first entry contains all output rows and the others are None, so that a resumed
-    write never starts in the middle of a call.
+    Return one entry per input row. All output rows are attributed to the first input row: three inputs with the outputs
+    a and b give [[a, b], None, None]. That way, a resumed write never starts in the middle of a call.
 
     Args:
         part: The indices of the rows to transform.

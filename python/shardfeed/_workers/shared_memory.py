@@ -61,7 +61,8 @@ class _Files:
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        self._leases = Leases()  # tracks which buffers have been garbage collected
+        # Tracks this process's buffers, lent or not. A buffer's "lease" ends when the buffer is garbage collected.
+        self._leases = Leases()
 
     def _buffer(self, segment: Segment, label: object) -> Any:
         """Return a buffer for a segment. Once it is garbage collected, self._leases.ended() returns the label."""
@@ -78,7 +79,7 @@ class Outbox(_Files):
         super().__init__()
         self.new_files: list[int] = []  # descriptors to send with the next message
         self._descriptors: list[int] = []  # the descriptor of each file
-        self._is_cold = True  # whether the most recently allocated segment had no pages
+        self._is_cold = True  # whether the most recently allocated segment had no pages, which locate reports
         self._end = 0  # the offset of the unallocated space in the last file
         self._batches = 0  # the number of finished batches
         self._last_loan = 0  # the number of the most recent loan
@@ -143,7 +144,7 @@ class Outbox(_Files):
             large.append(memoryview(data))
             data = b""
         loans = [self.lend(numpy.frombuffer(memory, numpy.uint8)) for memory in large]
-        self._end_batch()
+        self._count_batch_and_cool()
         return data, loans
 
     def lend(self, array: Array) -> Loan:
@@ -161,7 +162,7 @@ class Outbox(_Files):
         for number in loans:
             del self._lent[number]
 
-    def _end_batch(self) -> None:
+    def _count_batch_and_cool(self) -> None:
         self._fresh.clear()
         self._batches += 1
         self._cool(freed_before=self._batches - _WARM_BATCHES)
@@ -208,7 +209,7 @@ class OwnMemory(Outbox):
 
     def end_batch(self) -> None:
         """Note that a batch is complete."""
-        self._end_batch()
+        self._count_batch_and_cool()
 
 
 def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:

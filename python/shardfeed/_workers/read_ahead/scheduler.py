@@ -1,7 +1,9 @@
 """Predict the calls of methods marked with @read_ahead, run them in threads, and hand their results to __getitem__.
 
-A reader is the object that builds batches in a worker, and a task is the request for one batch. A Mark describes one
-decorated method. For each task that has arrived, the Scheduler makes a plan, which lists the expected calls as Reads.
+A worker receives tasks, each of which requests one batch. The object that builds those batches is called the reader.
+
+For each task that has arrived, the Scheduler makes a plan: a list of the calls that it expects. Each expected call is a
+Read, which consists of a Dataset, a decorated method (described by a Mark) and an index.
 
 A method's first call runs in the reader's own thread. If it succeeds without using random numbers, the method is
 "approved": its other Reads are started in background threads, and so are all that are planned later.
@@ -96,8 +98,8 @@ class Scheduler:
         dataset: The loader's Dataset. If it is None, the Scheduler only warns when a marked method is called.
         context: Provides the worker's upcoming tasks, and the status array that it shares with the training process.
         rows_of: Returns the sampler's indices in a task.
-        holdout: Keeps a wrapped shardfeed.Dataset from replacing a bad row with one outside the user's split.
-            Background calls run under it, as the reader's own calls do.
+        holdout: The rows that a shardfeed.Dataset with skip_bad may substitute for a bad row, so that it never picks
+            a validation row, for example. The Scheduler applies this restriction in the background threads too.
     """
 
     def __init__(

@@ -73,7 +73,7 @@ class ThreadPool:
         return call
 
     def close(self) -> None:
-        """Let each thread end after its current call, without waiting for it."""
+        """Tell the threads to end, without waiting for them. They first run all queued calls that aren't cancelled."""
         for _ in range(self.threads):
             self._queue.put(None)
         self.threads = 0
