@@ -67,7 +67,7 @@ class Lockstep:
             for stage in _REPLAYS:
                 if stage in self._calls_left:
                     self._calls_left[stage] *= 2
-        self._initial = Backup(samplers)
+        self._initial = Backup(samplers)  # the samplers before any replay; every padding call starts from here
 
     def enter(self, stage: Stage) -> None:
         """Begin a stage, after padding the earlier ones."""
@@ -89,7 +89,7 @@ class Lockstep:
         return iter(self._sampler)
 
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
-        """Make all remaining padding calls, and return an iterator over `indices`.
+        """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
 
         The last stage, CONTINUE, has at most one call. Other ranks may make it for real, to get the iterator for the
         rest of the epoch. If __iter__ is a generator function, their collective call happens only at the first next().
@@ -106,16 +106,16 @@ class Lockstep:
         with self.temporarily_reset():
             padding = self._begin_padding()
             # Keep the samplers' state from just after iter(sampler), for the delayed next().
-            during_padding = Backup(self._samplers, earlier=self._initial)
+            after_iter = Backup(self._samplers, earlier=self._initial)  # also covers every object in _initial
 
-        def after_padding() -> Iterator[Index]:
+        def pad_then_yield() -> Iterator[Index]:
             nonlocal padding
-            with self._switched_to(during_padding):
+            with self._switched_to(after_iter):
                 self._take_first(padding)
                 padding = iter(())  # close the generator here, where its side effects are undone
             yield from remaining_items(indices)
 
-        return after_padding()
+        return pad_then_yield()
 
     def temporarily_reset(self) -> AbstractContextManager[None]:
         """Return a context that temporarily resets the samplers to their state before resuming began."""
@@ -149,7 +149,7 @@ class Lockstep:
         """Restore a backup for the duration of the context, then return the samplers to their current state."""
         samplers = self._samplers
         states = sampler_states.take(samplers)
-        present = Backup(samplers, earlier=backup)
+        present = Backup(samplers, earlier=backup)  # also covers every object that backup.restore() may overwrite
         try:
             with samplers.undoing_draws(), keeping_seeds():
                 backup.restore()

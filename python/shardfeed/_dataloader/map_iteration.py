@@ -70,8 +70,7 @@ class MapIteration:
             if isinstance(member, Sampler)
             for name in _ROW_ATTRIBUTES
         )
-        # PyTorch keeps calling next() on the sampler's iterator after it is exhausted. So do we, from begin() onward.
-        self._asks_after_end = False
+        self._has_begun = False  # whether begin() has been called; a replay runs before that
         # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
         self._epoch: int | None = None  # the sampler's epoch when the last batch was drawn
@@ -88,7 +87,7 @@ class MapIteration:
         elif self._samplers.skip:
             owner._sampler_iter = _lazily(self._samplers.outer)
         self._indices = indices_of(owner)
-        self._asks_after_end = True
+        self._has_begun = True
         fetcher.begin(self)
 
     def is_live(self, worker: int) -> bool:
@@ -118,7 +117,7 @@ class MapIteration:
             while given in early:
                 early -= {given}
                 given += 1
-        self.record.progress = Progress(given, early, worker + 1)
+        self.record.progress = Progress(given, early, worker + 1)  # it is now the next worker's turn
         if self.record.recent:  # drop the indices of batches that state_dict can no longer rewind to
             self._delivered.append(task.number)
             if len(self._delivered) > max_rewind(self.record):
@@ -131,7 +130,8 @@ class MapIteration:
         if record.first is None:  # next() has not been called on the sampler's iterator yet
             self._note_first()
             self._epoch = record.epoch
-        while self._asks_after_end or not record.exhausted:
+        # Like PyTorch, a running iteration calls next() even on an exhausted iterator. A replay stops at the end.
+        while self._has_begun or not record.exhausted:
             indices = self._next_indices()  # updates record.exhausted
             if indices is END:
                 break
@@ -169,7 +169,7 @@ class MapIteration:
             indices = next(self._indices, END)
         self._position.times.pacer.latest.sampling += perf_counter() - began
 
-        is_after_the_end = self.record.exhausted and self._asks_after_end
+        is_after_the_end = self.record.exhausted and self._has_begun
         if is_after_the_end and indices is not END and self.record.workers:
             self._position.warn_once(_AFTER_THE_END)
         self.record.exhausted = indices is END
@@ -202,6 +202,8 @@ class MapIteration:
     def _new_key(self, first_indices: Index) -> tuple[int, int, int]:
         """Return the key's ROOT, EPOCH and REPEAT. If the sampler has set_epoch, earlier epochs do not affect them."""
         if self._samplers.epoch_sampler is None:
+            # No sampler has set_epoch. PyTorch draws a new base seed for each iteration, unless it reuses persistent
+            # workers. `passes` counts those reuses, so the key changes either way.
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
         return self._position.root(self._samplers), epoch, count_repeat(self._samplers, epoch)

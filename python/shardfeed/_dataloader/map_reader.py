@@ -113,7 +113,7 @@ class MapReader:
         torch_reads_by_row = spec.batched and _reads_by_row(spec.dataset)
         # Whether each sample gets its own seed.
         self._seeds_samples = torch_reads_by_row and has_image_folder(spec.dataset)
-        self._by_row = self._seeds_samples or (torch_reads_by_row and context.workers > 0)
+        self._by_row = self._seeds_samples or (torch_reads_by_row and context.workers > 0)  # method 3 instead of 4
         # Whether to copy each sample's large arrays into the batch as soon as it has been read.
         self._stacks_early = self._by_row and context.workers > 0 and has_default_collate
         self._may_draw = may_draw(spec)  # whether reading a batch may use random numbers
@@ -121,8 +121,8 @@ class MapReader:
         self._may_bypass_collate = has_default_collate and _has_only_stock_collators()
         # Whether to try method 1. An obstacle is a reason why no fast path may be used.
         self._gathers = self._may_bypass_collate and not self._may_draw and not spec.native.obstacle
-        # ImageFolderReader requires a seed per sample, which PyTorch's seeding does not provide. In that mode, the
-        # Recorder moves image operations to Go instead.
+        # Whether to try method 2. For an ImageFolder, it requires a seed per sample, which SHARDFEED_SEEDS=pytorch
+        # (spec.torch_seeds) does not provide. In that mode, the Recorder moves image operations to Go instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
 
@@ -130,7 +130,8 @@ class MapReader:
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
         self._last_number: int | None = None  # the number of the previous task
-        # The finder watches for the first batch that uses random numbers (see seed_warnings.py).
+        # The finder watches for the first batch that uses random numbers. If spec.compares is set, the main process
+        # compares that batch between iterations, to warn about seeding (see seed_warnings.py).
         self._finder: FirstBatchFinder | None = None
         self._needs_finder = spec.compares and self._may_draw
         # Without workers, the generators are shared with the training loop. This context restores them after a batch.
@@ -160,7 +161,7 @@ class MapReader:
             self._images.begin_iteration()
         if self._needs_finder:
             self._finder = self._finder_for(task)
-            self._needs_finder = self._finder is not None  # after the first None, stop asking
+            self._needs_finder = self._finder is not None  # once the search has ended, it never restarts
         finder = self._finder
         try:
             self.read_ahead.begin_batch(task)
@@ -195,7 +196,7 @@ class MapReader:
         """
         last = self._last_number
         self._last_number = task.number
-        if not owns_generators():
+        if not owns_generators():  # this thread may not seed the global generators, so there is nothing to compare
             return None
         if last is None:
             return FirstBatchFinder() if task.number == 0 else None

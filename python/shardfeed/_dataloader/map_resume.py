@@ -59,9 +59,10 @@ class ResumedMapIteration(MapIteration):
         assert saved.now is not None
         samplers = self._samplers
         program_state = samplers.snapshot()
+        # Whether the saved RNG states apply to this rank, because it saved them or shares them with the rank that did.
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
-            # Replay. The saved rank's sharding is None unless the world size has changed.
+            # Replay. If the world size has changed, saved_sharding says which rows the saved rank read.
             saved_sharding = shares.saved_share(saved, self.record)
             skips_rest = saved.left or resume_checks.is_later(saved, program_state.epoch)
             self._lockstep = Lockstep(samplers, self._position, saved, self.record)
@@ -131,6 +132,8 @@ class ResumedMapIteration(MapIteration):
             if self._needs_latest_states(saved, problem, was_changed):
                 return self._continue_from_latest(saved, problem, skips_rest)
 
+        # If the run can proceed although the samplers are not in the saved states, warn. A mismatch does not stop it
+        # after another rank's finished epoch, since none of those batches will be delivered.
         is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
         can_proceed = not problem or is_other_ranks_finished_epoch
         if can_proceed and sampler_states.differ(samplers, saved):
@@ -163,6 +166,7 @@ class ResumedMapIteration(MapIteration):
             return sampler_states.differ(self._samplers, saved)
         if saved.share != self.record.share:  # different sharding or batching explains the mismatch
             return False
+        # After a finished epoch, the training loop may have called set_epoch for the next one before it saved.
         may_have_next_epoch = saved.over and self._samplers.epoch_sampler is not None
         if was_changed or may_have_next_epoch:
             return True
@@ -190,10 +194,10 @@ class ResumedMapIteration(MapIteration):
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
         same_first_batch = saved.first_checksum == record.first_checksum
-        if samplers.epoch_sampler is None:  # no sampler has set_epoch
-            if same_first_batch:
+        if samplers.epoch_sampler is None:  # without set_epoch, later epochs depend on the samplers' states
+            if same_first_batch:  # the states restore the order, so turn off the warning about repeated epochs
                 self._position.history.allow_repeats()
-            elif saved.over:
+            elif saved.over:  # they do not, so later epochs may repeat earlier ones
                 resume_checks.warn_of_sampler(saved, record)
         if not is_exact:
             # The replay produced different indices, so the prefetched batches must come from the saved record.
@@ -337,7 +341,8 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
     record = replace(
         saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={}
     )
-    # Even saved.over may differ between ranks with different epoch lengths, so ranks that do not replay must pad.
+    # Ranks may decide differently here, for example if their epochs differ in length. A rank that does not replay
+    # makes dummy calls to iter(sampler) instead ("padding"), in case the sampler makes collective calls.
     can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
     if can_finish and position.history.may_finish(saved, samplers):
         with keeping_seeds():

@@ -87,15 +87,16 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         grows = workers.grows
     else:
         grows = fixed.factor == 2  # PyTorch replaces an unset prefetch_factor with 2
+    # has_sampler caps the prefetch depth at sampler_ahead(), the number of batches read ahead from the sampler.
     settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
 
     stateful_samplers = (member for member in samplers.members if callable(getattr(type(member), "state_dict", None)))
     stateful_sampler = next(stateful_samplers, None)
     if program_wants_auto or stateful_sampler is None:
         return settings
-    # The program was written for a fixed number of workers, and its sampler is stateful.
-    # The program may save the sampler's state itself. A resume then loses the batches that were read ahead.
-    # So read no further ahead than the fixed settings would. Each worker needs a batch, so this limits the workers too.
+    # The program was written for a fixed number of workers, and may save its sampler's state itself. Resuming from that
+    # state skips the batches that were read ahead, so read no further ahead than the fixed settings would. For example,
+    # 4 workers with prefetch_factor=2 read 8 batches ahead, which is enough work for at most 8 workers.
     depth = fixed.sampler_ahead()
     position.warn_once(
         f"With automatic worker scaling, this DataLoader uses at most {depth} workers, because its sampler, "

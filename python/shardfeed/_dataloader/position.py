@@ -70,14 +70,15 @@ class Position:
     def __init__(self) -> None:
         # A pending TorchdataState is converted to a Record when the next iteration starts.
         self.pending: Record | TorchdataState | None = None
-        self.is_in_framework = False  # whether a framework counts the steps
+        self.is_in_framework = False  # set by the hooks in _frameworks if a framework keeps its own count of steps
         self.current: Record | None = None  # the record of the most recently active iteration
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
-        self.ahead = 0  # the number of next() calls that a framework has made to prefetch batches
+        self.ahead = 0  # the number of next() calls that Accelerate has made to prefetch; set by its hook
         self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
-        self.tracking_advice = ""  # how the program can get our iterator, or "" if the last iteration used it
+        # Normally "". When torch_iterator.py falls back to PyTorch's iterator, it stores advice on avoiding that here.
+        self.tracking_advice = ""
         self._warnings: set[str] = set()  # the keys of the warnings that warn_once has issued
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
@@ -111,7 +112,9 @@ class Position:
 
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
-        if self._at_end:  # a training loop that prefetches across epochs does not count the StopIteration call
+        if self._at_end:
+            # Drop the call that raised StopIteration from the log. A training loop that prefetches across epochs
+            # counts only batches when it passes `back`.
             self._rewind_log.pop()
         self._at_end = False
         self._before_peek = None if self.current is None else (self.iterator, self.current, self.ahead)
@@ -258,8 +261,8 @@ class Position:
         self.history.load(saved, samplers, rank)
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
         if root_is_global_seed and saved.rank == rank and saved.key is not None:
-            # Keep the saved ROOT. root() will look up torch's seed, which is the current one, or the saved one if the
-            # program goes on to restore torch's global generator.
+            # Make root() return the saved ROOT. It looks up torch's seed in _roots, so enter both possible seeds: the
+            # current one, and the saved one, in case the program restores torch's global generator after this call.
             saved_root, _, _ = saved.key
             saved_torch_seed = saved.seeds[0]
             self._roots = {torch.initial_seed(): saved_root, saved_torch_seed: saved_root}

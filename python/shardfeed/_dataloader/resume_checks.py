@@ -161,6 +161,8 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
         if with_other_generators:
             return _different_seeds_message(saved, replayed)
         return _sampler_state_mismatch(saved, replayed)
+
+    # This rank saved the state, so the replay must match. If it does not, report the most specific cause.
     if _replay_matches(saved, replayed):
         return ""
     if saved.world_size != replayed.world_size:
@@ -206,9 +208,10 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     )
     is_fresh_sampler = checksum(new.start) == old.origin  # its state is the one with which the saved run began
     if is_fresh_sampler and counts_epochs_internally(saved):
-        return f"{problem}. {_OWN_STATE}"
+        return f"{problem}. {_OWN_STATE}"  # this rank would restart from its first epoch
     if is_fresh_sampler and saved.epoch is not None:
         return ""  # the sampler has an `epoch` attribute, so it differs only by harmless leftovers of an earlier epoch
+    # The effect of the difference is unknown, so resume with a warning.
     warn(f"{problem}, so this rank may receive different rows than in an uninterrupted run. {OWN_STATE_ADVICE}")
     return ""
 
@@ -280,9 +283,10 @@ def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
         )
     if saved.rank == record.rank:
         return
-    has_new_workers = saved.workers > 0 and saved.passes == 0
+    # Another rank's state is usable only if this rank can reproduce its own batches from scratch. Newly started workers
+    # allow that, because they have freshly seeded generators and fresh copies of the Dataset.
+    has_new_workers = saved.workers > 0 and saved.passes == 0  # `passes` counts the workers' earlier iterations
     uses_rng = any(mark is not None and mark.drew for mark in saved.progress.marks)
-    # Another rank's state is usable only if this rank can reproduce its own batches from scratch.
     can_reproduce_rng = has_new_workers and saved.seeds == record.seeds
     needs_own_rng_state = uses_rng and not can_reproduce_rng
     needs_own_dataset_state = not has_new_workers and carries_state(dataset)

@@ -37,21 +37,25 @@ _UNKNOWN_STATE = (
 
 
 class Facts(NamedTuple):
-    """What a rank knows before it replays a saved iteration. "State" means the result of the samplers' state_dict."""
+    """What a rank knows before it replays a saved iteration.
+
+    A "state" is the result of the samplers' state_dict. The "initial state" is the one at the start of the run. The
+    "saved state", also called the latest state, is the one at the time of the checkpoint.
+    """
 
     # About the checkpoint.
     is_over: bool = True  # the training loop had received the epoch's last batch
     has_states: bool = True  # the checkpoint has a state of some sampler
-    has_latest_state: bool = False  # it also has the state at the time of saving, which v0.5.0 didn't store
+    has_latest_state: bool = False  # it has the saved state in full; v0.5.0 stored only its checksum
     is_own: bool = True  # it was saved by this rank, with the same world size
     shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch; otherwise its epoch is "hidden"
     drew: bool = False  # the sampler used a random generator that we restore
-    saved_initial_state: bool = False  # the saved state equals a new run's state
+    saved_initial_state: bool = False  # the saved state equals the initial state
     changed_in_epoch: bool = False  # the state changed during the saved iteration
 
     # About the sampler in this process.
     has_saved_state: bool = False  # its current state equals the saved state
-    has_initial_state: bool = False  # its current state equals a new run's state
+    has_initial_state: bool = False  # its current state equals the initial state
     had_saved_state_at_load: bool = False  # its state equaled the saved state when load_state_dict was called
     changed_since_load: bool = False  # the program has changed the state since load_state_dict
     finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
@@ -63,7 +67,7 @@ class Action(Enum):
     """Whether to replay the saved iteration."""
 
     REPLAY = 1
-    REPLAY_UNLESS_ENDED = 2  # replay only if the sampler's iterator hadn't ended
+    REPLAY_UNLESS_ENDED = 2  # replay only if the saved iteration hadn't ended, so that the sampler can finish it
     KEEP_SAMPLER = 3  # do not replay, and start the next epoch with the sampler as it is
 
 
@@ -99,6 +103,7 @@ RULES = [
     Rule("changed, with a state of v0.5.0", dict(changed_since_load=True, has_latest_state=False), Action.KEEP_SAMPLER),
     # In the next four rules, a different rank saved the checkpoint, so its sampler states cannot be loaded here.
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
+    # Neither an epoch attribute nor a generator can restore the order, so the sampler may restart at its first epoch.
     Rule(
         "another rank's, with a hidden epoch",
         dict(is_own=False, shows_epoch=False, drew=False),

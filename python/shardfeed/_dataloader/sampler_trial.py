@@ -97,7 +97,7 @@ class SamplerTrial:
                 warn(UNCHECKED)
             return replayed
 
-        # Case 2. The two iterators can be compared only if both of them saw the loaded state.
+        # Case 2: the iterators agree. Assume so too if the replayed one never saw the loaded state.
         iterators_agree = self._same_batches and self._same_final_states
         if iterators_agree or not self._loads_immediately:
             return self._start_new_iterator(skips_rest)
@@ -106,12 +106,15 @@ class SamplerTrial:
         if not is_exact:
             warn(UNCHECKED)
             return self._start_new_iterator(skips_rest)
-        if not self._keeps_position:  # case 3, with no position to consume
+
+        # The rest is case 3, which yields the replayed batches.
+        if not self._keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 
         # Case 3 explains different batches, but not different states at the end of the epoch.
         if not self._same_final_states:
             warn(UNCHECKED)
+        # A new iterator must consume the loaded position. If it yields the replayed batches anyway, use it directly.
         new = self._start_new_iterator(skips_rest)
         return new if self._same_batches else self._replay_while_advancing(new)
 

@@ -79,20 +79,20 @@ class FirstBatchFinder:
 
     def __init__(self) -> None:
         self.is_done = False
-        self._torch_seeded_states = get_states()
-        self._seeded: States | None = None
+        self._pytorch_states = get_states()  # the generator states that PyTorch would have started with
+        self._shardfeed_states: States | None = None  # the states after our latest seeding, until look() checks them
         self._used_generators: set[str] = set()  # the names of the generators that were used
         self._batches = 0
 
     def seeded(self) -> None:
         """Remember the generator states just after shardfeed has seeded them."""
-        self._seeded = get_states()
+        self._shardfeed_states = get_states()
 
     def look(self) -> None:
         """Record which generators have been used since the last call to seeded()."""
-        if self._seeded is not None:
-            self._used_generators.update(drawn_from(self._seeded, but=self._used_generators))
-            self._seeded = None
+        if self._shardfeed_states is not None:
+            self._used_generators.update(drawn_from(self._shardfeed_states, but=self._used_generators))
+            self._shardfeed_states = None
         if augmenters.has_drawn():
             self.add_torch()
 
@@ -107,7 +107,7 @@ class FirstBatchFinder:
         self.is_done = bool(self._used_generators) or self._batches == _MAX_BATCHES
         if not self._used_generators:
             return None
-        origins = checksums(self._torch_seeded_states)
+        origins = checksums(self._pytorch_states)
         content = 0
         with suppress(Exception):  # a batch may be any object, and a warning isn't worth an error
             content = fingerprint([_alias(leaf) for leaf in leaves(batch, _is_leaf)])
@@ -246,6 +246,7 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     if this.in_loop:
         # Without workers, we restore the generators after each batch, so equal states alone prove nothing. Each
         # iteration draws a base seed, however, and equal base seeds show that the program has reseeded.
+        # Loaders that are read together are an exception: in PyTorch, each would advance the generators for the other.
         is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
         torch_would_repeat = is_seeded_again and any(states_match)
         torch_would_vary = not is_seeded_again
@@ -260,7 +261,8 @@ def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
         batches_differ = this.batch.content != earlier.batch.content
         return _NEW_NOISE if torch_would_repeat and batches_differ else ""
 
-    # shardfeed used the same random numbers.
+    # shardfeed used the same random numbers. That matters if two loaders should give different views of each sample,
+    # which is plausible if the earlier loader has run only once, or if the two are being read together.
     may_be_second_view = is_other_loader and (earlier.is_first or earlier.is_beginning())
     if not may_be_second_view:
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
