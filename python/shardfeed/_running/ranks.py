@@ -36,8 +36,10 @@ class Place(NamedTuple):
 class Ranks:
     """Stores a loader's rank and world_size arguments, and looks up whichever was omitted."""
 
-    of_strategy: tuple[int, int] | None = None  # the data-parallel rank and world size from Lightning's strategy
-    _process: tuple[int, int] | None = None  # the global rank and world size of the process that passed a mesh
+    # The data-parallel rank and world size from Lightning's strategy. _frameworks/strategies.py sets it.
+    of_strategy: tuple[int, int] | None = None
+    # If a mesh was passed, the global rank and world size of the process that passed it, the mesh's "owner".
+    _process: tuple[int, int] | None = None
     _has_warned = False  # whether warn_of_mesh has warned
 
     def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:
@@ -45,7 +47,7 @@ class Ranks:
             if rank is not None or world_size is not None:
                 raise ValueError("mesh cannot be combined with rank or world_size, because the mesh determines both.")
             rank, world_size = meshes.place_in(mesh)
-            self._process = _of_torch()
+            self._process = _of_torch()  # this rank is valid only for the mesh's owner, so record who that is
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None
@@ -68,6 +70,7 @@ class Ranks:
         elif self._has_argument() and self._last is not None:
             place = self._last  # the process group that supplied the omitted value may have been destroyed
         else:
+            # Nothing was detected, so assume a single process. That is only a guess unless world_size was passed.
             place = self._complete_arguments(default_rank=0, default_size=1, known=self._world_size is not None)
         rank, size = place.rank, place.world_size
         if rank >= size:
@@ -117,8 +120,9 @@ class Ranks:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
         if self._has_warned or self._has_argument():
             return
+        # Accelerate's mesh says which ranks are data-parallel, so its answer is right even if all of them are.
         uses_global_rank = self.find().world_size == group_size() and not _of_accelerate()
-        if uses_global_rank and meshes.may_share_rows():
+        if uses_global_rank and meshes.may_share_rows():  # a mesh has a dimension that may not be data-parallel
             self._has_warned = True
             warn(
                 "The program uses a multi-dimensional device mesh, but the Loader yields different rows in every "

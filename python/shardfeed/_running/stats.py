@@ -105,9 +105,9 @@ class Times:
         self.native = Tally()
         self.read_ahead = ReadAheadTotals()
         self.pacer = Pacer()
-        self.runs_code = False  # whether Python builds the batches, rather than Go
+        self.runs_code = False  # set by the loader if Python builds the batches, rather than Go
         self._asked: float | None = None  # when the current wait began, or None if the loop is not waiting
-        self.at_close: Stats | None = None  # a closed Loader's final statistics
+        self.at_close: Stats | None = None  # the final statistics, which a Loader stores here when it closes
         self._shown = 0  # the batch count at the last printed report
         self._shown_rank = 0  # this process's rank, for printed reports
         # The function that prints the report after the first minute, while that report is still due.
@@ -186,7 +186,9 @@ class Times:
             if not self.runs_code:  # Go's workers make the batches
                 measured_in_go = "workers", "prefetch", "blocked", "shortfall", "fetch", "computing"
                 report = replace(report, **{name: go_stats[name] for name in measured_in_go})
-            if setup.streams and sum(stages.values()) > self.user + self.collated:  # reading the Stream dominates
+            # So far, stages has only the reader process's times. If they exceed Python's, reading the Stream
+            # dominates, so count the whole wait as idle time and report the CPU use that the reader process measured.
+            if setup.streams and sum(stages.values()) > self.user + self.collated:
                 report = replace(report, blocked=report.wait, computing=go_stats["computing"])
             stages["user_code"] += self.user + self.collated
             stages["decode"] += self.decode
@@ -194,7 +196,8 @@ class Times:
         # Correct for what the measurements cannot show.
         if setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
             report.fetch = 0
-        if self.runs_code and not is_linux():  # only Linux reports the CPU use of the workers' Go subprocesses
+        # Only Linux reports the CPU use of the workers' Go subprocesses. Elsewhere, assume that decoding is CPU-bound.
+        if self.runs_code and not is_linux():
             report.computing = max(report.computing, stages["decode"] / (sum(stages.values()) or 1))
         if self.runs_code and max(stages["download"], stages["decode"], stages["gather"]) < stall.wait:
             stages["user_code"] += stall.wait  # no other stage has taken long enough to explain the current stall
@@ -239,24 +242,27 @@ class Times:
 
     def _report(self, stall: Sums) -> Report:
         """Summarize the measurements for diagnose, including the stall that is in progress."""
-        # The meter sorts steps into the very first one (start), the first steps of later iterations (gaps), and all
-        # others. pacer.latest has the newest steps, which the meter has not received yet.
+        # Each step is in one of four Sums:
+        #   meter.start   the very first step
+        #   meter.gaps    the first step of each later iteration, that is, the gaps between epochs
+        #   meter.others  all other steps, of which meter.recent() returns the recent ones
+        #   pacer.latest  the newest steps, which the meter has not received yet
         pacer, meter = self.pacer, self.pacer.meter
         start = meter.start or Sums()
         recent = meter.recent() + pacer.latest + stall
         after_startup = meter.gaps + meter.others + pacer.latest
         report = Report(pacer.workers, pacer.depth(), start=start.wait, gaps=after_startup.share(meter.gaps.wait))
-        recent.shortfall += meter.shortfall(pacer.latest)
+        recent.shortfall += meter.shortfall(pacer.latest)  # steps have no shortfall until the meter receives them
 
         # If every iteration had only one batch, there are no recent steps. Use the first steps instead, unless their
         # time was mostly worker startup.
         first_steps = meter.gaps if meter.gaps.steps else start
-        # need * workers is the time that building their batches took.
+        # need * workers is the time spent building their batches. If that is at most half the wait, blame startup.
         is_mostly_startup = self.runs_code and first_steps.need * max(1, pacer.workers) <= first_steps.wait / 2
         if not recent.wait and not is_mostly_startup:
             recent += first_steps
-            recent.shortfall = recent.blocked = recent.wait
-            report.gaps = 0
+            recent.shortfall = recent.blocked = recent.wait  # more prefetching cannot speed up a first batch
+            report.gaps = 0  # the gaps are now part of `recent`, and must not be counted twice
 
         has_little_data = self.batches < _FEW_BATCHES and not stall.wait
         report.is_short = self.runs_code and has_little_data  # Go measures its own stages, even for few batches

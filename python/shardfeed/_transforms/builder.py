@@ -83,7 +83,9 @@ class BatchSpec:
     own_sampler: bool  # whether the user has passed a sampler
     tensors: bool  # whether batches contain torch tensors
     native: Settings  # the settings for running image transforms in Go
-    drops: bool = False  # set by write(): the collator gets None for bad rows and for rows that the transform drops
+    # `drops` means that this Loader runs for write(), and is unrelated to drop_bad. The collator then gets None for
+    # each bad row, and for each row that the transform filters out.
+    drops: bool = False
     drop_bad: bool = False  # the Loader option that omits bad rows before collating
     notes_draws: bool = False  # whether to check if the first sample uses random numbers (Result.drew)
     notes_memory: bool = False  # whether to check if the transform is stateful (Result.finding)
@@ -175,25 +177,27 @@ class BatchBuilder:
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
         self._call = self._wrap_transform(transform, tracking)
         has_row_transform = transform is not None and not self._is_batched
-        self._copies_results = tracking is not None and has_row_transform  # whether self._call returns copies
+        self._call_clones_rows = tracking is not None and has_row_transform  # tracking.call clones each result
         self._reader_holds_rows = tracking is not None and self._reader is not None
-        self._files: weakref.ref[HeldFiles] | None = None  # the image files of the most recent held rows
+        self._held_files: weakref.ref[HeldFiles] | None = None  # the image files of the most recent held rows
         self._state_watch = StateWatch(transform if spec.notes_memory else None, in_loop=not context.workers)
 
         self._reset_batch_state()
 
     def _wrap_transform(self, transform: Transform, tracking: Tracking | None) -> Callable[[Sample], Sample]:
         """Return a function that applies the transform to a row, or to a list of rows if it is batched."""
-        # `tracking` finds the values that write()'s transform leaves unchanged. Without it, the functions in passing.py
-        # call the transform, and preserve the stored types of values. `known` lists those types.
+        # Each wrapper preserves the stored types of unchanged values, such as uint16, in one of two ways.
+        # With `tracking`, which only write() has, it marks those values to be copied from the source.
+        # Otherwise, passing.py restores their types after the call. `known` lists the types of write()'s source.
         known = getattr(self._source.collator, "_known", passing.NOTHING) if self._for_write else passing.NOTHING
         if self._is_batched:
             if tracking is None:
                 return partial(_copied, partial(passing.call_batched, transform, known=known))
             return partial(tracking.call_batched, transform)
         call = partial(_transformed, transform, drops=self._for_write, known=known)
-        if tracking is None:
+        if tracking is None:  # the usual case: a Loader's per-row transform
             return call
+        # This is write()'s per-row transform. A function may change any column (None), and a dict only its own keys.
         transformed_columns = None if callable(transform) else transform
         return partial(tracking.call, call, transformed_columns)
 
@@ -210,7 +214,7 @@ class BatchBuilder:
         """Stop the Go process that decodes and transforms images, and the read-ahead threads."""
         self._read_ahead.close()
         self._runner.close()
-        self._keep_files()
+        self._fetch_held_files_in_use()
 
     def build(self, step: Step) -> Result | None:
         """Return the batch of a step, or raise a Failure.
@@ -334,6 +338,7 @@ class BatchBuilder:
             except Failure:
                 raise
             except BaseException as error:
+                # In the error, describe the failed group as a batch of its own. Groups count up from step.number.
                 failed_part = step._replace(
                     number=step.number + first // CALL_ROWS, samples=step.samples[part.start : part.stop]
                 )
@@ -363,7 +368,8 @@ class BatchBuilder:
         if transform is None:
             if self._uses_getitems:
                 return preloaded  # the result of __getitems__ may have a form that only the collator understands
-            # Held rows arrive as a plain list only if all of them could be decoded.
+            # Without a transform, held rows need _load_each only to handle bad and lost rows. They arrive as a plain
+            # list only if none is bad.
             are_all_good = type(preloaded) is list and not self._has_lost_rows
             if self._reader_holds_rows and are_all_good:
                 return preloaded
@@ -402,7 +408,7 @@ class BatchBuilder:
         runs_user_code = transform is not None or _is_custom_dataset(data)
         needs_seed = runs_user_code or not self._for_write
         # User code may reuse one dict or array for every row, so write() needs a copy of each result.
-        needs_copy = self._for_write and runs_user_code and not self._copies_results
+        needs_copy = self._for_write and runs_user_code and not self._call_clones_rows
         stacks_early = self._can_stack_early()
         samples: list[Sample] = []
         for k, (row, position) in enumerate(zip(rows, step.positions)):
@@ -462,7 +468,7 @@ class BatchBuilder:
         """Fetch rows with their images still encoded, and decode those in this builder's own Go process."""
         payload = self._payload(step, rows, unchecked=True)
         began = perf_counter()
-        preloaded = self._decoder.counted_rows(payload)
+        preloaded = self._decoder.counted_rows(payload)  # decodes all images now, and returns the rows
         self._decode_seconds += perf_counter() - began
         return preloaded
 
@@ -521,17 +527,17 @@ class BatchBuilder:
     def _read_held(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
         """Return the rows that the reader process holds for write()."""
         assert self._reader is not None
-        self._keep_files()
+        self._fetch_held_files_in_use()  # the next request makes the reader process discard them
         files = HeldFiles(partial(self._reader.exchange, {"HeldFiles": True}))
-        self._files = weakref.ref(files)
+        self._held_files = weakref.ref(files)
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
             payload = self._reader.exchange({"Held": step.samples.number}, self._warnings.append)
             return _source_rows(payload, step.samples.names, files)
         return _source_rows(self._payload(step, rows), names=None, files=files)
 
-    def _keep_files(self) -> None:
+    def _fetch_held_files_in_use(self) -> None:
         """Fetch the previous held rows' image files before they are discarded, if any of the images is still in use."""
-        if self._files is not None and (files := self._files()) is not None:
+        if self._held_files is not None and (files := self._held_files()) is not None:
             files.keep()
 
     def _read_one(self, step: Step, row: int) -> Sample:
@@ -553,7 +559,8 @@ class BatchBuilder:
     def _payload(self, step: Step, rows: list[Index], files: Sequence[str] = (), unchecked: bool = False) -> bytearray:
         """Request rows from the reader process. In rows, each lost row's number is overwritten with its replacement's.
 
-        files and unchecked ask for images to be left undecoded; see Calls.rows.
+        The reader process normally decodes the images. files names the columns whose images may stay encoded, for
+        native transforms. unchecked allows JPEG files that are neither decoded nor validated, for the ImageDecoder.
         """
         assert self._reader is not None
         began = perf_counter()
@@ -667,7 +674,10 @@ def _copied(function: Transform, rows: list[Sample]) -> Sample:
 
 
 def _source_rows(payload: bytearray, names: list[str] | None, files: HeldFiles) -> Sequence[Sample]:
-    """Decode a payload of held rows. The result is a list only if no row is bad. names is the key order, or None."""
+    """Decode a payload of held rows. names, if given, lists the order in which to put each row's keys.
+
+    The result is a list if no row is bad or has to be reordered. Otherwise, it builds each row on access.
+    """
     rows = held(payload, files.image)
     if type(rows) is not list or names is not None:
         return _SourceRows(rows, names)

@@ -9,7 +9,8 @@ For example, source row 3 is {"id": 9000, "text": "Hi"}, and the transform lower
 
 How we recognize an unchanged value depends on its type:
 
-  - Immutable values, such as numbers and strings, are recognized by identity, even under a different key.
+  - Immutable values, such as numbers, are recognized by identity, even under a different key. Strings and None are
+    recognized only under their original key.
   - Mutable values, such as lists, dicts, arrays and images, may be modified in place. We compare snapshots from before
     and after the call (snapshots.py). If in doubt, we treat the value as new.
   - Booleans and small integers are interned, so a new value can have the same identity as a source value. Under the
@@ -112,7 +113,8 @@ class Tracking:
     """Calls write()'s transform and marks its results, using what is known about the source's columns."""
 
     classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
-    small: Collection[str] = ()  # the boolean columns, and the integer columns whose type fits in int64
+    # The columns from which an interned value may have been renamed: booleans, and integer types that fit in int64.
+    small: Collection[str] = ()
     only: Collection[str] | None = None  # the columns that Go can copy, or None for all
     changes_images: bool = False  # whether reading alters the stored images, or converts them to arrays
 
@@ -220,6 +222,7 @@ class _CallInputs:
     def _stays_unchanged(self, name: str) -> bool:
         """Report whether a column is known to stay unchanged, so that it needs no snapshot."""
         is_untouched = self._touched is not None and name not in self._touched
+        # If reading alters images, even a column that the transform never sees may differ from what the source stores.
         return is_untouched and not self._tracking.changes_images
 
     def _snapshotter(self) -> Snapshots:
@@ -293,7 +296,7 @@ class _CallInputs:
         output_keys are all keys of the output row, and origin is the corresponding input row, if known.
         """
         kind = type(value)
-        if kind is str or kind is Code or value is None:
+        if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
             return value
         has_one_input = len(self._rows) == 1
         is_label = kind is not bool and name in self._tracking.classes
@@ -311,7 +314,7 @@ class _CallInputs:
                 return Copy(column, row_by_id[id(value)], value)
         if self._watched and can_change(kind):
             return self._find_equal(name, value) or copy_row(value)
-        return copy_row(value)
+        return copy_row(value)  # the usual case: the value is new
 
     def _equals_input_time(self, name: object, value: Sample) -> bool:
         """Report whether a time equals the one under the same key of the only input row, as after a deepcopy."""
@@ -321,7 +324,7 @@ class _CallInputs:
 
     def _renamed(self, name: object, value: int, output_keys: Collection[object], origin: Any) -> Copy | None:
         """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value."""
-        input_keys = self._rows[0]
+        input_keys = self._rows[0]  # a whole row, of which only the keys are used
         if name in input_keys:
             return None
         if origin is None and type(value) is not bool:  # an integer must be confirmed by its own input row

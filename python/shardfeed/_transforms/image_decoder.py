@@ -3,12 +3,15 @@
 The rows arrive in one buffer, the "payload". This process's own Go child decodes their images, as many per call as
 possible, into memory that the training process can read. There are two cases:
 
-  - A Stream's images have already been validated, so they can be decoded lazily, when their pixels are needed.
+  - A Stream's images have already been validated, so decoding can wait until their pixels are needed.
   - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
 
-A Content holds one image's encoded bytes and, once it is decoded, its pixels. A lazy image is a Pillow image that gets
-its pixels from a Content on first use, so an image can be decoded and still be lazy. Despite its name, rows.decode
-decodes no images: it unpickles a payload, and calls back to create each image.
+A Content holds one image's encoded bytes. Decoding adds the pixels to it.
+
+A "lazy" image is a Pillow image that has not yet taken the pixels from its Content, whether or not they are decoded.
+It takes them on first use.
+
+Despite its name, rows.decode decodes no images. It unpickles a payload, and calls back to create each image.
 
 All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never call Go.
 """
@@ -64,6 +67,7 @@ class ImageDecoder:
                 self._images.append(weakref.ref(lazy_image))
             return lazy_image
 
+        # True tells rows.decode that the payload has a Stream's rows, which may be of any type.
         return _BulkDecodedRows(rows.decode(payload, True, image), pending, self._decode)
 
     def finish(self) -> None:
@@ -71,12 +75,15 @@ class ImageDecoder:
         images, self._images = self._images, []
         for reference in images:
             image = reference()
-            content = lazy_pixels.promise_of(image)  # None if the image is gone, or no longer lazy
+            content = lazy_pixels.promise_of(image)  # the image's Content, or None if it is gone or no longer lazy
             if content is not None and content.pixels is not None:
                 lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Decode the unchecked images of a Dataset's payload and return its rows. Indexing may raise NotDecoded."""
+        """Return the rows of a Dataset's payload. A Dataset is "counted": unlike a Stream, it has a known length.
+
+        All unchecked images are decoded now. Accessing a row whose image failed to decode raises NotDecoded.
+        """
         encoded_images = rows.unchecked(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
         self._try_decode(list(contents.values()))

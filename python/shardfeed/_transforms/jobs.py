@@ -135,7 +135,7 @@ class DrawWatch:
     def __init__(self, function: Transform) -> None:
         names_in_code = names_in([function])
         self.needs_seeds = not _STATE_ACCESSORS.isdisjoint(names_in_code)
-        self._observed_calls = 0
+        self._observed_calls = 0  # the uses of watching(), which covers one row at a time until seeding is skipped
 
     def can_skip_seeding(self) -> bool:
         """Report whether the transform has processed its first rows without using random numbers."""
@@ -172,7 +172,7 @@ class Transformer:
         self._status = status
         self._stopwatch = Stopwatch()
         self._trials = StreamTrials(transforms)
-        self._has_done_trials = False  # whether a trial had to run in this process
+        self._ran_trial_here = False  # whether a trial had to run in this process
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
 
         # In the training process, keep the latest failures by message, so that the original exception can be raised.
@@ -184,10 +184,11 @@ class Transformer:
         self._draw_watches = [DrawWatch(transform.function) for transform in transforms]
         self._keys: list[set[object]] = [set() for _ in transforms]  # the keys of the output rows, when packing
         self._row_counts = [0] * len(transforms)  # the number of input rows so far
-        # NativeRunner divides the cores by the number of readers. Claiming one reader per core leaves it a single
-        # core, which is enough because we decode one image at a time.
-        readers = os.cpu_count() or 1
-        self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
+        # A NativeRunner runs the Go process that decodes images, and divides the cores among the workers. Claiming one
+        # worker per core leaves it a single core, which is enough because we decode one image at a time.
+        workers = os.cpu_count() or 1
+        # These Settings allow native decoding, and assume a single rank.
+        self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, workers)) for _ in transforms]
         # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
         watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
         self._state_watches = [watches[id(transform.function)] for transform in transforms]
@@ -205,7 +206,7 @@ class Transformer:
     def _do(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
         """Do a job in this process, and return the description and the columns of its result."""
         self._stopwatch.start()
-        self._has_done_trials = self._has_done_trials or job.is_trial
+        self._ran_trial_here = self._ran_trial_here or job.is_trial
         state_watch = self._state_watches[job.transform]
         was_stateful = state_watch.finding.is_certain
         self.generators.begin_batch()
@@ -233,7 +234,7 @@ class Transformer:
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
         if state_watch.finding.is_certain and not was_stateful:  # this job has revealed that the transform is stateful
-            advice = _STATEFUL_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
+            advice = _STATEFUL_ADVICE + (_TRIAL_ADVICE if self._ran_trial_here else "")
             description["Remembers"] = (
                 state_watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
             )
@@ -242,6 +243,7 @@ class Transformer:
     def _should_defer_decoding(self, job: jobs.Job) -> bool:
         """Report whether Go should leave future images undecoded, which pays off if the transform rarely uses them."""
         decoded_images = self._decoders[job.transform].decoded
+        # For example, defer if at most 10 images were decoded in 160 rows. SHARDFEED_NATIVE=0 disables deferring.
         return is_enabled() and _MIN_ROWS_PER_DECODE * decoded_images <= self._row_counts[job.transform]
 
     def _run(self, job: jobs.Job) -> _TransformAttempt:
@@ -427,9 +429,10 @@ class _TransformAttempt:
         """Add the result of a batched call on the rows at input_indices. Attribute any error to blamed_row."""
         try:
             output_rows = rows_of_batch(result)
-            # An output row may name its input row under the key __input__, which must not reach the batch.
-            # Packing ignores scalar values, so there is no need to remove the __input__ key for it.
+            # An output row may name its input row under the key __input__. Remove that key so that it does not reach
+            # the batch, except for packing, which ignores scalar values anyway.
             self.output.add_all(output_rows if self._job.packed else list(map(without_input, output_rows)))
+            # An invalid __input__ is an error only if the job tracks where each row came from (origins).
             self.inputs += inputs_of(output_rows, input_indices, strict=self._job.origins)
         except Exception as error:
             self.fail(blamed_row, error)

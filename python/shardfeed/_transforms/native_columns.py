@@ -52,7 +52,7 @@ class NativeColumns:
         self._plans = {}
         random_column = None
         for name in self._columns:
-            plan = self._planner.plan(self._transforms[name], upright=True)
+            plan = self._planner.plan(self._transforms[name], upright=True)  # upright applies the EXIF orientation
             if plan is None:
                 continue
             if plan.is_random and random_column is not None:
@@ -75,7 +75,9 @@ class NativeColumns:
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
-        unconverted_plan = None  # the plan for images that aren't converted to RGB
+        # image.rgb means that the image is to be converted to RGB, as self._plans assumes. Other images must keep their
+        # mode, so they need a plan in which Go accepts only files that are RGB already (only_rgb).
+        unconverted_plan = None
         if any(image and not image.rgb for image in images):
             unconverted_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
@@ -84,7 +86,8 @@ class NativeColumns:
             if image is None or plan is None:
                 jobs.append(None)
                 continue
-            # If the transforms may see the file's metadata, Go must be able to provide it as Pillow would.
+            # With has_info, the image must carry its file's metadata in Image.info. plan.admits checks that the
+            # transforms that remain in Python would see the same metadata as they would without Go.
             is_supported = not image.has_info or plan.admits(image.file)
             jobs.append(SampleJob(plan, image.file, seed) if is_supported else None)
         return jobs
@@ -137,7 +140,9 @@ class NativeColumns:
 
     def join(self, rows: Sequence[dict[str, Sample]]) -> Collated:
         """Collate the transformed rows. This is used only if the user has no collator."""
-        stacks = {}  # the columns that are already stacked, keyed by the id of their first row's image
+        # Go's tensors that are complete columns of the batch. The callback below receives a column's values without
+        # its name, so the key is the id of the column's first value.
+        ready_columns = {}
         for name, native in self._batches.items():
             if not native.is_stacked:
                 continue
@@ -145,20 +150,20 @@ class NativeColumns:
             from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
             all_fit = all(native.put(k, image) for k, image in from_python.items())
             if all_fit:
-                # stack, below, receives a column's values without its name, and recognizes it by the first value.
+                # Give each row its slice of Go's tensor.
                 for row, image in zip(rows, native.stacked):
                     row[name] = image
-                stacks[id(rows[0][name])] = native.stacked
-            else:
+                ready_columns[id(rows[0][name])] = native.stacked
+            else:  # replace the placeholders with separate images, to be collated as usual
                 for k, row in enumerate(rows):
                     if k not in from_python:
                         row[name] = native.unstacked(k)
 
-        def stack(values: Sequence[Sample]) -> Collated:
-            """Stack one column's values for Source.join, or return Go's stack if they are its rows."""
-            return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
+        def collate_column(values: Sequence[Sample]) -> Collated:
+            """Return Go's tensor if the values are its slices, and otherwise stack them."""
+            return ready_columns[id(values[0])] if id(values[0]) in ready_columns else self._stacker.stack(values)
 
-        return self._source.join(rows, stack)
+        return self._source.join(rows, collate_column)
 
     def finish(self) -> Report:
         """Release the batch, and return the statistics since the last call."""

@@ -91,6 +91,8 @@ class Finding(NamedTuple):
 class StateWatch:
     """Watches the variables of a transform.
 
+    A batch is "watched" if it is chosen for scanning. It is scanned at its end, and at first also after each call.
+
     in_loop is true in the training process, where other code may change the same variables between batches.
     """
 
@@ -101,10 +103,10 @@ class StateWatch:
         self._fingerprints: _Fingerprints = {}
         self._changed_once: set[object] = set()  # the keys of the fingerprints that have changed once
         self._batches = self._calls = 0
-        self._rows_since_watched_batch = 0  # rows since the last batch that was scanned
-        self._rows_since_scan = 0  # rows transformed since the last scan
+        self._rows_since_watched_batch = 0  # decides when the next batch is watched
+        self._rows_since_scan = 0  # compared with a container's growth, to see whether it grows with the rows
         self._per_call_budget = _PER_CALL_BUDGET
-        self._is_watching = False  # whether the current batch is scanned
+        self._is_watching = False  # whether the current batch is watched
         self._is_deep = False  # whether the current batch gets a deep scan
 
     def begin_batch(self, rows: int) -> None:
@@ -211,6 +213,8 @@ class _OwnVariables:
                     continue
                 name = name or type(value).__name__
                 fingerprints[name, id(value), "start"] = contents.length, contents.checksum
+                # Descend into only a few items of a long container. Take the last ones read, because a dict's
+                # contents list its keys first and then its values.
                 children = contents.objects[-_SAMPLED_ITEMS:] if contents.length > _FEW_ITEMS else contents.objects
                 waiting.extend((name, item) for item in children)
                 deep_items = min(contents.length, items_left // 2)  # leave half for the remaining containers
@@ -245,6 +249,7 @@ class _OwnVariables:
                 if is_users(base)
                 for variable in _prefixed(base.__name__, vars(base))
             ]
+        # The usual case is an instance of one of the user's classes.
         attributes = _attributes_of(value)
         # A library base class may change its own attributes, so then watch only those that the user's code mentions.
         return _prefixed(kind.__name__, self._mentioned_in_code(attributes) if _extends_library(kind) else attributes)
