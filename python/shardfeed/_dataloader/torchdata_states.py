@@ -7,6 +7,9 @@ recovered in one of three ways:
  1. From the random number generator's state before the shuffle, for shuffle=True and torchdata's RandomSampler.
  2. From the sampler's mid-epoch state_dict. The Record then describes only the rest of that epoch.
  3. From the sampler alone, if it is deterministic, as DistributedSampler is.
+
+`samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
+samplers.snapshot() captures the epoch and the states of the random number generators.
 """
 
 from __future__ import annotations
@@ -56,7 +59,8 @@ def _load_error(problem: str, advice: str) -> ValueError:
 class TorchdataState:
     """A loaded torchdata state that has not been converted yet.
 
-    With workers, torchdata saves a periodic snapshot and the number of batches delivered since that snapshot.
+    With workers, torchdata saves the sampler's state only periodically, under the key "_snapshot", and counts the
+    batches delivered since. Names that end in _at_snapshot or _since_snapshot refer to that moment.
     """
 
     def __init__(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
@@ -72,7 +76,8 @@ class TorchdataState:
             self._batches_at_snapshot = int(main["_sampler_iter_yielded"])
             # The number of batches that the training loop had received.
             self.given = self._batches_at_snapshot + (state["_steps_since_snapshot"] if has_workers else 0)
-            self.left = bool(state["_iterator_finished"])  # whether the saved iteration had finished
+            # Whether the training loop had left the saved iteration, that is, the iteration had finished.
+            self.left = bool(state["_iterator_finished"])
             self._base_seed = main.get("_base_seed")  # saved only by a loader with workers
             self._sampler_state = main["_index_sampler_state"]
             self._iterator_state = main["_sampler_iter_state"]
@@ -104,6 +109,7 @@ class TorchdataState:
         In version 0.10, the enclosing state belongs to the batch sampler, and in 0.11 to its iterator.
         """
         batch_state = self._sampler_state if self._is_v0_10 else self._iterator_state
+        # In 0.10, a custom batch sampler's own state is stored in the same place, and must not be unwrapped.
         may_wrap = not self._is_v0_10 or iterates_as(samplers.outer, BATCHING)
         if may_wrap and isinstance(batch_state, Mapping) and "samples_yielded" in batch_state:
             if not self._is_v0_10 and self._sampler_state is not None:
@@ -130,13 +136,15 @@ class TorchdataState:
     def fill(self, record: Record, samplers: SamplerStack) -> None:
         """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
         sampler = self._matching_sampler(samplers)
-        self.advance_epoch(samplers)  # again, since a framework may have set its own count, which starts at 0
+        self.advance_epoch(samplers)  # a framework may have reset the epoch to 0 since load_state_dict
+        # Switch to the saved epoch while recovering its order. The program's epoch is restored at the end.
         program_epoch = samplers.epoch()
         saved_epoch = self._saved_epoch(samplers)
         if saved_epoch is not None:
             samplers.set_epoch(saved_epoch)
             record.start = samplers.snapshot()
-        if record.sampler_states is not None:  # these states are not from the checkpoint, so they must never be loaded
+        if record.sampler_states is not None:
+            # A new Record has the samplers' current states. Clear them, so that resuming does not load them as saved.
             record.sampler_states = record.sampler_states._replace(start=[])
         record.length = samplers.length(record.start)
         record.data = dataset_checksum(samplers.dataset)
@@ -257,7 +265,7 @@ class TorchdataState:
         limit = min(record.length or _MAX_COUNTED, _MAX_COUNTED) + 1
         before = samplers.snapshot()
         remaining = sum(1 for _ in islice(samplers.outer, limit))
-        epoch_length = self.given if self.left else record.length
+        epoch_length = self.given if self.left else record.length  # a finished iteration has delivered every batch
         starts_again = False
         if epoch_length is not None and self._batches_at_snapshot > 0:
             expected_remaining = epoch_length - self._batches_at_snapshot
@@ -268,8 +276,8 @@ class TorchdataState:
                 _AT_THE_END,
             )
         self.left = self.left or starts_again
-        # Counting has advanced the sampler. Undo that, unless it has reached the saved position at the epoch's end.
-        # The saved position lies beyond the snapshot by the batches that were delivered after the snapshot was taken.
+        # Counting has run the sampler to its end, so rewind it. The exception is a finished iteration for which we
+        # counted exactly the batches delivered since the snapshot: the sampler is then where the saved run stopped.
         batches_since_snapshot = self.given - self._batches_at_snapshot
         is_at_saved_end = self.left and remaining == batches_since_snapshot
         if not is_at_saved_end:

@@ -42,7 +42,7 @@ class Bookmarks:
     """A cache of the bookmarks from the last loaded state and from recent batches."""
 
     _reached = (0, 0)  # the position of the next batch that the training loop is expected to receive
-    _is_unchecked = False  # true from loading bookmarks until the next batch is delivered
+    _is_unchecked = False  # whether bookmarks were just loaded, and must be requested again after the next batch
 
     def __init__(self) -> None:
         self._loaded = ""  # the bookmarks of the last loaded state
@@ -129,6 +129,7 @@ class Bookmarks:
 def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
     """Label the row counts in older bookmarks with the position at which they were taken.
 
+    Without the label, Go would assume that the counts include every batch up to the position that it resumes at.
     A count is a word that starts with "#". At epoch 0, batch 12, it gets the suffix "@0.12", unless it has one already.
     """
     mark = "@{}.{}".format(*position)

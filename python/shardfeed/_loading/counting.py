@@ -37,18 +37,19 @@ from .reader import Reader
 _READ_AHEAD = 2  # a program that prefetches may be this many batches behind the saved position
 
 
-def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:
-    """Return the record to store in a checkpoint: the Loader's state, plus what Count uses to detect changes.
+def record(position: Position, reader: Reader, count: Count | None, program_accumulation: int) -> dict[str, Any]:
+    """Return the record to store in a checkpoint: the Loader's state, plus the values that the next resume compares.
 
-    accumulation is the program's number of gradient accumulation steps.
+    count tracks the counted position and the shift from an earlier resume, or is None if there is nothing to track.
+    program_accumulation is the number of gradient accumulation steps set in Trainer or Accelerate.
     """
     if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
         return count.saved
     shift = 0 if count is None else count.shift
-    # The program's count omits the batches passed to Loader.skip. In that case, record an epoch length of 0. It will
-    # not match the real length on resume, so the saved position will be used.
+    # The user can also jump ahead with Loader.skip, which the program does not count. In that case, record an epoch
+    # length of 0. It will not match the real length on resume, so the saved position will be used.
     batches = 0 if position.has_skipped else reader.table["batches"]
-    return {"state": position.state(reader), "batches": batches, "accumulation": accumulation, "shift": shift}
+    return {"state": position.state(reader), "batches": batches, "accumulation": program_accumulation, "shift": shift}
 
 
 def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
@@ -96,27 +97,31 @@ def refusal(error: ValueError, file: str) -> ValueError:
 class Count:
     """Tracks the program's counted position, and translates it to the Loader's position.
 
-    Batches can be skipped in two ways. Those that the program skips to resume (`skip`) are part of the counted
-    position. Those passed to Loader.skip (`skipped`) are missing from the program's count, so they go into the shift.
+    The Loader creates a Count when the program loads a checkpoint. It then updates the fields as calls arrive:
+
+        set_epoch(2)                      epoch = 2      the counted position is in epoch 2
+        skip_first_batches(loader, 50)    skip = 50      the counted position is batch 50 of that epoch
+        loader.skip(5)                    skipped += 5   the user jumps 5 batches further, which adds 5 to the shift
     """
 
-    skipped = 0  # batches passed to Loader.skip before the first iteration; they are added to the shift
+    skipped = 0  # the user's extra jump: the total passed to Loader.skip before the first iteration
 
-    def __init__(self, epoch: int, saved: dict[str, Any], accumulation: int, file: str) -> None:
+    def __init__(self, epoch: int, saved: dict[str, Any], program_accumulation: int, file: str) -> None:
         self.epoch = epoch  # the epoch of the counted position
         self.skip = 0  # the batch of the counted position
-        self.asked = False  # whether the program has set an epoch or skipped batches
+        self.asked = False  # whether the program has set either part of the counted position
         self.shift = 0  # how many batches the Loader is ahead of the counted position
         self.saved: dict[str, Any] | None = saved  # the result of record(); None once an iteration has used it
-        self._accumulation = accumulation  # the program's current gradient accumulation steps
+        self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
         self._file = file  # the file that saved was read from
 
     def resumes(self, position: Position, reader: Reader) -> bool:
         """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
-        if self.skipped:
+        if self.skipped:  # the user has called Loader.skip, which is relative to the resumed position
             return True
         if not self.asked:
             return has_streams(reader)  # without its state, a Stream would repeat its first rows
+        # The usual case: a program that resumes asks for a position after the start of the run.
         is_past_start = self.epoch > 0 or self.skip > 0
         return is_past_start or _needs_saved_epoch(position, reader)
 
@@ -126,7 +131,7 @@ class Count:
         The first call also loads the saved state into `position`.
         """
         if self.saved is not None:
-            self.shift = self._load(self.saved, position, reader) + self.skipped
+            self.shift = self._load(self.saved, position, reader) + self.skipped  # add the jump from Loader.skip
             self.saved = None
         epoch_length = reader.table["batches"]
         remaining = max(0, epoch_length - self.skip)
@@ -179,8 +184,11 @@ class Count:
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
             return False
+        # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
         if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
             return False
+        # The program converts optimizer steps to batches with a separate setting, the accumulation of Trainer or
+        # Accelerate. That must be unchanged too, as must the epoch length and the global batch size.
         saved_sizes = saved["batches"], state["global_batch"], saved["accumulation"]
         current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
         return bool(saved_sizes == current_sizes)
@@ -188,6 +196,7 @@ class Count:
     def _load_state(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
         try:
+            # has_epoch says whether a custom sampler has set_epoch. Loaders with a custom sampler save no record.
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
             if not _may_ignore(state, position, reader):
@@ -207,16 +216,22 @@ def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
 
 
 def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:
-    """Report whether training may continue at the counted position although the saved state is incompatible."""
+    """Report whether training may continue at the counted position although the saved state is incompatible.
+
+    The answer is normally yes, because a program may deliberately resume on a different dataset. It is no if the run
+    depends on something that skipping batches cannot restore.
+    """
     current = position.state(reader)
     # "tail" is the option that says what happens to the rows that do not fill an epoch's last batch.
     same_run = is_of_run(state, position, reader) and state.get("tail") == current.get("tail")
     if same_run:
         batches_per_optimizer_step = reader.parse_order(state["order"]).accumulation
         if state["batch"] % batches_per_optimizer_step > 0:
-            return False  # the state was saved in the middle of an optimizer step
+            return False  # saved in the middle of an optimizer step, which only the saved settings can complete
     if needs_state(reader):
-        return False
-    if reader.table["sources"]:  # for a mixture, only the global batch size may have changed
+        return False  # only the state can restore the sampling order
+    if reader.table["sources"]:
+        # The data is a mixture. With a different order, skipping would lose each source's position. So ignore the
+        # state only if the order is the same, and it is the global batch size that has changed.
         return bool(same_run and state["global_batch"] != current["global_batch"])
-    return True  # a program may deliberately resume on a different plain dataset
+    return True  # the normal case: a single dataset

@@ -18,12 +18,14 @@ the most recent batch, which is called the owner.
 Two kinds of data add to the state. A Stream adds bookmarks, the positions in its files (see bookmarks.py). A custom
 sampler ("own sampler" in names) adds a SamplerNote, with a digest of the indices yielded so far (see sampler.py).
 
-With a custom sampler, there are three epoch numbers. Suppose that a program calls sampler.set_epoch(3) once, and then
-runs two loops. During the second loop:
+With a custom sampler, the Position tracks three epoch numbers:
 
-- step.epoch is 4, because the Position counts every iteration.
-- sampler_epoch is 3: the value that the sampler itself reports.
-- _told is 3: the epoch that the program last set. The difference from step.epoch, here 1, is called the repeat.
+- step.epoch increases with every iteration, even if the program does not call set_epoch.
+- sampler_epoch is the value that the sampler itself reports. Watching it reveals direct calls to sampler.set_epoch.
+- _told is the epoch that the program last set, on either the sampler or the Loader.
+
+The difference step.epoch - _told is called the repeat. For example, if a program calls sampler.set_epoch(3) once and
+then runs two loops, the second loop has step.epoch 4 and _told 3, so its repeat is 1.
 
 Most methods receive the Reader, which manages the Go process that samples the rows. reader.place has the rank and world
 size, reader.request has the Loader's options, and reader.table describes the data ("batches" is the epoch's length).
@@ -124,6 +126,7 @@ class Position:
         # The position is the start of an iteration. Look up the rank again, in case a process group now exists.
         place = reader.ranks.find()
         settings = _settings(reader, place if place.known else reader.place)
+        # A custom sampler's epoch is saved in "order". Epoch 0 can be omitted, since load assumes it by default.
         is_past_first_epoch = sampler_epoch or state["epoch"]
         if settings["order"] == OWN_SAMPLER and is_past_first_epoch:
             settings["order"] = SamplerNote(sampler_epoch, repeat=_repeat(state["epoch"], last_set_epoch)).text()
@@ -253,7 +256,7 @@ class Position:
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
         """Start the next iteration at a batch, unless the loaded position is later. length is the batches per epoch."""
         epoch, start_batch, _ = self.start(reader)
-        epoch_was_set = self._named or self.sampler_epoch
+        epoch_was_set = self._named or self.sampler_epoch  # a sampler's epoch of 0 may be just its default
         is_epoch_finished = start_batch == length
         if is_epoch_finished and batch < start_batch and not epoch_was_set:
             # The loaded epoch is finished, so a program that skips steps % length batches means the next epoch.
@@ -373,12 +376,12 @@ class Position:
         owner: ActiveIteration,
         reader: Reader,
         epoch: int,
-        skip: int,
+        first_batch: int,
         digest: str | None,
         sampler_epoch: int | None,
     ) -> Claim:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
-        is_epoch_finished = _note(self._loaded).last and skip > 0
+        is_epoch_finished = _note(self._loaded).last and first_batch > 0
         if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
@@ -388,7 +391,7 @@ class Position:
         self.skipper = None
         self._settings = _settings(reader, reader.place)
         note = SamplerNote(self.sampler_epoch, last=is_epoch_finished, repeat=_repeat(epoch, self._told))
-        self._state = _state(epoch, skip, self._settings, digest, note)
+        self._state = _state(epoch, first_batch, self._settings, digest, note)
         self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
         return self._claim
 
@@ -508,9 +511,10 @@ def _state(epoch: int, batch: int, settings: State, digest: str | None, note: Sa
         return state
     if digest and batch:
         state["indices"] = digest
-        # The note repeats the digest, for checkpoints that keep only one rank's state. Only that rank verifies it.
-        # At the end of an epoch, a mismatch would make that rank alone start the next epoch (see OwnSampler.resume),
-        # so the note has the digest only in mid-epoch, or if there is a single rank.
+        # Copy the digest into the note, with this rank's number. If a checkpoint keeps only this rank's state, the
+        # other ranks can then see that the digest is not theirs.
+        # The exception is the end of an epoch with several ranks. There, OwnSampler.resume reacts to a mismatch by
+        # starting the next epoch, which one rank must not do alone.
         if not note.last or settings["world_size"] == 1:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
@@ -593,6 +597,8 @@ def _after_change(state: State, reader: Reader) -> State:
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
         # The saved epoch is finished. Move past its last optimizer step, even if drop_last omits that step.
+        # For example, 100 rows with a global batch size of 32 make 4 steps. With 2 batches per step, the last step
+        # starts at batch 6, so the position must be at least 7.
         optimizer_steps = -(-reader.table["rows"] // reader.global_batch())  # rounded up
         first_batch_of_last_step = (optimizer_steps - 1) * reader.accumulation()
         skip = max(reader.table["batches"], first_batch_of_last_step + 1)
@@ -633,5 +639,6 @@ def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str 
         prefers_note = in_group() or "indices" not in saved
         if prefers_note:
             return note.indices if note.rank == rank else None
+    # Otherwise use "indices", unless this rank has loaded rank 0's state, which rank 0 of the group verifies itself.
     is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
     return None if is_copy_of_rank_0 and in_group() else saved.get("indices")

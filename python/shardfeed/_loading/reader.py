@@ -1,7 +1,6 @@
 """Manage a Loader's reader process, the Go child that samples and reads rows, and get batches or steps from it.
 
-If the process dies or the rank changes, the Reader starts a new one, and restores its state from Reader.adopted and
-the cached bookmarks.
+If the process dies or the rank changes, the Reader starts a new one, and sends it what it needs to continue the run.
 
 Terms used in this file:
 
@@ -60,7 +59,9 @@ class Reader:
     adopted: dict[str, Any] | None = None  # the cursor that restores the run's history in a new process
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
-    _in_loop: Sequence[InLoop] = ()  # these run Stream transforms when there are no workers, one per reader process
+    # Without workers, an InLoop runs the Stream transforms in this process, one per reader process. This list keeps
+    # them alive, since feed.in_loop is only a weak reference.
+    _in_loop: Sequence[InLoop] = ()
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source = source
@@ -126,13 +127,13 @@ class Reader:
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             # When this cursor is replayed in a new process, Go must not require the bookmarks of the other ranks.
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
-        # Decide what a restarted process must be told.
-        if self.table["endless"]:
+        # Choose the cursor that _open will send if the process has to be restarted.
+        if self.table["endless"]:  # an endless Stream has no next epoch, so point at the resumed position
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
         elif resumed["Recorded"]:
             # The order depends on the run's history. Point at the start of an epoch, which is valid for any world size.
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
-        else:
+        else:  # the usual case: the Loader's options alone determine the order
             self.adopted = None
         return epoch, skip
 
@@ -342,8 +343,11 @@ class Reader:
         # Find this rank's offsets within the global batch, and how many of them earlier micro-batches have used.
         offsets = slots(rows, rank, world) if self.table["slots"] else range(rank, rows, world)
         used = micro_batch * self.request["BatchSize"]
-        if micro_batch and not step.padded:  # in an epoch's last step, earlier micro-batches may not have been full
+        if micro_batch and not step.padded:
+            # In an epoch's last step, earlier micro-batches may not have been full. If the rank has 4 rows in the step
+            # and this micro-batch has 1, the earlier ones used at most 3, even with batch_size=4.
             used = min(used, len(offsets) - len(step.samples))
+        # The stop is only an upper bound. The batch uses as many positions as it has samples.
         positions_of_rank = range(first + offsets.start, first + global_batch + 1, offsets.step)
         return positions_of_rank[used:]
 

@@ -52,7 +52,7 @@ class Runner:
     """Owns a Loader's workers, which start with the first iteration. A copy of a Runner starts its own workers."""
 
     # Only shardfeed.write sets these three, through Stepper.
-    drops = False  # whether the collator receives None for dropped and bad rows: see BatchSpec
+    drops = False  # true for shardfeed.write, whose collator receives None for dropped and bad rows: see BatchSpec
     seed_warning = ""  # the warning to issue if the first row uses random numbers
     has_one_worker = False  # whether to start at most one worker, which then receives all steps
 
@@ -88,8 +88,12 @@ class Runner:
         return state
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
-        """Record where the next iteration starts. Workers that take over from a saved run are seeded differently."""
-        # An uninterrupted run would not start new workers here: in mid-epoch, or after epoch 0 with persistent workers.
+        """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
+
+        New workers run worker_init_fn again. If they take over where an uninterrupted run would have kept its old
+        workers, they must be seeded differently, or they would repeat those workers' random numbers.
+        """
+        # A run keeps its workers within an epoch and, if they are persistent, between epochs.
         resumes_later_epoch = is_loaded and epoch > 0
         takes_over = skip > 0 or (resumes_later_epoch and self._persistent)
         self._resumed_at = f"{epoch} {skip}" if takes_over else ""
@@ -102,10 +106,12 @@ class Runner:
         spec = self._batch_spec(reader, epoch, times)
         steps = reader.resolved(steps)  # validates a custom sampler's steps, and expands its buckets into rows
         in_process = not self._worker_options().are_wanted()
-        # "Native" image transforms run in Go, which is possible only if the program has not patched their libraries.
+        # "Native" image transforms run in Go. `verdicts` is nonempty once some have been tried, and `obstacle` is the
+        # reason that none can run, if any.
         uses_native = spec.native.verdicts and not spec.native.obstacle
         if uses_native and not in_process:
-            stock.changed()  # the result is unused: this only fills a cache that forked workers inherit
+            # Each worker checks whether the image libraries were patched. Fill that check's cache before forking.
+            stock.changed()
         is_first = True
         times.runs_code = True
         run = _in_process if in_process else self._in_workers
@@ -248,6 +254,7 @@ class Runner:
         if table["streams"] or is_for_write:  # Streams buffer rows for a fixed depth, and write limits its own memory
             return Settings(workers, self._ahead)
         auto = request.get("AutoWorkers", False)
+        # A custom sampler is read a fixed distance ahead, which leaves the depth room to grow only with "auto" workers.
         grows = self.grows and (auto or not request["OwnSampler"])
         settings = Settings(
             FIRST_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"]
