@@ -89,7 +89,7 @@ func (l *Losses) overlaps(t *table, first, end int) bool {
 	return slices.ContainsFunc(l.files[t], func(lost *shards.LostError) bool { return first < lost.End && lost.First < end })
 }
 
-// Has reports whether a sample of a batch is lost.
+// Has reports whether a sample is lost. sample is numbered as in a batch, so it is never a bucket.
 func (l *Losses) Has(sample int) bool {
 	if l.files == nil {
 		return false
@@ -98,27 +98,29 @@ func (l *Losses) Has(sample int) bool {
 	return sample >= 0 && sample < set.n && l.has(set, sample)
 }
 
-// has reports whether a sample of s, which may be a plain or a packed row, is lost.
+// has is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
 func (l *Losses) has(s *Set, sample int) bool {
-	leaf, i := s.find(sample)
-	if leaf.table != nil {
-		return l.overlaps(leaf.table, i, i+1)
+	node, i := s.find(sample)
+	if node.table != nil { // row i of a table
+		return l.overlaps(node.table, i, i+1)
 	}
+	// Otherwise, the sample is packed row i of node, and node.child contains the documents.
+	//
 	// Planning a packed row requires the lengths of all documents in its window. Some machines may have planned
 	// the window before the file was lost, but all must agree. So one lost document makes all packed rows of its
 	// window lost.
-	first, end := leaf.plan.Window(i)
-	if t := leaf.child.table; t != nil {
+	first, end := node.plan.Window(i)
+	if t := node.child.table; t != nil {
 		return l.overlaps(t, first, end)
 	}
 	// The documents come from a selection or a join, so check them one by one, and cache the answer.
-	key := windowKey{leaf, first}
+	key := windowKey{node, first}
 	if lost, ok := l.windows.Load(key); ok {
 		return lost.(bool)
 	}
 	lost := false
 	for document := first; document < end && !lost; document++ {
-		lost = l.has(leaf.child, document)
+		lost = l.has(node.child, document)
 	}
 	l.windows.Store(key, lost)
 	return lost
@@ -135,15 +137,16 @@ func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
 		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
 	}
-	// Stored lengths help only when packing a whole table shard by shard.
-	plansByShard := slices.Equal(cfg.Shards, s.sizes.Shards)
-	if t := s.table; t != nil && plansByShard {
-		counts, storedErr := t.lengths.StoredLengths(ctx, t.tokenColumn)
+	// The index stores a histogram of row lengths for each shard. These are usable only if s is a whole table, and
+	// the plan divides its rows into the same shards.
+	sameShards := slices.Equal(cfg.Shards, s.sizes.Shards)
+	if t := s.table; t != nil && sameShards {
+		histogramOf, storedErr := t.lengths.StoredLengths(ctx, t.tokenColumn)
 		if storedErr != nil {
 			return nil, storedErr
 		}
-		if counts != nil {
-			cfg.Stored = func() (func(int) (map[int]int, error), error) { return counts, nil }
+		if histogramOf != nil {
+			cfg.Stored = func() (func(int) (map[int]int, error), error) { return histogramOf, nil }
 			return groups.Open(ctx, cfg)
 		}
 	}

@@ -20,9 +20,10 @@ func (r *Reader) describeRows() error {
 	if err := r.matchRows(); err != nil {
 		return err
 	}
-	// All tables must be bucketed alike. t.tokenColumn is the column that t is bucketed by, or "" without buckets. It is
-	// the marker givenLengths if the user supplies the lengths. r.Tokens is that value for the first table.
+	// Each table must be bucketed by the same column (t.tokenColumn) as the first table (r.Tokens). Without buckets,
+	// both are "".
 	for _, t := range r.tables {
+		// If the user supplies the lengths, the marker givenLengths takes the place of the column name.
 		if (t.tokenColumn == givenLengths) != (r.Tokens == givenLengths) {
 			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
 				"one by explicit lengths and the other by token count; use the same method for both", t.number, t.name)
@@ -125,8 +126,8 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 // countItems returns the total number of items in the referenced rows of a ragged column, and the length to pad
 // them to. from contains the column's data for each table.
 func (r *Reader) countItems(from []cells, refs []rowRef) (total, longest int) {
-	// If all rows are empty, they are padded to length 1. The exception is custom data that is read on its own,
-	// which behaves like a single table of files and pads to length 0.
+	// Pad to a length of at least 1, even if all rows are empty. Custom data that is "alone" (not mixed, packed or
+	// bucketed) has no such minimum, so that it behaves like a single table of files.
 	if !r.tables[0].alone {
 		longest = 1
 	}
@@ -143,8 +144,10 @@ func (r *Reader) copyNulls(b *batch.Batch, g *gather) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {
 			t := r.tables[ref.table]
+			// A nested column that was rebuilt from flat ones (nested.go) stores nulls inside its values. So skip the
+			// flat columns, which are missing from the converted columns (t.adapted), and the rebuilt one (t.nested).
 			if t.adapted != nil && (columnIndex(t.adapted, column) < 0 || t.nested[column] != nil) {
-				continue // the column was absorbed into a nested value, or rebuilt as one, which contains its own nulls
+				continue
 			}
 			b.SetNull(column, k, nulls[ref.row])
 		}

@@ -14,7 +14,8 @@ import (
 // uses.
 
 // Mix returns a set that draws length samples per epoch from its children, by weight. A length of 0 selects the
-// default. The weights of packed sets are shares of tokens. names is nil, or has one entry per child.
+// sum of the children's epoch lengths. If the children are packed, the weights apply to tokens rather than rows.
+// names is nil, or has one entry per child. For streams, see mixStreams.
 func Mix(children []*Set, names []string, weights []float64, length int) (*Set, error) {
 	if len(weights) != len(children) {
 		return nil, fmt.Errorf("pipeline: mix requires one weight per source, but got %d sources and %d weights",
@@ -123,14 +124,18 @@ func (s *Set) remix(children []*Set) (*Set, error) {
 }
 
 // rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
-// amounts of padding. It keeps the given shares if each would change by under 0.005, and by under 5 %.
+// amounts of padding. For example, equal shares of tokens from sources with 100 and 50 tokens per row require
+// 1/3 and 2/3 of the rows. If the difference is negligible for every source, it returns tokenShares unchanged.
 func rowShares(children []*Set, tokenShares []float64) []float64 {
 	rows := make([]float64, len(children))
 	for i, child := range children {
 		rows[i] = tokenShares[i] / child.tokensPerRow
 	}
 	rows = normalized(rows)
-	isClose := func(a, b float64) bool { return math.Abs(a-b) < min(0.005, b/20+1e-12) }
+	// A difference is negligible if it is below both 0.005 and a twentieth of the share. 1e-12 lets a share of 0 pass.
+	isClose := func(rowShare, tokenShare float64) bool {
+		return math.Abs(rowShare-tokenShare) < min(0.005, tokenShare/20+1e-12)
+	}
 	if slices.EqualFunc(rows, tokenShares, isClose) {
 		return tokenShares
 	}

@@ -15,6 +15,8 @@ import (
 // the columns messages.role and messages.content in Parquet, but a single column messages in JSON. If the flat
 // columns of the sources do not match, each source rebuilds the nested column from them. The result is a JSON
 // column or, with Options.Whole, a column of encoded values.
+//
+// Throughout this file, top is the name of a top-level column, such as messages for the flat column messages.role.
 
 // flatField is one flattened field of a nested column.
 type flatField struct {
@@ -27,7 +29,8 @@ type flatField struct {
 func (r *Reader) nest(column string) (changed bool) {
 	tables := r.typedTables()
 	top := topOf(tables, column)
-	// First, check that every table can rebuild the column.
+	// First, check that every table can rebuild the column. Fields with class labels must also have the same class
+	// names in all tables, or one label would have different meanings.
 	fields := make([][]flatField, len(tables)) // by table
 	classes := map[string][]string{}           // the class names seen so far, by flat column
 	someNested := false                        // whether the column has a nested structure in any table
@@ -49,7 +52,7 @@ func (r *Reader) nest(column string) (changed bool) {
 			someNested = someNested || len(f.path) > 0 || isNested(c)
 		}
 	}
-	if !someNested {
+	if !someNested { // an ordinary column in every table, so there is nothing to rebuild
 		return false
 	}
 	// Then mark it in the tables that store it flattened: as several columns, as one field such as "top.a",
@@ -89,20 +92,20 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 	if slices.ContainsFunc(t.opts.Columns, within) {
 		return nil
 	}
-	paths := t.Paths()
-	var keys map[string][]string
+	schemaPaths := t.Paths()
+	var dataPaths map[string][]string // the paths found in the first rows, which are read only if necessary
 	for i, c := range t.Columns() {
-		path := paths[c.Name]
+		path := schemaPaths[c.Name]
 		switch {
 		case c.Name == top:
 			fields = append(fields, flatField{column: i})
 		case path != nil && path[0] == top: // the file's schema provides the path
 			fields = append(fields, flatField{i, path[1:]})
 		case within(c.Name): // only the name suggests a field, so look for its path in the data
-			if keys == nil {
-				keys = t.keysOf(top)
+			if dataPaths == nil {
+				dataPaths = t.keysOf(top)
 			}
-			path = pathIn(keys, c.Name)
+			path = pathIn(dataPaths, c.Name)
 			if path == nil {
 				return nil
 			}

@@ -15,8 +15,12 @@ import (
 // This file handles "optional" columns in packing: per-token columns that may be missing from a document or from
 // a whole source. They are the token type columns (keep.TokenTypes) and those named in Options.Fill. A missing
 // column is read as an empty list, which gather.valuesOf replaces with the fill value for each token.
+//
+// A table has two lists of columns. t.stored lists all columns of its data, and t.offeredColumns() lists those that
+// it provides for packing.
 
-// setPacking records the options of packing. Call it while the table still has all its columns.
+// setPacking records the options of packing, and sets t.fills to the fill value of each optional column. Call it
+// while the table still has all its columns.
 func (t *table) setPacking(p Packing) {
 	t.lossMask = p.LossMask
 	t.keep = p.Keep
@@ -26,7 +30,8 @@ func (t *table) setPacking(p Packing) {
 		t.fills[name] = 0
 	}
 	maps.Copy(t.fills, t.opts.Fill)
-	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, p.Keep...) // "*" is Fill's wildcard
+	// "*" is Fill's wildcard rather than a column. Packing has separate rules for the other names here.
+	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, p.Keep...)
 	for _, name := range neverOptional {
 		delete(t.fills, name)
 	}
@@ -44,7 +49,8 @@ func (t *table) fillHasOtherUse(name string) bool {
 	if name == "*" {
 		return true
 	}
-	// In these cases, Options.Fill may legitimately name columns that are not in t.stored.
+	// A name need not be in t.stored if LooseFill allows unknown names, if the table is custom data, or if
+	// Options.Matrices may have combined the column with others under a new name.
 	namesAreUnchecked := t.opts.LooseFill || t.isOwn() || len(t.opts.Matrices) > 0
 	isColumnOrParent := func(c shards.Column) bool { return strings.HasPrefix(name+".", c.Name+".") }
 	return namesAreUnchecked || slices.ContainsFunc(t.stored, isColumnOrParent)
@@ -55,8 +61,9 @@ func (r *Reader) packs(name string) bool {
 	return slices.ContainsFunc(r.tables, func(t *table) bool { return columnIndex(t.offeredColumns(), name) >= 0 })
 }
 
-// findFillColumns searches the streams for columns that are named in t's Options.Fill but have not been seen yet. It
-// fails if a name matches no column at all. Opening the files skipped that check (Options.LooseFill).
+// findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not
+// checked when t was opened, because an optional column may exist only in a different source, or only in the later
+// documents of a stream. It searches the streams for columns that have not been seen yet.
 func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
@@ -143,5 +150,5 @@ func (t *table) addOptional(c shards.Column) {
 		return
 	}
 	c.Field = keep.Ragged(c.Field)
-	t.adapted = append(slices.Clip(t.offeredColumns()), c)
+	t.adapted = append(slices.Clip(t.offeredColumns()), c) // offeredColumns returns t.adapted from now on
 }

@@ -37,7 +37,9 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 		}
 	}
 	t := &table{name: name, opts: opts, use: use, open: source.open}
-	if use == Direct { // custom data never builds the final batches itself
+	// With Direct, a table would pad and allocate the final batches itself. Custom data cannot do that, so the Reader
+	// copies its rows. t.alone records that they are nevertheless not mixed, packed or bucketed.
+	if use == Direct {
 		t.use = Copied
 		t.alone = true
 	}
@@ -127,11 +129,11 @@ func (s *Set) discoverOwnColumns() error {
 	return nil
 }
 
-// recordFirstRows appends the first rows that s selects to ownSource.first of their tables. It stops early once
-// tableCount tables have optionalSearchRows rows each.
+// recordFirstRows appends the first rows that s selects to ownSource.first of their tables. Each table gets at most
+// optionalSearchRows rows, the limit for inspecting columns. It stops early once tableCount tables are full.
 func (s *Set) recordFirstRows(tableCount int) {
-	fixed := s.Fixed()
-	// Weighted may draw billions of samples from s.n rows, so look at only the start of such a draw.
+	fixed := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
+	// A weighted epoch (fixed.n samples) may be far longer than the data (s.n rows), so look only at its start.
 	end := min(fixed.n, max(s.n, optionalSearchRows))
 	fullTables := 0
 	for sample := 0; sample < end && fullTables < tableCount; sample++ {
@@ -190,7 +192,7 @@ func (s *ownSource) recordFields(b *batch.Batch, opts shards.Options) {
 	}
 	s.traits = b.Traits
 	s.traits.Unnumbered = false // check has verified the sample numbers
-	if len(opts.Columns) > 0 {
+	if len(opts.Columns) > 0 {  // HasKey implies that JSON keys without a column are empty, but unselected ones may not be
 		s.traits.HasKey = nil
 	}
 }
@@ -450,8 +452,8 @@ func rowsAt(rows, indexes []int) []int {
 }
 
 // adoptKinds infers the kind of the uint8 columns in custom data, such as text, booleans or images, from the
-// same column in other sources. The kind in files always wins. Other custom data can only make a kind more
-// specific.
+// same column in other sources. The kind in files always wins. Other custom data can make only two changes:
+// "binary", the default for bytes, becomes any kind except "bool", and "json" becomes "string".
 func (r *Reader) adoptKinds() {
 	for _, t := range r.tables {
 		if !t.isOwn() {
@@ -465,8 +467,8 @@ func (r *Reader) adoptKinds() {
 				}
 				kind := t.Columns()[i].Kind
 				refinesBytes := kind == "binary" && c.Kind != "bool"
-				refinesJSON := kind == "json" && c.Kind == "string"
-				if !other.isOwn() || refinesBytes || refinesJSON {
+				jsonBecomesString := kind == "json" && c.Kind == "string"
+				if !other.isOwn() || refinesBytes || jsonBecomesString {
 					t.Columns()[i].Kind = c.Kind
 				}
 			}

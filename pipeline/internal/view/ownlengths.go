@@ -135,7 +135,8 @@ func (s *Set) WarnOfUnmeasured() {
 	}
 }
 
-// warnOfChangedLengths warns, once for each table, if a row of own data has another length than its bucket was planned for.
+// warnOfChangedLengths warns, once for each table, if the length of a row of custom data has changed since its bucket
+// was planned. g contains the rows of a step, as one batch per table.
 func (r *Reader) warnOfChangedLengths(g *gather) {
 	for i, t := range g.tables {
 		if !t.isOwn() || g.batches[i] == nil {
@@ -145,10 +146,12 @@ func (r *Reader) warnOfChangedLengths(g *gather) {
 			continue // the lengths do not come from a column of the batch
 		}
 		lengths := lengthsInColumn(g.batches[i].Column(t.ownSource().bucketedBy))
+		// Each ref is one row of the step. ref.row is its index in the table's batch, and therefore in lengths.
 		for _, ref := range g.refs {
 			if ref.table != i {
 				continue
 			}
+			// Each source has its own planned lengths, but ref.sample numbers the rows of all sources end to end.
 			source := intervalIndex(r.rows.childStarts, ref.sample)
 			rowInSource := ref.sample - r.rows.childStarts[source]
 			planned := r.rows.children[source].plannedLength(rowInSource)

@@ -66,7 +66,9 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		if err := t.openTokens(p.Column); err != nil {
 			return nil, err
 		}
-		splitsAtDefaultLength := t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens" // raw token files
+		// With Options.Documents, raw token files have a row per document, and split documents that are longer than
+		// Options.Tokens. If the user has not set that limit, use the packed length instead of the default.
+		splitsAtDefaultLength := t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens"
 		if splitsAtDefaultLength {
 			if p.TooLong == drop {
 				return nil, fault.Optionf("pipeline: %s: Packing.TooLong is not supported for token files because "+
@@ -120,14 +122,17 @@ func (s *Set) planPackedRows(p Packing, strategy groups.Strategy) (*Set, error) 
 	if cfg.Drop || len(p.Keep) == 0 {
 		return s.planGroups(cfg)
 	}
-	// A document with kept values cannot be split. The plan calls cfg.Split for each document that is too long.
+	// A document with kept values cannot be split. The plan calls cfg.Split before it splits a document, and
+	// refuseSplitting returns an error if that document has such values.
 	cfg.Version += " keeping " + keptNames(p)
 	cfg.Split = func(ctx context.Context, document, tokens int) error {
 		leaf, row := s.find(document)
 		return leaf.table.refuseSplitting(ctx, row, tokens, p.Length)
 	}
+	// Stored lengths let the plan postpone reading documents. If all files are local, ignore them and plan everything
+	// now, so that a document that is too long fails before training.
 	if !slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
-		cfg.Stored = nil // plan everything now, so that a document that is too long fails before training
+		cfg.Stored = nil
 	}
 	return s.planGroups(cfg)
 }
@@ -203,7 +208,8 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ca
 		return nil, nil, err
 	}
 	packed = []string{t.tokenColumn}
-	maskCheckedLater := columnIndex(columns, t.lossMask) < 0 && t.isOptional(t.lossMask) // by describePacked
+	// An optional loss mask may exist only in other sources. Reader.describePacked checks it once they are all known.
+	maskCheckedLater := columnIndex(columns, t.lossMask) < 0 && t.isOptional(t.lossMask)
 	if t.lossMask != "" && !maskCheckedLater {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
 			return nil, nil, err
@@ -295,15 +301,15 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 		if err != nil || votes != 0 {
 			return votes >= 0, err
 		}
-		// The vote is tied. A column from Options.Fill may be absent from this whole chunk, so the search continues.
-		// Any other column is accepted, as are the token type columns, which are known to be per-token.
+		// The vote is tied, or no row has voted. Accept a column that is not optional, or that is known to be per-token
+		// (the token types). Any other column may be absent from this whole chunk, so try the next chunk.
 		if !t.isOptional(column) || slices.Contains(keep.TokenTypes, column) {
 			return true, nil
 		}
 		first += len(lengths)
 	}
-	// The search was inconclusive. If it covered only a selection of custom data, the column may be missing by
-	// chance. Accept it then, so that all selections get the same columns.
+	// No chunk has decided, so reject the column, unless the search covered only a selection of custom data. A selection
+	// may miss the column by chance, and all selections must get the same columns.
 	searchedOnlySelection := head.Len() < min(t.Len(), optionalSearchRows)
 	return searchedOnlySelection, nil
 }

@@ -234,10 +234,10 @@ func (r *Reader) newPackedBatch(step batch.Step, g *gather, segments []segment, 
 		var items int
 		var err error
 		switch {
-		case c.Kind == keep.Kind:
+		case c.Kind == keep.Kind: // a kept column
 			kept[c.Name], items, err = r.gatherKept(g, segments, c.Name)
 			fields[i], _ = r.keptFields.Of(c.Name) // these documents may be the first to reveal the type and shape
-		case i == positionsColumn && r.keepsPositions:
+		case i == positionsColumn && r.keepsPositions: // Packing.Keep names position_ids, so use the stored positions
 			kept[c.Name], items, err = r.gatherKept(g, segments, c.Name)
 		case c.Ragged(): // cu_seq_lens_q and cu_seq_lens_k
 			items = len(segments) + 1
@@ -280,14 +280,14 @@ type expectedLength struct{ ref, length int }
 
 // readSegments reads the documents of a step into g. It returns the segments of all its packed rows, in order.
 func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
-	// The plan lists the "pieces" of each packed row. A piece names a document and its first token, but has no
-	// length. Each piece gets one entry in g.refs and one in firstTokens.
-	firstTokens := make([]int, 0, cap(g.refs))
-	rowEnds := make([]int, len(step.Samples)) // rows of 2 and 3 pieces give [2, 5]
+	// The plan lists the "pieces" of each packed row. A piece is a segment whose length is not known yet: just a
+	// document and a token offset in it. The document goes in g.refs, and the offset in pieceOffsets.
+	pieceOffsets := make([]int, 0, cap(g.refs))
+	rowEnds := make([]int, len(step.Samples)) // where each row's pieces end: rows of 2 and 3 pieces give [2, 5]
 	var planned []expectedLength
 	for k, sample := range step.Samples {
-		packed, packedRow := r.set.find(sample)
-		documents, pieces, err := packed.piecesOf(ctx, packedRow)
+		packedSet, packedRow := r.set.find(sample)
+		documents, pieces, err := packedSet.piecesOf(ctx, packedRow)
 		if err != nil {
 			return nil, err
 		}
@@ -297,14 +297,15 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 				planned = append(planned, expectedLength{ref: len(g.refs), length: length})
 			}
 			g.add(documents, piece.Document, sample)
-			firstTokens = append(firstTokens, piece.Offset)
+			pieceOffsets = append(pieceOffsets, piece.Offset)
 		}
-		rowEnds[k] = len(firstTokens)
+		rowEnds[k] = len(pieceOffsets)
 	}
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if len(r.kept) > 0 || r.keepsPositions { // with Packing.Keep, the tables let nulls through
+	// If Packing.Keep names any column (r.kept omits position_ids), the tables let nulls through, so check them here.
+	if len(r.kept) > 0 || r.keepsPositions {
 		if err := g.refuseNulls(); err != nil {
 			return nil, err
 		}
@@ -317,20 +318,20 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 				"keep row lengths constant, or reopen the dataset", expected.length, length)
 		}
 	}
-	return r.cutSegments(g, tokens, firstTokens, rowEnds)
+	return r.cutSegments(g, tokens, pieceOffsets, rowEnds)
 }
 
 // cutSegments turns the pieces that readSegments has read into segments. Each piece extends to the end of its
 // document or of its packed row, whichever comes first. Any space left in a row becomes padding.
-func (r *Reader) cutSegments(g *gather, tokens []cells, firstTokens, rowEnds []int) ([]segment, error) {
-	segments := make([]segment, 0, len(firstTokens)+len(rowEnds))
+func (r *Reader) cutSegments(g *gather, tokens []cells, pieceOffsets, rowEnds []int) ([]segment, error) {
+	segments := make([]segment, 0, len(pieceOffsets)+len(rowEnds))
 	piece := 0
 	for _, rowEnd := range rowEnds {
 		free := r.set.packing.Length // the tokens that still fit in this row
 		for ; piece < rowEnd; piece++ {
 			ref := &g.refs[piece]
 			_, documentLength := tokens[ref.table].row(ref.row)
-			offset := firstTokens[piece]
+			offset := pieceOffsets[piece]
 			s := segment{rowRef: ref, offset: offset, length: min(free, documentLength-offset), documentLength: documentLength}
 			if s.length <= 0 {
 				return nil, g.errorAt(ref, "the row length has changed since the dataset was packed; reopen the dataset")

@@ -17,7 +17,10 @@ import (
 // use.
 type Reader struct {
 	Columns []shards.Column // the columns of the batches
-	Tokens  string          // the column that buckets are sorted by, givenLengths, or "" without buckets
+
+	// Tokens is the column that buckets are sorted by, or "" without buckets. If the user supplies the lengths
+	// instead of a column, it is the marker givenLengths.
+	Tokens string
 
 	set        *Set // defines the sample numbers in planned steps, which may refer to buckets
 	rows       *Set // defines the sample numbers in batches; the same as set unless there are buckets
@@ -50,7 +53,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	for i, t := range r.tables {
 		t.number = i
 		t.fileTableIndex = -1
-		if !t.isOwn() {
+		if !t.isOwn() { // custom data from OpenOwn has no files
 			t.fileTableIndex = fileTables
 			fileTables++
 		}
@@ -80,7 +83,9 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 func (r *Reader) describe(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
 	case firstTable.own != nil || len(r.typedTables()) == 0:
-		return nil // only user code knows the columns
+		// The data comes from pipeline.New, whose batches pass through unchanged, or from streams of opaque bytes.
+		// Either way, only user code knows the columns.
+		return nil
 	case firstTable.use == Direct:
 		r.Columns = firstTable.Columns() // the only table builds the batches itself
 		return nil
@@ -102,7 +107,7 @@ func (r *Reader) File(sample int) string {
 		return ""
 	}
 	leaf, row := r.rows.find(sample)
-	// Packed rows and custom data have no single file, so use the name of the dataset.
+	// Packed rows (no table) and the data of pipeline.New (own) have no single file, so use the name of the dataset.
 	if leaf.table == nil || leaf.table.own != nil {
 		return leaf.name
 	}
@@ -155,7 +160,9 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 	sources := make([]int, len(samples))
 	for k, sample := range samples {
 		leaf, i := r.rows.find(sample)
-		if leaf.plan != nil && leaf.source < 0 { // a row packed from several sources is attributed to its first document
+		// If the sources were joined before packing, the packed set belongs to none of them, and its source is -1.
+		// Attribute the row to the source of its first document.
+		if leaf.plan != nil && leaf.source < 0 {
 			pieces, err := leaf.plan.Group(ctx, i)
 			if err != nil {
 				return nil, err

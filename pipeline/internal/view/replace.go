@@ -29,8 +29,10 @@ type Replacer struct {
 const replacementSalt = 0x6c6f73745f726f77
 
 // Replace returns the step with its lost samples replaced. A replacement comes from the same source and
-// selection, and must be among the allowed rows. allowed is called only if a sample is lost. In a group with a
-// size limit, the replacement must also fit; if none does, the lost sample is left in the step.
+// selection, and must be among the allowed rows. allowed is called only if a sample is lost.
+//
+// The samples of a step may form groups, such as buckets, whose total size is limited. A replacement must then also
+// fit in its group. If none does, the lost sample is left in the step.
 func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
 	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // fast path: nothing is lost
 		return step, nil
@@ -58,7 +60,7 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 		}
 	}
 	if hasSizeLimit {
-		for g, end := range step.Groups[1:] {
+		for g, end := range step.Groups[1:] { // step.Groups lists the boundaries of the groups
 			allowedRows.Limit.Replace(samples[step.Groups[g]:end], lost.Has, candidates)
 		}
 	}
@@ -83,6 +85,7 @@ func (r *Replacer) usable(sample, epoch int, lost *Losses, allowedRows *Allowed)
 		i := intervalIndex(set.childStarts, sample-offset)
 		set, offset = set.children[i], offset+set.childStarts[i]
 	}
+	// set may still span several sources, as a selection from a concatenation does, so check each candidate's source.
 	source := set.sourceOf(sample - offset)
 	return func(yield func(int) bool) {
 		for other := range r.candidates(set, sample-offset, epoch) {
@@ -94,10 +97,11 @@ func (r *Replacer) usable(sample, epoch int, lost *Losses, allowedRows *Allowed)
 	}
 }
 
-// sourceOf returns the set with the table or plan that has a sample. If a plan packs several sources,
-// the first document of a row decides.
+// sourceOf returns the set that a sample comes from: a table's set for a plain row, or the packed set for a packed row.
 func (s *Set) sourceOf(sample int) *Set {
 	leaf, i := s.find(sample)
+	// If several tables were joined before packing, the packed set belongs to no source (its source is -1). Use the
+	// table of the row's first document instead, provided that the row has been planned already.
 	if leaf.plan != nil && leaf.source < 0 && len(leaf.tables()) > 1 {
 		if pieces := leaf.plan.Planned(i); len(pieces) > 0 {
 			leaf, _ = leaf.child.find(pieces[0].Document)
@@ -151,6 +155,7 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 		// For example, with units of 100 samples and a shift of 2, samples 105 and 106 get 305 and 306.
 		unitCount := len(pool.units) - 1
 		unit := intervalIndex(pool.units, sample)
+		// shift orders the distances to try, in units. scatter maps each sample to a random one anywhere in the set.
 		shift := sampler.Shuffled(unitCount).Epoch(seed, epoch)
 		scatter := sampler.Shuffled(s.n).Epoch(seed+1, epoch)
 		for try := range unitCount {
