@@ -6,11 +6,15 @@ import "slices"
 //
 // The samples are divided among slots. With streaming orders, a slot is one row of the global batch;
 // otherwise there is a single slot. A sample is identified by (slot, k): the k-th sample that the source's order
-// assigns to that slot. Each slot starts with its own samples, but rebalance may move some to other slots.
+// assigns to that slot. Only open's function interprets k, so each constructor chooses where k starts counting.
+// Each slot starts with its own samples, but rebalance may move some to other slots.
 type unreadEpoch struct {
-	open  func() func(slot, k int) int // creates the function that maps (slot, k) to a sample index
-	slots [][]run                      // the samples that each slot has yet to read
-	n     int                          // total number of samples in all runs
+	// open creates the function that maps (slot, k) to a sample index. That may require a shuffle,
+	// so it is put off until a sample is read.
+	open func() func(slot, k int) int
+
+	slots [][]run // the samples that each slot has yet to read
+	n     int     // total number of samples in all runs
 }
 
 // A run stands for the n consecutive samples (slot, first) to (slot, first+n-1). Its slot is the one that
@@ -31,7 +35,10 @@ func newUnreadEpoch(slots int, open func() func(slot, k int) int, span func(slot
 	return e
 }
 
-// wholeEpoch returns a completely unread epoch of an order. offset is added to every sample index.
+// wholeEpoch returns a completely unread epoch of an order. Here k counts across epochs: a slot with 10 samples
+// per epoch has k = 20 to 29 in epoch 2.
+//
+// offset is added to every sample index. It is 0 unless the order covers only rows that were appended to a source.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	open := func() func(slot, k int) int {
 		at := slotSequencesOf(order, seed, slots)
@@ -43,6 +50,7 @@ func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch 
 }
 
 // restOfEpoch returns the part of an epoch from pos on, for an order that was read directly, outside a mixture.
+// Here k counts from the start of this epoch.
 func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	g := grid{n: order.Len(), slots: slots} // divides the epoch's positions among the slots
 	open := func() func(slot, k int) int {

@@ -56,8 +56,9 @@ func (q sourceQueue) from(index int) sourceQueue {
 	return q
 }
 
-// afterSlots returns what remains of an untouched queue after each slot has read its first read[slot] samples
-// independently, as in a slotMixture. The slots may be in different epochs, so several can be partly read.
+// afterSlots returns what remains of the queue after each slot has read the first read[slot] of its own samples,
+// without a dealer. The slots may then be in different epochs, so several epochs can be partly read.
+// q must start at the beginning of epoch 0.
 //
 // For example, if two slots have 10 samples per epoch each and read is [7, 12], the queue starts with
 // slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.
@@ -91,6 +92,7 @@ func (q sourceQueue) afterSlots(read []int) sourceQueue {
 }
 
 // A dealer assigns the samples in a source's queue to the schedule's draws from that source.
+// The queue may start partway through the schedule. The draws before that point, the prior draws, get no samples.
 type dealer struct {
 	sourceQueue
 	schedule    schedule
@@ -108,12 +110,13 @@ type dealtEpoch struct {
 	unreadEpoch
 	index      int                   // index in the queue
 	first, end []int                 // the epoch serves each slot's draws in [first[slot], end[slot])
-	samples    func(slot, k int) int // set by dealerReader
+	samples    func(slot, k int) int // the result of unreadEpoch.open; nil until dealerReader.dealt sets it
 }
 
 // deal assigns the epoch at the given index to draws. If the epoch holds samples a to b of the queue, it serves
 // draws a to b, whichever slots make them. So all slots finish an epoch before any slot starts the next.
 func (dl dealer) deal(index int) *dealtEpoch {
+	// The queue's first epoch starts right after the prior draws. A later one starts where its predecessor ends.
 	e := &dealtEpoch{index: index, first: dl.priorBySlot}
 	if index > 0 {
 		e.first = dl.schedule.firstDrawsBySlot(dl.component, dl.priorDraws+dl.start(index))
@@ -150,8 +153,9 @@ func newDealerReader(dl dealer) *dealerReader {
 	return &dealerReader{dl, make([]atomic.Pointer[dealtEpoch], cacheSize)}
 }
 
-// sample returns the sample for a draw. It estimates the epoch, and then moves to the one that serves the draw.
-// The draw is identified by its slot, and by the number of earlier draws that this slot made from the source.
+// sample returns the sample for a draw, which is number d.earlier among the draws of d.slot from this source.
+// It guesses the epoch from d.estimatedTotal, the approximate number of earlier draws by all slots,
+// and then moves to the epoch that serves the draw.
 func (r *dealerReader) sample(d draw) int {
 	index := r.find(max(0, d.estimatedTotal-r.priorDraws))
 	for {

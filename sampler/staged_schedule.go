@@ -29,6 +29,8 @@ func (o *staged) schedule(s stage, seed uint64) schedule {
 	if o.global == 0 { // no source has a streaming order
 		return roundSchedule{s.mixture, seed}
 	}
+	// Each of the o.global slots picks its components with a binary tree, which has one leaf per component.
+	// o.evenly selects a variant of the tree that is more accurate with many components.
 	inSlots := slotMixture{s.mixture, o.global}
 	return slotSchedule{inSlots, inSlots.tree(seed, o.evenly)}
 }
@@ -78,10 +80,11 @@ func (s slotSchedule) epoch(epoch int) func(pos int) draw {
 // at returns the draw at the given time.
 func (s slotSchedule) at(time int) draw {
 	epoch, pos := time/s.n, time%s.n
-	// The grid divides each epoch's positions among the slots. It counts epochs as turns.
+	// The grid divides an epoch's positions among the slots. The slots take turns at getting the remainder,
+	// so the division depends on the epoch, which the grid calls its turn.
 	g := grid{n: s.n, slots: s.global, turn: epoch}
 	slot, step := g.slotOfPosition(pos), pos/g.slots
-	drawsOfSlot := g.rowsInEarlierTurns(slot) + step // so far, from all components
+	drawsOfSlot := g.rowsInEarlierTurns(slot) + step // in earlier epochs and in this one, from all components
 	component, earlier := s.tree.pick(slot, drawsOfSlot)
 	estimate := mulDiv(time, s.components[component].Weight, s.sum) // time * weight / sum of weights
 	return draw{component: component, slot: slot, earlier: earlier, estimatedTotal: estimate}
@@ -104,8 +107,8 @@ func (s slotSchedule) drawsBefore(time int) func(component int) []int {
 	}
 }
 
-// firstDrawsBySlot estimates the time of the n-th draw from the component's weight, and then walks
-// forward or backward until the count is exact.
+// firstDrawsBySlot estimates when the component is drawn for the n-th time: with a quarter of the total weight,
+// at about time 4n. From there, it walks forward or backward until the count is exact.
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 	time := mulDiv(n, s.sum, s.components[component].Weight)
 	counts := s.drawsBefore(time)(component)

@@ -133,8 +133,10 @@ func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
 func (o *streaming) slotSequences(seed uint64) func(slot, k int) int {
 	sh := o.shuffleShards(seed)
 	return func(slot, k int) int {
+		// Here the slots take turns at having a row in the short last step, so that none gets ahead.
+		// Each epoch therefore has its own grid.
 		epochGrid, step := o.grid().locate(slot, k)
-		epoch := epochGrid.turn // a grid counts epochs as turns
+		epoch := epochGrid.turn
 		return sh.sample(epoch, epochGrid, slot, step)
 	}
 }
@@ -191,12 +193,13 @@ func (sh *shuffledShards) tweak(epoch, id int) uint64 {
 
 // sample returns the sample that a slot reads in a step. g is the epoch's grid.
 func (sh *shuffledShards) sample(epoch int, g grid, slot, step int) int {
-	// Count the rows that the lane reads first: in earlier steps, and for its lower slots in this step.
+	// Count the lane's rows that precede this one: those of earlier steps, and of its lower slots in this step.
 	ln := sh.laneForSlot(epoch, g, slot)
 	var earlierInStep int
 	if isFullStep := g.n-step*g.slots >= g.slots; isFullStep {
 		earlierInStep = slot - ln.firstSlot
 	} else {
+		// In the short last step, count only the slots that have a row.
 		earlierInStep = g.shortStep().rowsBeforeSlot(slot) - g.shortStep().rowsBeforeSlot(ln.firstSlot)
 	}
 	indexInLane := step*ln.width + earlierInStep
@@ -219,9 +222,12 @@ func (sh *shuffledShards) position(epoch int, g grid, sample int) int {
 	place := sh.shardOrder.inverse(shard)
 	offset := sh.offsets[place] + shuffledRow
 
-	// Find the lane that covers the offset, and count the rows that it reads first.
-	slotOfOffset := mulDiv(offset, g.slots, g.n) // the offsets are divided evenly among the slots
-	ln := sh.laneForSlot(epoch, g, slotOfOffset)
+	// Find the lane that covers the offset. Dividing the offsets evenly among the slots yields one of that
+	// lane's slots, though not necessarily the one that reads the sample.
+	anySlotOfLane := mulDiv(offset, g.slots, g.n)
+	ln := sh.laneForSlot(epoch, g, anySlotOfLane)
+
+	// Count the lane's rows that precede this one.
 	spanIndex := slices.IndexFunc(ln.spans, func(s span) bool { return s.shard == shard })
 	indexInLane := ln.spanStarts[spanIndex] + shuffledRow - ln.spans[spanIndex].firstRow
 

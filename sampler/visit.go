@@ -49,12 +49,12 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	stepSize := d.stepSize()    // positions in a full step
 	// visit records where position pos of the order is read.
 	visit := func(pos int) {
-		if d.Contiguous() {
+		if d.Contiguous() { // a streaming order, where each rank reads a contiguous range of a step
 			visits = append(visits, d.slotVisits(pos)...)
 			return
 		}
-		// The ranks take turns within a step. Padding repeats the order from its start: with 10 samples
-		// padded to 12, position 1 is read again as position 11.
+		// With all other orders, the ranks take turns within a step. Padding repeats the order from its start:
+		// with 10 samples padded to 12, position 1 is read again as position 11.
 		for pos < total {
 			inStep := pos % stepSize
 			visits = append(visits, Visit{Step: pos / stepSize, Rank: inStep % d.world(), Row: inStep / d.world()})
@@ -84,13 +84,14 @@ func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var asPadding []Visit
 	for rank := range d.world() {
 		d.Rank = rank // d is a copy
-		// The rank reads own.unpadded positions in increasing order, and then at most one as padding.
+		// Search the rank's regular positions, which are in increasing order. own.unpadded is their number.
 		own := d.rankPositions()
 		i, found := sort.Find(own.unpadded, func(i int) int { return pos - own.position(i) })
 		if found {
 			visits = append(visits, Visit{Step: i / own.batchSize, Rank: rank, Row: i % own.batchSize})
 		}
-		if own.padded > 0 && own.padding == pos { // own.padding is the position that the rank repeats
+		// After those, the rank may read one more position, own.padding. own.padded is 1 if it does, and 0 if not.
+		if own.padded > 0 && own.padding == pos {
 			asPadding = append(asPadding, Visit{Step: own.unpadded / own.batchSize, Rank: rank, Row: own.unpadded % own.batchSize})
 		}
 	}
