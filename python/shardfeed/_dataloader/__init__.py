@@ -3,7 +3,7 @@
 An iteration is one `for batch in loader`. For each iteration, Iterator (iterator.py) creates an Iteration object, which
 produces tasks (requests for one batch) and tracks the progress in a Record. A fetcher (fetching.py) sends each task to
 a reader, the object that calls the user's Dataset. Readers run in worker processes, or in the main process if
-num_workers is 0. Unlike shardfeed.Loader, this class does not shard the data or read it through the reader process.
+num_workers is 0. Unlike shardfeed.Loader, this class leaves sharding and reading to the user's sampler and Dataset.
 
     Dataset            Iteration, in the main process            Reader
     map-style          MapIteration (map_iteration.py)           MapReader (map_reader.py)
@@ -50,11 +50,10 @@ the sampler's epoch, the global RNGs, and the RNGs that belong to the loader and
 
 Resuming a map-style Dataset
 
-load_state_dict keeps the record, and restores only the epoch and the loader's and samplers' RNGs from `now`. (Stateful
-samplers at the end of an epoch are an exception; see replay_finished_epoch.) The next iter(loader) runs the replay
-(map_resume.py), which reads no samples and bypasses _next_index. It restores `start`, calls iter(sampler), restores
-`first`, and takes `drawn` batches of indices. Batches that the training loop had not received become the first tasks.
-Finally, it restores the program's global RNGs.
+load_state_dict keeps the record, and restores only the epoch and the loader's and samplers' RNGs from `now`. The next
+iter(loader) runs the replay (map_resume.py), which reads no samples and bypasses _next_index. It restores `start`,
+calls iter(sampler), restores `first`, and takes `drawn` batches of indices. Batches that the training loop had not
+received become the first tasks. Finally, it restores the program's global RNGs.
 
 For example, take 10 rows with batch_size=2, shuffle=True, num_workers=2 and prefetch_factor=1, and save after two
 batches. The workers are two batches ahead, so `given` is 2 and `drawn` is 4. The replay draws batches 0 to 3, discards
@@ -71,8 +70,9 @@ raises ValueError. There are several special cases:
     listed in shares.py.
   - If the saved iteration has no batches left, or the program has set a later epoch, the next epoch starts instead.
     This works with any world size.
-  - At the end of an epoch, a replay only advances the sampler, and could undo changes that the program made after
-    load_state_dict. The table in resume_rules.py decides whether to replay, using facts from history.py.
+  - A finished epoch may still be replayed, to bring the sampler to the state in which the next epoch starts. That could
+    undo changes that the program made after load_state_dict, so the table in resume_rules.py decides, using facts from
+    history.py. For stateful samplers, load_state_dict may run this replay itself (replay_finished_epoch).
   - A sampler may make collective calls in __iter__, so all ranks must call iter(sampler) equally often. resume_rules.py
     fixes the number of calls, and lockstep.py adds dummy calls on ranks that make fewer.
 

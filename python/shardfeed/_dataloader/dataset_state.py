@@ -3,9 +3,9 @@
 States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset).
 Restoring takes three steps:
 
-    dataset_state.load(state)                    # restores the Dataset
+    dataset_state.load(state)                          # restores the Dataset
     iterator = iter(dataset)
-    dataset_state.begin(iterator, state, again)  # restores the iterator
+    dataset_state.begin(iterator, state, again=False)  # restores the iterator
 
 Two kinds of Dataset require extra work:
 
@@ -95,16 +95,16 @@ class DatasetState:
             return None
 
     def take_unread(self) -> str | None:
-        """Return the state before iter(dataset), or None on error, since some Datasets have no state until then."""
+        """Return the opening state, or None on error, since some Datasets have no state before iter(dataset)."""
         self._iterator = None
         with suppress(Exception):
             return self._serialize()
         return None
 
     def take_opening(self) -> str | None:
-        """Return the opening state, or None if there is no usable one.
+        """Return the opening state like take_unread, but only if it can serve to rewind the Dataset.
 
-        Hugging Face datasets also return None, because they rewind themselves.
+        Return None if the Dataset has no usable state, or is a Hugging Face dataset, which rewinds itself.
         """
         if not self._is_stateful or self.problem or _is_huggingface(self._dataset):
             return None
@@ -178,6 +178,8 @@ class DatasetState:
         """List the Hugging Face datasets that a load may change: the Dataset itself, and any that it refers to."""
         candidates = reachable([self._dataset]) if "datasets" in sys.modules else ()
         for dataset in filter(_is_huggingface, candidates):
+            # The Dataset itself is reset to None, its first row. An inner dataset gets its current value back,
+            # since the wrapper may have chosen that starting point.
             is_inner = dataset is not self._dataset
             reset_value = getattr(dataset, "_starting_state_dict", None) if is_inner else None
             self._loaded.append(_LoadedDataset(dataset, reset_value, getattr(dataset, "_state_dict", None)))

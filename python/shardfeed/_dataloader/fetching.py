@@ -62,7 +62,9 @@ class InLoopFetcher:
     """Reads each batch in the main process, when the training loop asks for it.
 
     `warning` detects other threads that use the random number generators, and is None if the reader does not seed them.
-    If the reader starts a Go process for image transforms, it is reused by later iterations until the loader is closed.
+
+    `lifetime` releases the loader's resources when the loader is closed. One of them is the Go process that the reader
+    may start for image transforms (its engine). Between iterations, that process is left idle so that it can be reused.
     """
 
     processes = ()
@@ -75,7 +77,7 @@ class InLoopFetcher:
         self._stopwatch = Stopwatch()
         self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
         self.close.atexit = False
-        lifetime.own(lifetime, end_idle)  # closing the loader stops the idle Go process
+        lifetime.own(lifetime, end_idle)  # closing the loader calls end_idle(lifetime), which stops the idle Go process
         # The context in which batches are read. It watches other threads only if the reader may use random numbers.
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pin_memory = pin_memory
@@ -129,9 +131,11 @@ class InLoopFetcher:
 class WorkerFetcher:
     """Sends tasks to the workers round-robin, keeping prefetch_factor tasks in flight for each.
 
-    The pool identifies each submitted task by a number, its ticket. A task stays in _in_flight from pool.submit until
-    next() returns its result. Once the worker has finished, pool.take returns the result, which waits in _arrived for
-    its turn. Finally, pool.deliver tells the pool that the result was used, and returns the worker that produced it.
+    The pool manages the worker processes. A task goes through three steps:
+
+     1. pool.submit sends it to a worker, and returns a number for it, its ticket. The task is kept in _in_flight.
+     2. Once the worker has finished, pool.take returns the result, which waits in _arrived for its turn.
+     3. next() removes both entries and calls pool.deliver, which marks the result as used and returns its worker.
 
     With num_workers="auto", tasks first wait in _queued, and the pacer decides how many are in flight. The pool picks
     the worker. That choice depends on timing and must not affect the saved state, so all tasks count as assigned to
@@ -268,7 +272,7 @@ class WorkerFetcher:
             self._pool.return_loans()
         elif self._settings.auto:
             self._queued.append(pickle.loads(pickle.dumps(task, 5)))  # copy, since the sampler may reuse its list
-        else:
+        else:  # the usual case: submit to the next worker or, with in_order=False, to the least busy one
             worker = live[0] if self._in_order else min(live, key=self._count_in_flight)
             ticket = self._pool.submit(task, worker)
             self._in_flight[ticket] = task, worker

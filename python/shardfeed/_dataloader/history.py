@@ -11,6 +11,7 @@ again after resuming.
   - epoch: the sampler's `epoch` attribute, or None if it has none.
   - drew: whether the sampler used random numbers for its first batch.
   - over: whether the saved iteration had no batches left.
+  - ended: whether, in addition, the sampler's iterator had ended. Both are true if the training loop broke out early.
   - sampler_states.start: each sampler's state when the iteration began, or None for one that could not be saved.
   - sampler_states.origin and .now: checksums of the states at the start of the run, and at the checkpoint.
 """
@@ -53,9 +54,10 @@ class History:
         self._first_batch_checksums = saved.openings
         if saved.sampler_states is not None:
             self._initial_checksum = saved.sampler_states.origin
+        # A sampler that counts epochs internally restarts its count in a new process, so watch it for repeats.
+        # counts_epochs_internally recognizes such a sampler by comparing two or more epochs. If only one has run,
+        # suspect any sampler whose state could not be saved.
         has_unsaved_state = saved.sampler_states is not None and None in saved.sampler_states.start
-        # Epoch counting normally shows as different first batches, but that takes two epochs. After only one, assume
-        # that the sampler counts epochs if it has a state that could not be saved.
         has_only_one_epoch = len(saved.openings) == 1
         may_count_epochs = has_unsaved_state and saved.epoch is None and has_only_one_epoch
         if counts_epochs_internally(saved) or may_count_epochs:
@@ -107,7 +109,10 @@ class History:
         self._must_not_repeat = ()
 
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
-        """Report whether a sampler has set_epoch, and no iteration in this process can explain a changed state."""
+        """Report whether a change in the samplers' states may come from the program's call to set_epoch.
+
+        We assume so if a sampler has that method and this loader has not iterated yet, which would also change them.
+        """
         return samplers.epoch_sampler is not None and not self._has_iterated
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
@@ -123,7 +128,7 @@ class History:
         """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
         if not saved.over or states is None or not saved.has_sampler_states:
-            # These two facts select a rule here, so avoid calling the samplers' state_dict for the others.
+            # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
             return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
         current_checksum = sampler_states.checksum_in(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load

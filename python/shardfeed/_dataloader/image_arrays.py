@@ -31,7 +31,7 @@ _UNSUPPORTED_INDICES = "the indices from the sampler or a Subset are out of rang
 
 
 class _DatasetRows(NamedTuple):
-    """The rows of a batch that are in one Dataset."""
+    """One part of a batch: its rows in one Dataset. Only a batch from a ConcatDataset can have several parts."""
 
     dataset: UserDataset
     offsets: Array  # positions in the batch
@@ -89,7 +89,9 @@ class ImageArrayReader:
         plans = set(batch.plans)
         # Go's images can stay in one tensor if they are not Pillow images ("picture") and no Python steps remain.
         keeps_stacked = may_stack and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
-        finished: dict[int, Sample] = {}  # finished (image, target) samples, by offset
+        # The (image, target) samples that are kept outside Go's tensor, by offset. With keeps_stacked, these are only
+        # the ones that Python has read. Otherwise, all samples end up here.
+        separate: dict[int, Sample] = {}
         count = len(batch.plans)
         offset = 0
         native_count = 0  # the number of samples that Go has produced
@@ -108,18 +110,19 @@ class ImageArrayReader:
                 if keeps_stacked:
                     batch.targets[offset : offset + valid_count] = valid
                 else:
-                    finished.update(enumerate(valid, offset))
+                    separate.update(enumerate(valid, offset))
             native_count += valid_count
             offset += valid_count
             if offset < count:
                 begin_sample(offset)
-                finished[offset] = read_in_python(offset)
+                separate[offset] = read_in_python(offset)
                 offset += 1
         self._runner.count(native_count, count - native_count)  # for stats()
-        if keeps_stacked and not finished:  # Go produced every image
+        if keeps_stacked and not separate:  # Go produced every image
             stacked = torch.from_numpy(batch.series.rows.array)
             return ArraySamples(stacked.clone() if self._in_main_process else stacked, batch.targets)
-        samples = [finished[k] if k in finished else (self._image(batch, k), batch.targets[k]) for k in range(count)]
+        # The images are not all in one tensor, so return individual samples, taking any missing ones from Go's tensor.
+        samples = [separate[k] if k in separate else (self._image(batch, k), batch.targets[k]) for k in range(count)]
         return ArraySamples(None, samples)
 
     def _run_user_code(
@@ -142,6 +145,7 @@ class ImageArrayReader:
             rest = batch.plans[offset].rest
             target_transform = batch.target_transforms[offset]
             runs_user_code = bool(rest) or target_transform is not None
+            # User code can invalidate Go's results only if Go's transforms use random numbers too (series.draws).
             checks_rng = batch.series.draws and runs_user_code
             before = torch_state(torch.default_generator) if checks_rng else None
             image = None if targets_only else self._image(batch, offset)

@@ -4,6 +4,14 @@ Each worker reads its own copy of the Dataset, and the training loop receives th
 comes with a Mark, which is the position of that copy: the number of batches read, their checksum, and a bookmark from
 which reading can restart. The iteration's Record keeps the latest mark of each worker. To resume, each worker is sent
 its saved mark, and iterable_reader.py brings its copy back to that position.
+
+These fields of a Record are used throughout:
+
+  - given: the number of batches that the training loop has received.
+  - drawn: the number of batches taken from the Dataset, which may exceed `given`.
+  - passes: the number of earlier iterations of the same persistent workers.
+  - progress.marks: each copy's latest mark in this iteration.
+  - previous: each copy's final mark in the iteration before this one.
 """
 
 from __future__ import annotations
@@ -56,8 +64,9 @@ class IterableIteration:
     def begin(self, fetcher: Fetcher, last: Record | None, saved: Record | None) -> None:
         """Start all copies at their first row.
 
-        `last` is this loader's previous iteration, and `saved` is a finished iteration from a loaded state. A Dataset
-        may carry state from one iteration to the next, so each copy is first restored to where `saved` left it.
+        A Dataset may carry state over from the preceding iteration. Normally that is `last`, which this loader ran
+        itself, so the copies already have the state. After load_state_dict, it is `saved`, the finished iteration in
+        the checkpoint, and each copy is first restored to where `saved` left it.
         """
         record = self.record
         has_new_workers = record.workers > 0 and record.passes == 0
@@ -136,6 +145,7 @@ class IterableIteration:
         is_long = batches >= _LONG_REPLAY
         if is_long:  # warn before the wait
             _warn_of_replay(batches)
+        # Every copy gets a task, but those that have already reached their marks do not read again.
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_copy(fetcher, retries, raises=True)
         if is_long or ResumeProblem.UNCHECKED in problems:  # one warning is enough; the caller warns of UNCHECKED
@@ -159,6 +169,7 @@ class IterableIteration:
 
     def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
         """Record the worker's new mark, and report whether the result should be delivered to the training loop."""
+        # `turn` is the worker whose batch comes next. `early` is for map-style Datasets, and stays unchanged.
         given, early, turn, marks = self.record.progress
         last = marks[worker]
         mark = result.mark or last

@@ -11,18 +11,24 @@ Terms:
 For example, after three batches, mark.reads is 3. If the Dataset has a state_dict, mark.bookmark.reads is 2, and a
 replay reads one batch. Otherwise, the bookmark is still the opening, and a replay reads all three.
 
-mark.drew means that the Dataset uses random numbers. A bookmark has the RNG states from before iter(dataset)
-(`opening`), before the first batch (`first_reading`), before its own next batch (`reading`), and after the last row
-(`ending`). Its `end_state` is the Dataset's state after the last row. While the bookmark is still the opening and rows
-remain, that field has the state after the first batch instead.
+A Dataset's state_dict may be incomplete, or loading it may have no effect. That is why the bookmark is kept one batch
+behind the mark: the replay verifies that batch by its checksum. A mismatch has two possible results:
 
-A Dataset's state_dict may be incomplete, or loading it may have no effect. So the bookmark is kept one batch behind the
-mark, and the replay verifies that batch by its checksum. After a mismatch, the reader replays once more:
+  - Normally, the reader reports WRONG. The main process then sends a BeginTask with from_start, and the reader reads
+    from the first row to the mark.
+  - If a second replay yields yet another batch but the same Dataset state, the batch cannot be verified. The reader
+    continues, and reports UNCHECKED. This is not tried if the Dataset uses random numbers (mark.drew).
 
-  - If the batch changes each time but the Dataset's state does not, the batch cannot be verified. The reader continues,
-    and reports UNCHECKED.
-  - Otherwise, the reader reports WRONG. The main process then sends a BeginTask with from_start, and the reader reads
-    from the first row to the mark. If the Dataset uses random numbers, WRONG is reported without the second replay.
+A bookmark has these fields for the states of the RNGs and of the Dataset:
+
+    Taken                                  RNGs             Dataset
+    before iter(dataset)                   opening
+    before the iteration's first batch     first_reading
+    before the batch after the bookmark    reading          state
+    after the last row                     ending           end_state
+
+end_state has a second use. While the bookmark is still the opening and rows remain, it has the Dataset's state after
+the first batch.
 
 Without workers, a program may load an earlier checkpoint after it has advanced the Dataset, so the opening also
 contains the Dataset's state. That state may be stale, because many Datasets reset theirs only in __iter__. It is
@@ -274,7 +280,7 @@ class IterableReader:
             return
         if self._fetcher.ended:  # the Dataset may already have reset its state for the next iteration
             return
-        state_size = len(_state_after_opening(last) or "")
+        state_size = len(_mid_iteration_state(last) or "")
         batches_since_bookmark = self._reads - last.reads
         if state_size > _STATE_BYTES * batches_since_bookmark:  # a large state is taken less often
             return
@@ -286,7 +292,7 @@ class IterableReader:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
         self._next_bookmark = new
-        if _state_after_opening(last) is None:
+        if _mid_iteration_state(last) is None:
             # Restoring the next iteration may require a state, even if this iteration stops after one batch.
             self._bookmark = last._replace(end_state=state)
 
@@ -303,9 +309,10 @@ class IterableReader:
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
             return self._read_from_start(mark, task)
-        if _state_after_opening(mark.bookmark) is None:
+        if _mid_iteration_state(mark.bookmark) is None:
             self._prepare_dataset(task)
             return self._resume_from_opening(mark, task.read, mark.bookmark.state or initial_state)
+        # The usual case for a Dataset with a state_dict: load the bookmark's state, and verify the batches after it.
         self._state_before_load = initial_state or self._state.take_unread()
         self._replay(mark, task.read)
         if self._is_at(mark):
@@ -313,10 +320,14 @@ class IterableReader:
         if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
             return None
         self._failed_outcome = self._outcome()
+        # The replay missed the mark. Unless random numbers may be the cause, check whether the batches always vary.
         return ResumeProblem.WRONG if mark.drew else self._try_again(mark, task.read)
 
     def _resume_from_opening(self, mark: Mark, task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
-        """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point."""
+        """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point.
+
+        Usually the Dataset is new, and one replay reaches the mark.
+        """
         if opening_state is not None and self._state.was_read() and opening_state != self._state.take_opening():
             # This process has already advanced the Dataset, so it may have to be rewound.
             if mark.reads == 0:
@@ -331,6 +342,7 @@ class IterableReader:
             self._replay(mark, task)
             if self._is_at(mark):
                 return None
+        # The usual case, and also the last attempt if rewinding did not help.
         self._replay(mark, task)
         if self._is_at(mark):
             return None
@@ -411,7 +423,7 @@ class IterableReader:
         """Restore a mark's bookmark, and read forward to the mark."""
         assert mark.bookmark is not None
         self._replay_once(mark, task, again=False)
-        if self._is_at(mark) or _state_after_opening(mark.bookmark) is None:
+        if self._is_at(mark) or _mid_iteration_state(mark.bookmark) is None:
             return
         if self._fetcher.dataset_iter is not self._spec.dataset:
             return
@@ -428,7 +440,7 @@ class IterableReader:
         self._reads = bookmark.reads
         self._checksum = bookmark.checksum
         self._used_rng = mark.drew
-        state = _state_after_opening(bookmark)
+        state = _mid_iteration_state(bookmark)
         if state is None:
             self._restore_rngs(bookmark.opening)
         else:  # the Dataset's generators are part of its state
@@ -487,9 +499,10 @@ class IterableReader:
         epoch = samplers.epoch()
         # Loading a state may undo the program's set_epoch. We can repeat that call only if the epoch is readable.
         can_keep_epoch = samplers.epoch_sampler is None or epoch is not None
-        if self._context.workers:
+        if self._context.workers:  # the program's set_epoch calls and RNGs are in a different process
             self._repeat_end(mark, task)
         elif can_keep_epoch:
+            # In the main process, replay with the earlier epoch, and then restore the program's RNGs and epoch.
             with keeping_seeds():
                 samplers.set_epoch(mark.bookmark.opening.epoch)
                 self._repeat_end(mark, task)
@@ -520,8 +533,8 @@ def _states_after_replay(program_states: States, after_replay: States, at_save: 
     return States._make(states)
 
 
-def _state_after_opening(bookmark: Bookmark) -> str | None:
-    """Return the Dataset's state at a bookmark, unless that is the opening."""
+def _mid_iteration_state(bookmark: Bookmark) -> str | None:
+    """Return the Dataset's state at a bookmark that follows at least one batch. For the opening, return None."""
     return bookmark.state if bookmark.reads else None
 
 
@@ -530,7 +543,7 @@ def _has_state_after_first_batch(mark: Mark) -> bool:
     bookmark = mark.bookmark
     if bookmark is None or mark.reads != 1 or mark.ended:
         return False
-    return _state_after_opening(bookmark) is None and bookmark.end_state is not None
+    return _mid_iteration_state(bookmark) is None and bookmark.end_state is not None
 
 
 def _bookmarked_after_first_batch(mark: Mark) -> Mark:
@@ -545,4 +558,4 @@ def holds_state(mark: Mark | None) -> bool:
     """Report whether a mark contains the Dataset's state_dict from after at least one batch."""
     if mark is None or mark.bookmark is None:
         return False
-    return _state_after_opening(mark.bookmark) is not None or _has_state_after_first_batch(mark)
+    return _mid_iteration_state(mark.bookmark) is not None or _has_state_after_first_batch(mark)
