@@ -129,8 +129,8 @@ func (d Distributed) changesSince(c Cursor) []string {
 			changes = append(changes, fmt.Sprintf("%s changed from %v to %v", field, saved, current))
 		}
 	}
-	// A difference in the orders' names counts as a change in two cases: if it lies outside batchSizePart, or if the
-	// run resumes mid-epoch with the same global batch size. Resume itself handles a changed size.
+	// The orders' names must match, except that batchSizePart may change between epochs. If the global batch size
+	// changes mid-epoch, that part is ignored here too, because Resume has a more specific error for it.
 	otherPartsDiffer := batchSizePart().ReplaceAllString(c.Order, "") != batchSizePart().ReplaceAllString(d.name(), "")
 	midEpochWithSameSize := c.Global == d.Global && c.Step > 0
 	savedRows, rows := rowCounts(c.Order, d.name())

@@ -13,9 +13,12 @@ type rankPositions struct {
 	batchSize   int // number of positions that the rank reads per full step
 	inFullSteps int // number of positions that the rank reads in all full steps together
 	shortStart  int // the rank's first position in the short step
-	unpadded    int // number of positions that the rank reads, excluding padding
-	padded      int // number of padding positions: 0 or 1
-	padding     int // the position that is repeated as padding
+
+	// The rank reads unpadded + padded positions in total. For rank 1 in the example, that is 4 + 1.
+	unpadded int // number of positions in the full steps and the short step
+	padded   int // number of positions added as padding: 0 or 1
+
+	padding int // which position is repeated, if padded is 1
 }
 
 // rankPositions returns the positions of this rank.

@@ -92,11 +92,13 @@ type EndlessRank struct {
 	rank, world int
 	tail        Tail
 
-	// A slot's rows from earlier stages are counted in one of two places: in rowsMixed if the current mixing drew
-	// them, and otherwise in the priorRows of their source.
-	mixing    mixing      // the mixing of the current stage
-	rowsMixed []int       // indexed by slot
-	sources   []numbering // for each source, the mapping from slots to its samples
+	// mixing decides which source each slot reads next. It may have been in use for several stages.
+	mixing mixing
+	// rowsMixed is, for each slot, the number of rows that this mixing drew before the current stage.
+	rowsMixed []int
+	// sources maps the slots to the samples of each source. An entry's priorRows field counts the rows that each slot
+	// drew from that source under earlier mixings.
+	sources []numbering
 }
 
 // A mixing decides which source a slot reads next, for one set of weights.
@@ -107,15 +109,16 @@ type mixing struct {
 
 // mixing builds the mixing for the stage's weights.
 func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
-	weights := slotMixture{mixture: new(mixture), global: slots}
+	// The tree is built by slotMixture, so create one that has only weights and no data.
+	builder := slotMixture{mixture: new(mixture), global: slots}
 	for source, weight := range stage.Weights {
 		if weight > 0 {
-			weights.components = append(weights.components, &component{Dataset: Dataset{Weight: weight}})
+			builder.components = append(builder.components, &component{Dataset: Dataset{Weight: weight}})
 			m.sources = append(m.sources, source)
 		}
 	}
 	const stridesByHeight = true // the more accurate kind of tree
-	m.tree = weights.tree(seed, stridesByHeight)
+	m.tree = builder.tree(seed, stridesByHeight)
 	return m
 }
 
@@ -193,11 +196,11 @@ func (s EndlessSource) samples(seed uint64, slots int) func(slot, k int) int {
 		return slotSequencesOf(s.Order, seed, slots)
 	}
 	return func(slot, k int) int {
-		// In turn k, every slot requests its k-th row. A grid divides n items evenly among its "slots".
-		// Here the items are those requests, and they are divided among the lanes.
+		// In turn k, every slot requests one row. Reuse grid to divide these requests among the lanes:
+		// in its field and method names, read "row" as request, and "slot" as lane.
 		requests := grid{n: slots, slots: s.Lanes, turn: k}
-		lane := requests.slotOfRow(slot)
-		earlierInTurn := slot - requests.rowsBeforeSlot(lane)
+		lane := requests.slotOfRow(slot)                      // the lane that serves this request
+		earlierInTurn := slot - requests.rowsBeforeSlot(lane) // requests that the lane serves first in this turn
 		rowInLane := requests.rowsInEarlierTurns(lane) + earlierInTurn
 		return lane*LaneRows + rowInLane
 	}
@@ -235,11 +238,15 @@ func (d *EndlessRank) rowsBefore(g grid, rank int) int {
 	o := d.order
 	row := d.firstRow(rank)
 	if slotSharesRotate := o.stage().Global > 0; slotSharesRotate {
-		// The grid cuts an endless line of rows into shares of g.n/Slots. The step begins g.turn shares in,
-		// and the rank begins row*Slots/Global shares after that. Both offsets are in units of 1/Slots of a row.
-		stepOffset := g.turn * g.n
-		rankOffset := mulDivCeil(row*o.Slots, g.n, o.Global)
-		return ceilDiv(stepOffset+rankOffset, o.Slots) - g.edge(g.turn) // edge is stepOffset in whole rows
+		// The step has g.n rows, so a slot's exact share is g.n/Slots. The grid rounds running totals of these shares
+		// up to whole rows, and rotates by skipping g.turn shares. Round the start of the rank in the same way.
+		//
+		// For example, 3 rows on 4 slots make shares of 0.75. In turn 1, the step starts at 0.75, rounded to 1.
+		// A rank halfway through the batch starts 1.5 rows later, at 2.25, rounded to 3. So 3-1 rows precede it.
+		// Both offsets are multiplied by Slots to make them integers.
+		stepOffset := g.turn * g.n                                      // 0.75 * Slots in the example
+		rankOffset := mulDivCeil(row*o.Slots, g.n, o.Global)            // 1.5 * Slots
+		return ceilDiv(stepOffset+rankOffset, o.Slots) - g.edge(g.turn) // 3 - 1
 	}
 	// Count the slots before the rank's first row, plus a proportional part of the slot that contains it.
 	rowsPerSlot := o.Global / o.Slots
@@ -316,9 +323,9 @@ func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 	parts := d.order.Slots / slots
 	firstSlot /= parts
 	endSlot = ceilDiv(endSlot, parts)
-	// Slots rotate between adjacent lanes, so include the highest lane that the last slot ever reaches.
-	// Measured in 1/slots of a lane, the rank's range ends at endSlot*lanes, and a slot only lands on multiples of
-	// the gcd. For example, of 3 slots on 2 lanes, the first reaches lane (2-1)/3 = 0, and the second (4-1)/3 = 1.
+	// Slot s reads lane (s*lanes + r) / slots, where r rotates through the multiples of gcd(lanes, slots) below lanes.
+	// For the rank's last slot, the largest numerator is therefore one gcd short of endSlot*lanes.
+	// For example, with 3 slots on 2 lanes, r is 0 or 1, so slot 1 reads lanes 2/3 = 0 and 3/3 = 1.
 	lastLane := (endSlot*lanes - gcd(lanes, slots)) / slots
 	return firstSlot * lanes / slots, lastLane + 1
 }

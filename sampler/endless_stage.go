@@ -2,47 +2,53 @@ package sampler
 
 import "slices"
 
-// EndlessStage is a period of an [Endless] run during which the epoch length and the weights are constant.
-// It also determines how many rows each step takes from each slot. A slot is an independent sequence of
-// samples that fills a fixed share of every global batch. There are two modes:
+// EndlessStage is a period of an [Endless] run during which the epoch length and the sources' weights are constant.
 //
-// In the fixed mode (Global is 0), every full step takes the same number of rows from each slot. The stage then
-// works with any global batch size that is a multiple of the slot count and divides the current position.
+// The run reads from several slots, each of which is an independent sequence of samples. Every training step takes
+// its global batch from these slots. The stage decides how many rows each slot supplies, in one of two modes.
 //
-// In the rotating mode (Global is set), the stage only works with that batch size, which can be any number. A step
-// takes Global/slots rows from each slot, rounded up or down, and the extra rows rotate: 4 slots supply 6 rows as
-// 2 1 2 1, and then as 1 2 1 2. The stage's first step starts exactly at From. The steps of that partial
-// epoch are numbered backward from its end, so that the last step has the same index in every epoch.
+// In the fixed mode, the batch divides evenly among the slots. For example, 4 slots supply a batch of 8 rows
+// as 2 2 2 2 in every step.
 //
-// In both modes, an epoch may end with a short step, whose extra rows move to other slots in each epoch.
+// The rotating mode lets a run resume with any batch size. If the batch does not divide evenly, the slots take turns
+// supplying the extra rows. For example, 4 slots supply 6 rows as 2 1 2 1 in one step, and as 1 2 1 2 in the next.
+//
+// In both modes, an epoch may end with a short step, which has less than a full batch. The slots take turns
+// supplying that step's extra rows too, from one epoch to the next.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessStage struct {
 	Length  int   `json:"rows,omitempty"`    // number of samples in an epoch
 	Weights []int `json:"weights,omitempty"` // weight of each source; sources added later have no entry
-	Global  int   `json:"global,omitempty"`
-	// From and To are the start and end of the stage, as {epoch, position}. If Global is 0, the positions
-	// are multiples of the slot count. To is unset in the last stage.
+
+	// Global is 0 in the fixed mode, which works with any global batch size that is a multiple of the slot count and
+	// divides the current position. In the rotating mode, it is the only global batch size that the stage supports.
+	Global int `json:"global,omitempty"`
+
+	// From and To are the start and end of the stage, as {epoch, position}. A position counts rows from the start of
+	// the epoch, and is a multiple of the slot count in the fixed mode. To is unset in the last stage.
 	From [2]int `json:"from,omitzero"`
 	To   [2]int `json:"to,omitzero"`
 
 	// Split, if above 1, divides each slot into that many new slots at the start of the stage.
 	// They take the old slot's remaining rows round-robin.
 	Split int `json:"split,omitempty"`
-	// Restarts lists the streams whose files are divided into new lanes at the start of the stage, after
-	// any Split. The new lanes feed the current slots, and number their rows from 0.
+	// Restarts lists the sources whose files are redistributed among the slots at the start of the stage, after
+	// any Split. Their rows are then numbered from 0 again. The entries are indices into Endless.Sources.
 	Restarts []int `json:"restarts,omitempty"`
 }
 
 // rotates reports whether the stage uses the rotating mode.
 func (s EndlessStage) rotates() bool { return s.Global != 0 }
 
-// Renumbers reports whether the stage has a Split or Restarts.
+// Renumbers reports whether the stage changes how rows are numbered, by splitting the slots or restarting a source.
 func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
-// Continues reports whether s keeps alternating between the sources where the previous stage left off.
-// That requires the same weights, slots and lanes, and at least one of the two stages in the rotating mode.
-// Otherwise the pattern restarts, which adds a rounding error to each source's share.
+// Continues reports whether s picks up the previous stage's mixing pattern where it stopped. That pattern is the
+// order in which a slot reads the sources, such as A A B A A B for the weights 2 and 1. Starting it over adds
+// a rounding error to each source's share, but is necessary if the weights or the row numbers change.
+//
+// Between two stages in the fixed mode, the pattern always starts over, because existing checkpoints rely on that.
 func (s EndlessStage) Continues(before EndlessStage) bool {
 	eitherRotates := s.rotates() || before.rotates()
 	return eitherRotates && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
@@ -54,7 +60,7 @@ func (s EndlessStage) Position(global, epoch, step int) [2]int {
 	if step >= ceilDiv(s.Length, global) {
 		return [2]int{epoch + 1, 0}
 	}
-	return [2]int{epoch, step*global + s.shift(epoch)}
+	return [2]int{epoch, step*global + s.shift(epoch)} // the shift is 0 unless the stage begins within this epoch
 }
 
 // Step is the inverse of Position within an epoch.
@@ -62,11 +68,15 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 	return ceilDiv(at[1]-s.shift(at[0]), global)
 }
 
-// shift returns the offset of each step's start from step*Global, which may be negative. It is nonzero
-// only in the stage's first epoch, where the steps are aligned to From.
+// shift returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
+// It is 0 except in the first epoch of a rotating stage, whose first step must start exactly at From.
+// The moved steps are numbered so that the epoch's last step keeps its usual number.
 //
-// For example, with Length 20 and Global 6, steps 0 to 3 normally start at 0, 6, 12 and 18. A stage that
-// begins at position 10 has two steps left, at 10 and 16. They are numbered 2 and 3, so the shift is -2.
+// For example, with Length 20 and Global 6, a stage that begins at position 10 has a shift of -2:
+//
+//	step             0   1   2   3
+//	usual position   0   6  12  18
+//	moved position   -   -  10  16
 func (s EndlessStage) shift(epoch int) int {
 	if !s.rotates() || epoch != s.From[0] {
 		return 0
@@ -79,19 +89,23 @@ func (s EndlessStage) shift(epoch int) int {
 // beginsAfter reports whether the stage starts later than the given {epoch, position}.
 func (s EndlessStage) beginsAfter(at [2]int) bool { return slices.Compare(at[:], s.From[:]) < 0 }
 
-// fullStepCounter returns a counter that increases by one after each full step, for the rotating mode.
-// at is the {epoch, position} of a step. The counter starts at the position of From in steps, rounded up.
+// fullStepTurn returns how far the extra rows have rotated when a rotating stage reaches the given {epoch, position}.
+// The rotation advances by one turn after each full step, and continues across epochs.
 //
-// For example, with Length 20, Global 6 and From {0, 10}, it starts at 2. The 10 remaining rows of epoch 0
-// make one full step, so the counter is 3 at {1, 0}, and 4 at {1, 6}.
-func (s EndlessStage) fullStepCounter(at [2]int) int {
+// For example, with Length 20, Global 6 and From {0, 10}:
+//
+//	{0, 10}  turn 2  the initial turn is the position divided by Global, rounded up
+//	{0, 16}  turn 3  after a full step
+//	{1, 0}   turn 3  after a short step, which does not count
+//	{1, 6}   turn 4  after a full step
+func (s EndlessStage) fullStepTurn(at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
 	epoch, pos := at[0], at[1]
 	firstEpoch, firstPos := s.From[0], s.From[1]
 	if epoch == firstEpoch {
-		return ceilDiv(pos, s.Global) // the initial value, plus the steps since firstPos
+		return ceilDiv(pos, s.Global) // each full step adds Global to pos, and so adds one turn
 	}
 	initial := ceilDiv(firstPos, s.Global)
 	// These divisions round down, because a short last step does not count.
@@ -102,7 +116,7 @@ func (s EndlessStage) fullStepCounter(at [2]int) int {
 }
 
 // grid returns how the rows of the step at the given {epoch, position} are divided among the slots.
-// A grid divides n rows evenly, and its turn field selects the slots that get the extra rows.
+// In the result, n is the step's row count, and each increase of turn moves the extra rows by one slot.
 func (s EndlessStage) grid(global, slots int, at [2]int) grid {
 	epoch, pos := at[0], at[1]
 	if rest := s.Length - pos; rest < global {
@@ -112,7 +126,7 @@ func (s EndlessStage) grid(global, slots int, at [2]int) grid {
 	if !s.rotates() {
 		return grid{n: global, slots: slots}
 	}
-	return grid{n: global, slots: slots, turn: s.fullStepCounter(at) % slots}
+	return grid{n: global, slots: slots, turn: s.fullStepTurn(at) % slots}
 }
 
 // rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given {epoch, position}.
@@ -120,8 +134,8 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
-	// share returns the slot's total if n rows are divided among the slots once for each step or epoch in [first, end).
-	share := func(n, first, end int) int {
+	// rowsInTurns returns the slot's total over the turns [first, end), if all slots together supply n rows per turn.
+	rowsInTurns := func(n, first, end int) int {
 		atFirst := grid{n: n, slots: slots, turn: first}
 		atEnd := grid{n: n, slots: slots, turn: end}
 		return atEnd.rowsInEarlierTurns(slot) - atFirst.rowsInEarlierTurns(slot)
@@ -129,16 +143,18 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at [2]int) int {
 	epoch, pos := at[0], at[1]
 	firstEpoch, firstPos := s.From[0], s.From[1]
 	if !s.rotates() {
-		// Count from the start of firstEpoch to the start of epoch. Then add the rows before pos, and subtract those
-		// before firstPos. Both positions are multiples of slots.
-		return share(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
+		// Fixed mode: only the short steps have extra rows, so a whole epoch counts as one turn. To the whole epochs,
+		// add the slot's pos/slots rows in this epoch, and subtract its firstPos/slots rows from before the stage.
+		return rowsInTurns(s.Length, firstEpoch, epoch) + (pos-firstPos)/slots
 	}
-	inFullSteps := share(s.Global, s.fullStepCounter(s.From), s.fullStepCounter(at))
+	// Rotating mode: full steps and short steps rotate separately, so count them separately.
+	inFullSteps := rowsInTurns(s.Global, s.fullStepTurn(s.From), s.fullStepTurn(at))
 	if epoch == firstEpoch {
 		return inFullSteps
 	}
-	inFirstShortStep := share((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
-	inLaterShortSteps := share(s.Length%s.Global, firstEpoch+1, epoch)
+	// A short step's turn is its epoch. The first one may differ in size, because that epoch's steps began at firstPos.
+	inFirstShortStep := rowsInTurns((s.Length-firstPos)%s.Global, firstEpoch, firstEpoch+1)
+	inLaterShortSteps := rowsInTurns(s.Length%s.Global, firstEpoch+1, epoch)
 	return inFullSteps + inFirstShortStep + inLaterShortSteps
 }
 
@@ -153,10 +169,11 @@ func (s EndlessStage) supports(global, slots int) bool {
 // valid reports whether all fields are in range for the given numbers of slots and sources.
 func (s EndlessStage) valid(slots, sources int) bool {
 	inRange := func(n, low, high int) bool { return low <= n && n <= high }
+	// LaneRows is a huge constant. Here it limits every row count, including the total of the completed epochs.
 	if !inRange(s.Length, 1, LaneRows) || !inRange(s.Global, 0, LaneRows) {
 		return false
 	}
-	if s.Split < 0 || slots%max(1, s.Split) != 0 {
+	if s.Split < 0 || slots%max(1, s.Split) != 0 { // slots is the count after the split
 		return false
 	}
 	for _, id := range s.Restarts {

@@ -39,8 +39,9 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	}
 	batchesPerBucket := max(1, int(math.Sqrt(total/float64(tokens))))
 
-	// Cut the sorted samples into buckets. A bucket's first sample is its longest, and sets its batch size.
-	o.classEnds = nil // samples are shuffled within a class; replace the class per length with one per bucket
+	// o.classEnds marks the ranges of o.samples that are shuffled separately. Rebuild it with one range per bucket.
+	o.classEnds = nil
+	// Cut the samples, which newGroups sorted longest first, into buckets. A bucket's first sample sets its batch size.
 	n := len(o.samples)
 	for next := 0; next < n; {
 		batchSize := tokens / max(1, lengths[o.samples[next]])

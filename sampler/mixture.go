@@ -113,8 +113,8 @@ func (o *mixture) divideIntoRounds() error {
 	for _, c := range o.components {
 		c.perRound = o.roundLen / o.sum * c.Weight
 	}
-	// Count each dataset's samples in the incomplete last round. The counts must be the same in every epoch, so
-	// take them from the start of a full round that is scheduled without randomness.
+	// The epoch ends with an incomplete round of o.n%o.roundLen positions. To count each dataset's samples in it,
+	// lay out that many positions of a full round. Use no randomness, since the counts must be the same in every epoch.
 	var noRandomness *rand.Rand
 	lastRound := o.scheduleRound(o.n%o.roundLen, func(c *component) int { return c.perRound }, noRandomness)
 	for _, pick := range lastRound {
@@ -259,11 +259,11 @@ type pick struct{ component, item int32 }
 // To detect that, slack[d] counts the free positions before d that are not needed by samples due by d.
 // For example, if 3 samples are due by position 4, slack[4] is 1: only one less urgent sample fits before 4.
 func (o *mixture) scheduleRound(n int, count func(c *component) int, random *rand.Rand) []pick {
-	end := 0
+	end := 0 // length of the round
 	for _, c := range o.components {
 		end += count(c)
 	}
-	// Set slack[d] to d minus the number of samples due by d: subtract each deadline, then take running totals.
+	// Compute slack in two passes. First, subtract 1 at each sample's deadline.
 	pending := make([]pendingSample, len(o.components))
 	slack := make([]int32, end+1)
 	for i, c := range o.components {
@@ -274,6 +274,7 @@ func (o *mixture) scheduleRound(n int, count func(c *component) int, random *ran
 		}
 		pending[i].set(0, random)
 	}
+	// Then take running totals, adding 1 for each position. slack[d] becomes d minus the number of samples due by d.
 	for d := 1; d <= end; d++ {
 		slack[d] += slack[d-1] + 1
 	}

@@ -52,7 +52,7 @@ func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 
 // slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
 func (o slotMixture) slotSequences(seed uint64) func(slot, k int) int {
-	const stridesByHeight = false // existing checkpoints rely on the resulting order
+	const stridesByHeight = false // selects the less accurate kind of tree, which existing checkpoints rely on
 	tree := o.tree(seed, stridesByHeight)
 	samples := make([]func(slot, k int) int, len(o.components))
 	for i, p := range o.components {
@@ -109,9 +109,9 @@ type tree struct {
 // tree builds the mixing tree like a Huffman tree, by repeatedly joining the two lightest branches.
 // This keeps it shallow, which matters because every level adds a rounding error.
 //
-// Each inner node has a stride: the distance between the phases of adjacent slots. If byHeight is true, the node's
-// height selects it from strides, so the nodes on a path use different ones. That is more accurate with many
-// components. Otherwise the order of the joins selects it.
+// Each inner node spaces the phases of adjacent slots by a fixed distance, its stride, taken from the table below.
+// If byHeight is true, the table is indexed by the node's height. A node and its parent then tend to round at
+// unrelated slots, which is more accurate with many components. Otherwise it is indexed by the order of the joins.
 func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	var leaves []*branch
 	for i, p := range o.components {

@@ -80,10 +80,12 @@ func (p *permutation) inverse(sample int) int {
 // samples converts positions to their samples, in place. It applies each round to all positions before
 // starting the next, so that the processor can work on several at once.
 func (p *permutation) samples(positions []int) {
-	low := p.low & 63 // &63 lets the compiler omit a range check on shifts
+	// Each number x is split into the halves l = x>>low and r = x&mask, as described at Shuffled.
+	low := p.low & 63 // number of bits in r; &63 lets the compiler omit a range check on shifts
 	high := -low & 63 // 64 - low
 	mask := uint64(1)<<low - 1
 	for i := range p.keys[:p.pairs] {
+		// Apply one pair of rounds: key a changes r, and key b changes l.
 		a, b := p.keys[i][0], p.keys[i][1]
 		rest := p.roundVectors(positions, a, b) // uses SIMD where possible, and returns the part that it left undone
 		for k, x := range rest {
@@ -141,9 +143,10 @@ var pairsByWidth = func() (p [65]uint8) {
 // pairs returns the number of pairs of rounds for numbers of width bits.
 //
 // Small numbers require more rounds to look random. If two inputs differ only in r, and their l values
-// happen to collide in every round, the outputs have the same difference as the inputs. This bias adds about
-// n^(2-pairs) per epoch to a chi-square test of such differences. Keeping the total below 1 over 2^20
-// epochs requires 2 + 20/width pairs, or 2 + 10/half, where half is the number of bits in r.
+// happen to collide in every round, the outputs have the same difference as the inputs.
+//
+// With 2 pairs, this bias adds about 1 per epoch to a chi-square test of such differences. Each further pair divides
+// it by about 2^width. To hide it for 2^20 epochs, 20/width further pairs are required, computed here as 10/half.
 // For example, a million samples have a width of 20 and get 3 pairs.
 func pairs(width int) int {
 	half := max(1, width/2)

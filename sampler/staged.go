@@ -55,12 +55,13 @@ func Staged(stages ...Stage) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
+	// even is true if a source uses StreamingEvenly, which must not repeat a sample before all are read.
 	even := slices.ContainsFunc(current.components, func(p *component) bool { return streamsEvenly(p.Order) })
 	// fresh is the order of a run that consists of the last stage only.
 	var fresh Order
 	switch {
 	case even:
-		// StreamingEvenly must not repeat a sample before all are read, which only staged guarantees.
+		// Only the implementation for multiple stages tracks the unread samples, so use it with a single stage.
 		onlyStage := stage{mixture: current, sources: last.Sources}
 		fresh = &staged{stages: []stage{onlyStage}, global: global, evenly: true, name: current.name}
 	case global > 0:
@@ -80,10 +81,10 @@ func Staged(stages ...Stage) (Order, error) {
 
 // staged implements Staged. It finds the sample at a position in two steps:
 //
-//  1. The stage's schedule decides which source the position draws from. This depends only on the
-//     weights and the seed (staged_schedule.go).
-//  2. That source's queue of unread samples supplies the sample. A dealer matches the queue's samples
-//     to the schedule's draws (staged_queue.go).
+//  1. The stage's schedule decides which source the position reads. Each such choice is called a draw, and
+//     depends only on the weights and the seed (staged_schedule.go).
+//  2. Each source has a queue of unread samples, and a dealer that hands out one of them for each draw
+//     (staged_queue.go).
 //
 // Queues are not saved in checkpoints. They are rebuilt by removing what the earlier stages drew
 // (staged_replay.go), so no sample is lost or repeated when a stage ends.
