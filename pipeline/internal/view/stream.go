@@ -33,7 +33,7 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		path:       cfg.Path,
 		name:       redact.Path(cfg.Path),
 		opts:       cfg.Options,
-		use:        max(use, Copied), // a stream never builds the final batches itself
+		use:        max(use, Copied), // at least Copied: a Reader always copies a stream's rows into the batches
 	}
 	if t.opts.Whole && !use.packs() { // rows that are read individually are not padded
 		t.opts.Pad = nil
@@ -44,6 +44,7 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		return nil, err
 	}
 	t.Table = t.stream.Head() // a table with the stream's first rows
+	// withFact records a phrase in saved cursors, so that resuming can detect a different dataset.
 	s := &Set{
 		table:  t,
 		n:      bookmark.Samples,                 // enough numbers for every row of every lane
@@ -64,17 +65,19 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 		opts.Lists = withPadded(opts)
 	}
 	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
-	if cfg.Foreign {                // the transform runs in another process, which receives encoded values
+	if cfg.Foreign {                // Foreign means that the transform runs in another process, on encoded values
 		opts.Whole, opts.Nulls = true, true
 	} else if use.packs() {
-		opts.Whole = false
+		opts.Whole = false // packing works on plain lists of tokens, not on encoded values
 		if use == Kept && !hasTransform {
-			opts.Nulls = true // a null marks a document without values in a column of Packing.Keep
+			// The columns of Packing.Keep are read along with the tokens. They are null in documents without values.
+			opts.Nulls = true
 		}
 	}
 	if use.packs() {
 		opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
 		if !hasTransform {
+			// These columns mark image tokens, so text-only files may not have them.
 			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes)
 		}
 	}
@@ -244,7 +247,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	if !r.set.streams {
 		return nil
 	}
-	const unknownSample = -1 // marks steps from before the run's last change
+	// When a run resumes with a different dataset or settings, the sampler returns -1 for the samples of earlier steps.
+	const unknownSample = -1
 	if slices.Contains(samples, unknownSample) {
 		return fault.Optionf("pipeline: cannot read a step from before the most recent change to the run's dataset or settings; " +
 			"resume from a state saved before that change")
