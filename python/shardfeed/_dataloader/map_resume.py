@@ -26,12 +26,11 @@ from __future__ import annotations
 from contextlib import nullcontext
 from dataclasses import replace
 
-
 from .._base.warning import warn
-from .._frameworks import resumes
 from .._random.seeds import borrowing_generators, keeping_seeds
 from .._random.states import get_states, set_states
 from .._random.threads import owns_generators, settable_torch_generator
+from .._running import ranks
 from .._workers.copying import copy_row
 from . import resume_checks, sampler_states, sampler_trial, shares
 from .compact_orders import compact_orders
@@ -337,7 +336,7 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
     saved = position.loaded
     if saved is None or saved.sampler_states is None or saved.sampler_states.latest is None:
         return
-    rank, world_size = resumes.rank_and_world_size()
+    rank, world_size = ranks.rank_and_world_size()
     record = replace(
         saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={}
     )

@@ -26,6 +26,7 @@ import torch
 from .._base.warning import warn
 from .._frameworks import resumes
 from .._random.seeds import ThreadWarning
+from .._running import ranks
 from .._running.lifetime import Lifetime
 from .._running.stats import Times
 from . import sampler_states, typed_json
@@ -227,7 +228,7 @@ class Position:
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
-        rank, world_size = resumes.rank_and_world_size()
+        rank, world_size = ranks.rank_and_world_size()
         self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank)
         resumes.positioned.add(self.times)  # tells the framework hooks that this loader has been given a state
         if isinstance(self.pending, TorchdataState):
@@ -299,7 +300,7 @@ class Position:
         """Report whether the saved generator states apply to this rank, because it saved them or shares them."""
         return (
             saved.seeds == self.seeds(samplers)
-            or saved.rank == resumes.rank_and_world_size()[0]
+            or saved.rank == ranks.rank_and_world_size()[0]
             or samplers.is_synchronized()
         )
 

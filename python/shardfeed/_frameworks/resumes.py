@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
 from .._base.warning import warn
+from .._running import ranks
 from .protocols import LoaderTimes
 from .wrapping import Function, around
 
@@ -126,15 +127,9 @@ def progress() -> dict[str, Any] | None:
         return None
     iteration, batches = _trained
     between_epochs = iteration.is_finished or batches == iteration.length
-    return Progress(between_epochs, batches, iteration.order, list(_first_orders), *rank_and_world_size())._asdict()
-
-
-def rank_and_world_size() -> tuple[int, int]:
-    """Return the rank and world size of torch.distributed, or (0, 1) if it is not initialized."""
-    distributed = sys.modules["torch"].distributed
-    if distributed.is_available() and distributed.is_initialized():
-        return distributed.get_rank(), distributed.get_world_size()
-    return 0, 1
+    return Progress(
+        between_epochs, batches, iteration.order, list(_first_orders), *ranks.rank_and_world_size()
+    )._asdict()
 
 
 def expect(
@@ -151,7 +146,7 @@ def expect(
         return
     saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
     between_epochs = between_epochs or (saved is not None and saved.between_epochs)
-    rank, world_size = rank_and_world_size()
+    rank, world_size = ranks.rank_and_world_size()
     if saved is not None and saved.world_size != world_size:  # its counts and orders don't apply to any rank
         saved = None
     is_own = saved is not None and saved.rank == rank

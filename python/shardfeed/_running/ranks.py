@@ -131,6 +131,14 @@ class Ranks:
             )
 
 
+def rank_and_world_size() -> tuple[int, int]:
+    """Return the rank and world size of torch.distributed, or (0, 1) if it is not initialized."""
+    distributed = sys.modules["torch"].distributed
+    if distributed.is_available() and distributed.is_initialized():
+        return distributed.get_rank(), distributed.get_world_size()
+    return 0, 1
+
+
 def in_group() -> bool:
     """Report whether this process has joined a torch or JAX process group."""
     return bool(_of_torch() or _of_jax())

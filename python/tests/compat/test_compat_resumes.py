@@ -83,7 +83,7 @@ def as_rank(rank, ranks):
     position = importlib.import_module("shardfeed._dataloader.position")
     if hasattr(position, "_get_distributed_settings"):  # an earlier release, which is recording its fixtures
         return mock.patch.object(position, "_get_distributed_settings", return_value=(ranks, rank))
-    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
+    return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))
 
 
 def saved(name, folder):

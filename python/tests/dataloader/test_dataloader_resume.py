@@ -443,7 +443,7 @@ def test_endless_sampler_of_a_subclass():
 
 
 def as_rank(rank, world=2):
-    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, world))
+    return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, world))
 
 
 @pytest.mark.parametrize("own", [False, True])

@@ -231,7 +231,7 @@ def test_a_released_state_warns_of_what_it_lacks():
 
 @pytest.mark.parametrize("step", [2, 6])
 def test_another_rank_is_warned_and_loads_nothing(step):
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(0, 2)) as settings:
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(0, 2)) as settings:
         _, checkpoints = train(Weights)
         settings.return_value = 1, 2
         with mock.patch.object(Weights, "load_state_dict") as load, pytest.warns(UserWarning, match="own state"):

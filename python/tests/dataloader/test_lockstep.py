@@ -193,7 +193,7 @@ def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learn
 def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
     def events(rank, saved):
         log = []
-        with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, WORLD)):
+        with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
             _, checkpoints = train(
                 kind, rank, lambda _: log.append("iter"), [0], saved=saved, after_step=lambda: log.append("step")
             )
@@ -208,7 +208,7 @@ def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("workers", [0, 1])
 def test_padding_does_not_disturb_a_position_in_a_helper_object(workers):
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(1, WORLD)):
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
         right, checkpoints = train(WithHelper, 1, lambda _: None, [], workers)
         for saved in checkpoints[0:6:4] if workers else checkpoints[:8]:
             assert train(WithHelper, 1, lambda _: None, [], workers, saved)[0] == right[saved[0] :], saved[0]
@@ -229,7 +229,7 @@ def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
             def load_state_dict(self, state):
                 owner_of(self).count = state["count"]
 
-        with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(1, WORLD)):
+        with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
             right, checkpoints = train(Counting, 1, lambda _: None, [])
             assert train(Counting, 1, lambda _: None, [], saved=checkpoints[1])[0] == right[2:]
 
@@ -252,7 +252,7 @@ def test_padding_leaves_the_objects_of_a_sampler_alone():
             self.holder.iterations += 1
             return super().__iter__()
 
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(1, WORLD)):
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
         holder = Holder()
         _, checkpoints = train(WithHolder, 1, lambda _: None, [])
         holder = Holder()
@@ -262,7 +262,7 @@ def test_padding_leaves_the_objects_of_a_sampler_alone():
 
 def test_samplers_that_cannot_communicate_get_no_padding():
     kind = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(1, WORLD)):
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
         first, second = (DataLoader(range(ROWS), BATCH, sampler=kind(range(ROWS), WORLD, 1)) for _ in range(2))
         next(iter(first))
         second.load_state_dict(first.state_dict())
@@ -274,7 +274,7 @@ def test_samplers_that_cannot_communicate_get_no_padding():
 def calls_of_a_resume(rank, sampler_of, before_saving):
     """Return how often a rank has communicated after load_state_dict, and after the first batch of the next epoch."""
     calls = []
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, WORLD)):
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
         first = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, lambda _: None))
         before_saving(first)
         second = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, calls.append))

@@ -41,7 +41,7 @@ def test_rank_0_and_those_that_wait_report_after_a_minute(rank, waits, monkeypat
 
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     monkeypatch.setattr(stats, "perf_counter", lambda: clock[0])
-    with mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, 2)):
+    with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, 2)):
         for _ in DataLoader(Rows(20, lambda _: spend(9 * waits))):
             spend(9)
     titles = [line for line in capsys.readouterr().err.splitlines() if "with 20 rows" in line]

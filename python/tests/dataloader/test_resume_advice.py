@@ -35,7 +35,7 @@ NO_SKIP = "skips batches itself after a resume, remove that code"
 
 
 def as_rank(rank, ranks=2):
-    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
+    return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))
 
 
 def take(batches, count=None):

@@ -27,7 +27,7 @@ calls = []  # of iter(sampler). The list is outside the samplers, whose attribut
 
 
 def as_rank(rank, ranks=2):
-    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
+    return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))
 
 
 def take(batches):

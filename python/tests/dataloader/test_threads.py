@@ -213,7 +213,7 @@ def test_resume_in_a_thread_borrows_numpy_only_if_the_sampler_needs_it():
 
 
 def test_resume_in_a_thread_borrows_numpy_for_the_state_of_another_rank(monkeypatch):
-    settings = "shardfeed._frameworks.resumes.rank_and_world_size"
+    settings = "shardfeed._running.ranks.rank_and_world_size"
     monkeypatch.setattr(settings, lambda: (0, 2))
     state, saved, want = saved_run(Shuffled(numpy.random.permutation))
     monkeypatch.setattr(settings, lambda: (1, 2))

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 
 
 def as_rank(rank, ranks):
-    return mock.patch("shardfeed._frameworks.resumes.rank_and_world_size", return_value=(rank, ranks))
+    return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))
 
 
 def take(batches, count=None):
