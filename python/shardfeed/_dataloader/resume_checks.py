@@ -170,7 +170,8 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
     if saved.length != replayed.length:
         return (
             f"The state was saved with {saved.length} batches per epoch, but the loader now has {replayed.length}. "
-            "Resume with the same dataset, batch size and world size."
+            "Resume with the same dataset, batch size and world size, and remove any code that makes the sampler "
+            "skip batches: the loader does that itself."
         )
     if saved.data != replayed.data:
         return _DATASET_CHANGED
