@@ -140,17 +140,19 @@ var pairsByWidth = func() (p [65]uint8) {
 	return p
 }()
 
-// pairs returns the number of pairs of rounds for numbers of width bits.
+// pairs returns the number of pairs of rounds for numbers of width bits. It is about 2 + 20/width, so small
+// datasets get more rounds: a million samples (20 bits) get 3 pairs, and a hundred samples (7 bits) get 6.
 //
-// Small numbers require more rounds to look random. If two inputs differ only in r, and their l values
-// happen to collide in every round, the outputs have the same difference as the inputs.
+// Too few rounds leave a bias: the distance between two outputs equals the distance between their inputs more
+// often than in a truly random order. The formula keeps this bias undetectable for 2^20 epochs:
 //
-// With 2 pairs, this bias adds about 1 per epoch to a chi-square test of such differences. Each further pair divides
-// it by about 2^width. To hide it for 2^20 epochs, 20/width further pairs are required, computed here as 10/half.
-// For example, a million samples have a width of 20 and get 3 pairs.
+//   - With 2 pairs, each epoch adds about 1 to a chi-square statistic of the distances. The bias must therefore
+//     be divided by 2^20.
+//   - Each extra pair divides the bias by about 2^width, so 20/width extra pairs are enough.
 func pairs(width int) int {
-	half := max(1, width/2)
-	return 2 + (10+half-1)/half // the division rounds up
+	halfWidth := max(1, width/2)
+	extraPairs := (10 + halfWidth - 1) / halfWidth // 20/width, computed as 10/halfWidth and rounded up
+	return 2 + extraPairs
 }
 
 // forward applies the permutation to a number. tweak is XORed into the keys, so that one set of keys

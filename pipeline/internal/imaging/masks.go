@@ -25,7 +25,7 @@ func isNamedLikeMask(column string) bool { return spatialName().MatchString(colu
 
 // warnOfWholeRowMasks is the check for a program that decodes the images itself (shards.Options.Whole), where
 // masks can only be recognized by name. byColumn contains the per-column options. It warns if the options may
-// alter or misalign a mask, unless the user has chosen the mask's mode deliberately.
+// alter or misalign a mask, unless the user has suppressed the warning.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
@@ -37,16 +37,16 @@ func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Dec
 		// With per-column options, a mask and its image may have different crop settings.
 		mayCropDifferently := len(byColumn) > 0
 		mayAlter := changesFormat || d.Interpolation != "" || mayCropDifferently
-		if mayAlter && !modeIsDeliberate(d, byColumn) {
+		if mayAlter && !maskWarningSuppressed(d, byColumn) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q appears to contain segmentation masks, "+
 				"but the image options may alter its class IDs or misalign it with the image; %s", c.Name, labelsAdvice))
 		}
 	}
 }
 
-// modeIsDeliberate reports whether the user chose a mode for this very column, which silences the warning. It
-// returns false for a column whose class IDs are interpolated, because that spoils them in any mode.
-func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
+// maskWarningSuppressed reports whether the user has suppressed a column's warning by setting a mode for that
+// column. The warning cannot be suppressed if class IDs are interpolated, because that corrupts them in any mode.
+func maskWarningSuppressed(d images.Decoder, byColumn map[string]Options) bool {
 	hasOwnMode := byColumn[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
 	hasClasses := isNamedLikeMask(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
@@ -68,29 +68,44 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 		}
 		anyNamedLikeMask := slices.ContainsFunc(decoders, func(d images.Decoder) bool { return isNamedLikeMask(d.Column) })
 		for i, d := range decoders {
-			if modeIsDeliberate(d, byColumn) {
+			if maskWarningSuppressed(d, byColumn) {
 				continue
 			}
-			resized := interpolates(d)
-			change := "converted to " + strings.ToUpper(string(cmp.Or(d.Mode, images.RGB)))
-			if resized {
-				change += " and resized with interpolation"
-			}
-			// A single-channel file is suspect if another column is the actual image. That is a color column
-			// or, if the names give no hint, the first column.
-			hasColorColumn := slices.Contains(oneChannel, false)
-			followsFirstImage := i > 0 && !anyNamedLikeMask
-			suspectByPixels := oneChannel[i] && (hasColorColumn || followsFirstImage)
-			// A column that is named like a mask is suspect if decoding may alter or misalign it.
-			mayCropDifferently := len(byColumn) > 0 // per-column options can set different crops
-			mayAlter := oneChannel[i] || resized || mayCropDifferently
-			suspectByName := mayAlter && isNamedLikeMask(d.Column)
-			if suspectByPixels || suspectByName {
+			if isSuspectByPixels(i, oneChannel, anyNamedLikeMask) || isSuspectByName(d, oneChannel[i], byColumn) {
 				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
-					"which can alter the class IDs; %s", d.Column, change, labelsAdvice))
+					"which can alter the class IDs; %s", d.Column, describeConversion(d), labelsAdvice))
 			}
 		}
 	}
+}
+
+// isSuspectByPixels reports whether column i has one channel, while a different column seems to be the actual
+// image. oneChannel has an entry for each column.
+func isSuspectByPixels(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
+	if !oneChannel[i] {
+		return false
+	}
+	if slices.Contains(oneChannel, false) { // a color column is the image
+		return true
+	}
+	// All columns have one channel. Unless a name identifies the mask, assume that the first column is the image.
+	return i > 0 && !anyNamedLikeMask
+}
+
+// isSuspectByName reports whether a column is named like a mask, and decoding may alter or misalign it.
+func isSuspectByName(d images.Decoder, hasOneChannel bool, byColumn map[string]Options) bool {
+	mayCropDifferently := len(byColumn) > 0 // per-column options can set different crops
+	mayAlter := hasOneChannel || interpolates(d) || mayCropDifferently
+	return mayAlter && isNamedLikeMask(d.Column)
+}
+
+// describeConversion describes what a decoder does to the pixels, for a warning.
+func describeConversion(d images.Decoder) string {
+	change := "converted to " + strings.ToUpper(string(cmp.Or(d.Mode, images.RGB)))
+	if interpolates(d) {
+		change += " and resized with interpolation"
+	}
+	return change
 }
 
 // isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for a gray

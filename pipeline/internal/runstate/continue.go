@@ -85,7 +85,7 @@ func (c *comparison) continueSingle() error {
 			return err
 		}
 		// The larger dataset has a new sampling order, but it must be of the same kind.
-		order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), nil)
+		order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), nil)
 		if err == nil && saved.Order.Family != order.Family {
 			err = orderChangedError("the dataset", saved.Order, order)
 		}
@@ -94,7 +94,7 @@ func (c *comparison) continueSingle() error {
 	c.warnIfMoved("the dataset", saved, now)
 	// Rebuild the sampling order with the saved lanes, and compare it with the saved order.
 	lanes := c.saved.last().Components[0].Lanes
-	order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), lanes)
+	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), lanes)
 	switch {
 	case err != nil:
 		return err

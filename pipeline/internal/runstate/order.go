@@ -69,10 +69,13 @@ func (d Data) chooseLanes() [][]int {
 func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
 
 // OrderWith returns the order of the whole dataset. lanes is a result of ChooseLanes.
-func (d Data) OrderWith(lanes []int) (sampler.Order, error) { return d.order(d.Set, lanes) }
+func (d Data) OrderWith(lanes []int) (sampler.Order, error) {
+	return d.buildSourceOrder(d.Set, lanes)
+}
 
-// order returns the order of a source. chosen is the source's entry in the result of chooseLanes.
-func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
+// buildSourceOrder builds the sampling order of a whole source. chosen is the source's entry in the result of
+// chooseLanes.
+func (d Data) buildSourceOrder(source *view.Set, chosen []int) (sampler.Order, error) {
 	if d.byLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
 	}
@@ -98,22 +101,23 @@ func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 	})
 }
 
-// orderBetween is order for the rows of a source from first to end-1.
-func (d Data) orderBetween(source *view.Set, first, end int, lanes []int) (sampler.Order, error) {
+// buildRangeOrder builds the sampling order of the rows [first, end) of a source.
+func (d Data) buildRangeOrder(source *view.Set, first, end int, lanes []int) (sampler.Order, error) {
 	if first == 0 && end == source.Rows() {
-		return d.order(source, lanes)
+		return d.buildSourceOrder(source, lanes)
 	}
 	some := source.Between(first, end)
 	if some == nil {
 		return nil, fmt.Errorf("the row range [%d, %d) in the saved state does not match the dataset, which has %d rows",
 			first, end, source.Rows())
 	}
-	return d.order(some, lanes)
+	return d.buildSourceOrder(some, lanes)
 }
 
-// orderOf returns the parsed order of the first rows of a source.
-func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
-	order, err := d.orderBetween(source, 0, rows, lanes)
+// describeOrder returns a description of the sampling order of the rows [0, rows) of a source, for comparison
+// with the description in a saved State.
+func (d Data) describeOrder(source *view.Set, rows int, lanes []int) (Order, error) {
+	order, err := d.buildRangeOrder(source, 0, rows, lanes)
 	if err != nil {
 		return Order{}, err
 	}
@@ -124,7 +128,7 @@ func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
 // The last stage must describe data, as it does after New and Continue.
 func (s *State) Build(data Data) (sampler.Order, error) {
 	if !s.Mixes() {
-		order, err := data.order(data.Set, s.last().Components[0].Lanes)
+		order, err := data.buildSourceOrder(data.Set, s.last().Components[0].Lanes)
 		if err == nil {
 			s.Sources[0].Order = parseOrder(order.String())
 		}
@@ -140,7 +144,9 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length, Alone: stage.Alone}
 	}
 	if len(stages) == 1 {
-		stages[0].Length = data.Set.GivenLength() // the order's stored name contains the length as the user specified it
+		// The length becomes part of the order's name, which is saved. For a mixture that has never changed, that
+		// name must contain the length that the user specified (0 if omitted), rather than the computed one.
+		stages[0].Length = data.Set.GivenLength()
 	}
 	present := map[int]*sourceOrders{} // by ID; sources that were removed need no order
 	for i, source := range data.Sources() {
@@ -187,14 +193,14 @@ func (orders *sourceOrders) advance(stage int, lanes []int) (err error) {
 	orders.added = nil
 	hasGrown := previousRows > 0 && orders.rows > previousRows
 	if hasGrown {
-		if orders.added, err = orders.data.orderBetween(orders.set, previousRows, orders.rows, lanes); err != nil {
+		if orders.added, err = orders.data.buildRangeOrder(orders.set, previousRows, orders.rows, lanes); err != nil {
 			return err
 		}
 	}
 	isUpToDate := orders.order != nil && orders.rows == previousRows && slices.Equal(orders.lanes, lanes)
 	if !isUpToDate {
 		orders.lanes = lanes
-		orders.order, err = orders.data.orderBetween(orders.set, 0, orders.rows, lanes)
+		orders.order, err = orders.data.buildRangeOrder(orders.set, 0, orders.rows, lanes)
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func (c *comparison) continueSource(i, id int) error {
 	}
 	c.warnIfMoved(label, saved, now)
 	if saved.Order != (Order{}) { // the saved rows must still be sampled in the same order
-		order, err := c.data.orderOf(set, savedRows, c.saved.latestComponent(id).Lanes)
+		order, err := c.data.describeOrder(set, savedRows, c.saved.latestComponent(id).Lanes)
 		if err == nil {
 			err = c.checkOrder(label, saved.Order, order)
 		}
