@@ -27,10 +27,11 @@ Iterator._draw_as_torch performs steps 1 to 3 through PyTorch's base class, and 
 Frameworks patch these base class methods, so the arguments matter too. For example, SpeechBrain advances the sampler in
 __init__, and keeps that position only if _reset is called with first_iter=True.
 
-Patches to PyTorch's two iterator classes, its fetchers or its worker loop have no effect, because we do not run that
-code. torch_iterator.py detects them. Under python -m shardfeed, the loader then falls back to PyTorch's iterator, which
-cannot save its position, while shardfeed.DataLoader only warns. Both fall back if multiprocessing_context does not
-start real processes.
+We never run PyTorch's two iterator classes or its worker loop, and our readers use its fetcher classes (such as
+_MapDatasetFetcher) only in some cases. Patches to any of this code are therefore unsupported, and torch_iterator.py
+detects them. Under python -m shardfeed, the loader then falls back to PyTorch's iterator, which cannot save its
+position, while shardfeed.DataLoader only warns. Both fall back if multiprocessing_context does not start real
+processes.
 
 
 The saved state

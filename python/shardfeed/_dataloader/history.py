@@ -120,7 +120,7 @@ class History:
         rule = rule_for(self._facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size))
-        if rule.action is Action.REPLAY_UNLESS_ENDED:
+        if rule.action is Action.REPLAY_IF_SUSPENDED:
             return not saved.ended
         return rule.action is Action.REPLAY
 
@@ -129,7 +129,7 @@ class History:
         states = saved.sampler_states
         if not saved.over or states is None or not saved.has_sampler_states:
             # These two facts are enough here. Computing the remaining ones would call the samplers' state_dict.
-            return Facts(is_over=saved.over, has_states=saved.has_sampler_states)
+            return Facts(mid_epoch=not saved.over, is_stateful=saved.has_sampler_states)
         current_checksum = sampler_states.checksum_in(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load
         is_untouched = (
@@ -138,15 +138,15 @@ class History:
             and self._attributes_at_finish.are_untouched()
         )
         return Facts(
-            has_latest_state=bool(saved.latest_states),
+            stores_full_state=bool(saved.latest_states),
             is_own=record.is_own(saved),
             shows_epoch=saved.epoch is not None,
             drew=saved.drew,
-            saved_initial_state=states.now == states.origin,
+            changed_in_run=states.now != states.origin,
             changed_in_epoch=states.now != sampler_states.checksum(states.start),
-            has_saved_state=current_checksum == states.now,
-            has_initial_state=current_checksum == states.origin,
-            had_saved_state_at_load=self._checksum_at_load == states.now,
+            matches_checkpoint=current_checksum == states.now,
+            is_fresh=current_checksum == states.origin,
+            matched_at_load=self._checksum_at_load == states.now,
             changed_since_load=changed_since_load,
             finished_at_load=self._attributes_at_finish is not None,
             untouched_since_load=is_untouched,

@@ -58,8 +58,8 @@ class Lockstep:
         if not self.is_active:
             return
         self._calls_left = calls_of_each_stage(
-            has_states=states is not None,
-            has_latest_state=states is not None and states.latest is not None,
+            is_stateful=states is not None,
+            stores_full_state=states is not None and states.latest is not None,
             same_world_size=saved.world_size == record.world_size,
             shares_differ=shares.saved_share(saved, record) is not None,
         )

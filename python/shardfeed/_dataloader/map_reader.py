@@ -23,7 +23,8 @@ workers, and REPEAT is 0. In both cases:
     worker_init_fn, or else 0. For a Subset, "/" and the checksum of its first four indices follow.
   - BATCH counts from 0 in the epoch. If a subclass has its own __len__, batches beyond that length carry into EPOCH.
   - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
-  - POSITION counts from 0 in the batch, and ROW is the index that the sampler yielded.
+  - POSITION counts from 0 in the batch.
+  - ROW is the index that the sampler yielded, or -1 if that index is neither an integer nor a tensor.
 """
 
 from __future__ import annotations
@@ -84,13 +85,16 @@ class BatchTask(NamedTuple):
 class MapReader:
     """Runs BatchTasks, in a worker or in the main process.
 
-    It uses the first of these methods that applies. All return the same batch as PyTorch would with the same seeds.
+    __call__ first tries `gather`, which indexes each tensor of a TensorDataset once. For any other batch, _run_task
+    seeds the generators and calls _read, which chooses one of the following:
 
-     1. A TensorDataset is indexed once per tensor (tensor_dataset.py).
-     2. Go transforms the images of torchvision's Datasets (image_arrays.py and image_folder.py).
-     3. A worker reads row by row, so that an error or timeout can report the row, and so that large arrays can be
-        copied into the batch immediately.
-     4. PyTorch's fetcher reads the batch.
+      - _read_arrays has Go transform the images of a torchvision Dataset that stores them in an array.
+      - _read_single_image has Go read one image of an ImageFolder, for batch_size=None.
+      - _read_by_row reads batches of an ImageFolder, with Go's help. Workers also use it for other Datasets, so that an
+        error or timeout can report the row, and so that large arrays can be copied into the batch immediately.
+      - PyTorch's fetcher reads everything else.
+
+    Each of them returns the same batch as PyTorch would with the same seeds.
 
     Below, a row is an index from the sampler, and its offset is its place in the batch: the batch [70, 3, 12] has row 3
     at offset 1.
@@ -109,19 +113,27 @@ class MapReader:
         self._collate = self._recorder.collator(collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
 
-        # Decide which of the four methods can apply.
-        torch_reads_by_row = spec.batched and _reads_by_row(spec.dataset)
-        # Whether each sample gets its own seed.
-        self._seeds_samples = torch_reads_by_row and has_image_folder(spec.dataset)
-        self._by_row = self._seeds_samples or (torch_reads_by_row and context.workers > 0)  # method 3 instead of 4
-        # Whether to copy each sample's large arrays into the batch as soon as it has been read.
-        self._stacks_early = self._by_row and context.workers > 0 and has_default_collate
+        # Set up _read_by_row, which is allowed only where PyTorch would also read one row at a time.
+        self._by_row = False  # whether to use it instead of PyTorch's fetcher
+        self._seeds_samples = False  # whether each sample gets its own seed
+        self._stacks_early = False  # whether to copy a sample's large arrays into the batch as soon as it is read
+        if spec.batched and _torch_reads_by_row(spec.dataset):
+            if has_image_folder(spec.dataset):
+                self._by_row = True
+                self._seeds_samples = True
+            if context.workers > 0:
+                self._by_row = True
+                self._stacks_early = has_default_collate
+
         self._may_draw = may_draw(spec)  # whether reading a batch may use random numbers
-        # Whether a fast path may stack the samples itself, instead of calling collate_fn.
+
+        # Set up the fast paths that stack the samples themselves, instead of calling collate_fn.
         self._may_bypass_collate = has_default_collate and _has_only_stock_collators()
-        # Whether to try method 1. An obstacle is a reason why no fast path may be used.
-        self._gathers = self._may_bypass_collate and not self._may_draw and not spec.native.obstacle
-        # Whether to try method 2. For an ImageFolder, it requires a seed per sample, which SHARDFEED_SEEDS=pytorch
+        self._gathers = False  # whether to try `gather`
+        if self._may_bypass_collate and not self._may_draw:  # only a plain TensorDataset is known not to draw
+            self._gathers = not spec.native.obstacle  # an obstacle is a reason why no fast path may be used
+
+        # Set up reading images in Go. An ImageFolder requires a seed per sample, which SHARDFEED_SEEDS=pytorch
         # (spec.torch_seeds) does not provide. In that mode, the Recorder moves image operations to Go instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
@@ -131,7 +143,8 @@ class MapReader:
         self.read_ahead = Scheduler(spec.dataset, context, partial(_rows_of, batched=spec.batched), self._holdout)
         self._last_number: int | None = None  # the number of the previous task
         # The finder watches for the first batch that uses random numbers. If spec.compares is set, the main process
-        # compares that batch between iterations, to warn about seeding (see seed_warnings.py).
+        # compares that batch between iterations, to warn about seeding (see seed_warnings.py). A reader has at most one
+        # finder, which lives from its first task until the search or the first iteration ends.
         self._finder: FirstBatchFinder | None = None
         self._needs_finder = spec.compares and self._may_draw
         # Without workers, the generators are shared with the training loop. This context restores them after a batch.
@@ -152,7 +165,7 @@ class MapReader:
             return self._run_task(task)
 
     def _run_task(self, task: BatchTask) -> Result:
-        """Seed the generators and read a batch with methods 2 to 4. An error is returned in the Result."""
+        """Seed the generators and read a batch. An error is returned in the Result."""
         began = perf_counter()
         context, generators = self._context, self._generator_watch
         epoch_key = task.key.rpartition(" ")[0]  # the key without BATCH
@@ -160,8 +173,7 @@ class MapReader:
         if is_new_iteration and self._images is not None:
             self._images.begin_iteration()
         if self._needs_finder:
-            self._finder = self._finder_for(task)
-            self._needs_finder = self._finder is not None  # once the search has ended, it never restarts
+            self._update_finder(task)
         finder = self._finder
         try:
             self.read_ahead.begin_batch(task)
@@ -189,20 +201,19 @@ class MapReader:
         # There is no failure or mark. Positional arguments are faster than keywords.
         return Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
 
-    def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
-        """Return the FirstBatchFinder that should watch a task, or None.
-
-        A finder is created only for a reader's first task, while the generators still have PyTorch's seeds.
-        """
-        last = self._last_number
-        self._last_number = task.number
+    def _update_finder(self, task: BatchTask) -> None:
+        """Create the finder before this reader's first task, or discard it permanently once its search is over."""
         if not owns_generators():  # this thread may not seed the global generators, so there is nothing to compare
-            return None
-        if last is None:
-            return FirstBatchFinder() if task.number == 0 else None
-        # Keep the finder until it is done, or until the batch numbers start again in a new iteration.
-        is_looking = self._finder is not None and not self._finder.is_done and task.number > last
-        return self._finder if is_looking else None
+            self._finder = None
+        elif self._last_number is None:  # this is the first task, so the generators still have PyTorch's seeds
+            if task.number == 0:
+                self._finder = FirstBatchFinder()
+        elif self._finder is not None:
+            is_new_iteration = task.number <= self._last_number
+            if self._finder.is_done or is_new_iteration:
+                self._finder = None
+        self._last_number = task.number
+        self._needs_finder = self._finder is not None
 
     def _size_of(self, task: BatchTask) -> int:
         """Return the number of samples, for the statistics. A batch sampler may yield anything."""
@@ -402,30 +413,35 @@ def _stack(values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
     return numpy.stack(values) if isinstance(values[0], numpy.ndarray) else collate.collate_tensor_fn(values)
 
 
-def _reads_by_row(dataset: UserDataset) -> bool:
-    """Report whether PyTorch would read the rows of a batch one by one."""
-    # The defaults differ, so that the result is False if neither class has the method.
-    delegates_like_subset = getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ())
-    if delegates_like_subset:
-        return _reads_by_row(dataset.dataset)
+def _torch_reads_by_row(dataset: UserDataset) -> bool:
+    """Report whether PyTorch would read the rows of a batch one by one, rather than all at once with __getitems__."""
+    subset_getitems = getattr(Subset, "__getitems__", None)  # None in old versions of PyTorch
+    if subset_getitems is not None and getattr(type(dataset), "__getitems__", None) is subset_getitems:
+        return _torch_reads_by_row(dataset.dataset)  # a Subset only forwards the rows to the Dataset that it wraps
     return not getattr(dataset, "__getitems__", None)
 
 
 def _is_tensor_dataset(dataset: UserDataset) -> bool:
-    return _is_tensor_dataset(dataset.dataset) if type(dataset) is Subset else type(dataset) is TensorDataset
+    """Report whether a Dataset is a TensorDataset, possibly inside Subsets. Subclasses do not count."""
+    if type(dataset) is Subset:
+        return _is_tensor_dataset(dataset.dataset)
+    return type(dataset) is TensorDataset
 
 
 def _is_default_collate(collate_fn: object) -> bool:
     """Report whether collate_fn is default_collate with its standard handlers, so torch_collator can replace it."""
-    if torch.empty(()).device.type != "cpu":
+    default_device = torch.empty(()).device  # the program may have called torch.set_default_device
+    if default_device.type != "cpu" or collate_fn is not default_collate:
         return False
-    functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))
-    return collate_fn is default_collate and all(
-        getattr(each, "__module__", None) in (collate.__name__, stacking.__module__) for each in functions
-    )
+    handlers = collate.default_collate_fn_map  # the function that default_collate calls for each type
+    return all(_is_stock_collator(handlers[kind]) for kind in (torch.Tensor, numpy.ndarray, int))
 
 
 def _has_only_stock_collators() -> bool:
     """Report whether default_collate has no user-registered handlers, which might apply to tuples or images."""
-    modules = {getattr(each, "__module__", None) for each in collate.default_collate_fn_map.values()}
-    return modules <= {collate.__name__, stacking.__module__}
+    return all(map(_is_stock_collator, collate.default_collate_fn_map.values()))
+
+
+def _is_stock_collator(handler: object) -> bool:
+    """Report whether a handler of default_collate was defined by PyTorch or shardfeed, rather than by the user."""
+    return getattr(handler, "__module__", None) in (collate.__name__, stacking.__module__)

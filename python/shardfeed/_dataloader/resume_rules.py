@@ -39,24 +39,24 @@ _UNKNOWN_STATE = (
 class Facts(NamedTuple):
     """What a rank knows before it replays a saved iteration.
 
-    A "state" is the result of the samplers' state_dict. The "initial state" is the one at the start of the run. The
-    "saved state", also called the latest state, is the one at the time of the checkpoint.
+    A "state" is the result of the samplers' state_dict. The "initial state" is the one at the start of the run, and the
+    "latest state" is the one at the time of the checkpoint.
     """
 
     # About the checkpoint.
-    is_over: bool = True  # the training loop had received the epoch's last batch
-    has_states: bool = True  # the checkpoint has a state of some sampler
-    has_latest_state: bool = False  # it has the saved state in full; v0.5.0 stored only its checksum
+    mid_epoch: bool = False  # the training loop had neither received the last batch nor broken out of the epoch
+    is_stateful: bool = True  # the checkpoint has a state of some sampler
+    stores_full_state: bool = False  # it has the latest state in full; v0.5.0 stored only its checksum
     is_own: bool = True  # it was saved by this rank, with the same world size
     shows_epoch: bool = False  # the sampler has set_epoch and an attribute named epoch; otherwise its epoch is "hidden"
     drew: bool = False  # the sampler used a random generator that we restore
-    saved_initial_state: bool = False  # the saved state equals the initial state
+    changed_in_run: bool = True  # the latest state differs from the initial state
     changed_in_epoch: bool = False  # the state changed during the saved iteration
 
     # About the sampler in this process.
-    has_saved_state: bool = False  # its current state equals the saved state
-    has_initial_state: bool = False  # its current state equals the initial state
-    had_saved_state_at_load: bool = False  # its state equaled the saved state when load_state_dict was called
+    matches_checkpoint: bool = False  # its current state equals the latest state
+    matched_at_load: bool = False  # matches_checkpoint was true when load_state_dict was called
+    is_fresh: bool = False  # its current state equals the initial state
     changed_since_load: bool = False  # the program has changed the state since load_state_dict
     finished_at_load: bool = False  # load_state_dict has already brought the sampler to the end of the saved iteration
     untouched_since_load: bool = False  # neither the state nor any attribute has changed since then
@@ -67,7 +67,9 @@ class Action(Enum):
     """Whether to replay the saved iteration."""
 
     REPLAY = 1
-    REPLAY_UNLESS_ENDED = 2  # replay only if the saved iteration hadn't ended, so that the sampler can finish it
+    # A checkpoint can be saved after the last batch, but before the sampler has raised StopIteration. Replay only in
+    # that case, so that the sampler runs the code after its last yield.
+    REPLAY_IF_SUSPENDED = 2
     KEEP_SAMPLER = 3  # do not replay, and start the next epoch with the sampler as it is
 
 
@@ -80,50 +82,70 @@ class Rule(NamedTuple):
     warning: str = ""  # a template for str.format, with the saved rank and world_size
 
 
-# The first row that applies decides.
-RULES = [
-    Rule("mid-epoch", dict(is_over=False), Action.REPLAY),
-    # From here on, the saved epoch is over. A replay yields no batches, and only advances the sampler.
-    Rule("no states", dict(has_states=False), Action.REPLAY_UNLESS_ENDED),
+# The epoch is over, and the sampler needs no restoring.
+_RESTORED_SAMPLER_RULES = [
     # load_state_dict has already done the replay.
     Rule("finished by the load", dict(finished_at_load=True, untouched_since_load=True), Action.KEEP_SAMPLER),
     # The program may have loaded the sampler's state itself. That state may include an end-of-epoch position, which the
     # replay must consume before the next epoch can start.
     Rule(
         "loaded by the program",
-        dict(has_saved_state=True, has_latest_state=True, is_own=True, saved_initial_state=False),
+        dict(matches_checkpoint=True, stores_full_state=True, is_own=True, changed_in_run=True),
         Action.REPLAY,
     ),
-    Rule("already in the saved state", dict(has_saved_state=True), Action.REPLAY_UNLESS_ENDED),
-    # In the next three rules, the program changed the sampler after load_state_dict. A replay would undo that.
-    Rule("changed after the load finished it", dict(finished_at_load=True), Action.KEEP_SAMPLER),
+    Rule("already in the saved state", dict(matches_checkpoint=True), Action.REPLAY_IF_SUSPENDED),
+]
+
+# The epoch is over, and the program changed the sampler after load_state_dict. A replay would undo that change.
+_CHANGED_SAMPLER_RULES = [
     Rule(
-        "changed from the saved state", dict(changed_since_load=True, had_saved_state_at_load=True), Action.KEEP_SAMPLER
+        "changed after the load finished it",
+        dict(finished_at_load=True, untouched_since_load=False),
+        Action.KEEP_SAMPLER,
     ),
-    Rule("changed, with a state of v0.5.0", dict(changed_since_load=True, has_latest_state=False), Action.KEEP_SAMPLER),
-    # In the next four rules, a different rank saved the checkpoint, so its sampler states cannot be loaded here.
+    Rule("changed from the saved state", dict(changed_since_load=True, matched_at_load=True), Action.KEEP_SAMPLER),
+    Rule(
+        "changed, with a state of v0.5.0", dict(changed_since_load=True, stores_full_state=False), Action.KEEP_SAMPLER
+    ),
+]
+
+# The epoch is over, and the sampler does not match a different rank's checkpoint, whose states cannot be loaded here.
+_OTHER_RANK_RULES = [
     Rule("another rank's, and changed", dict(is_own=False, changed_since_load=True), Action.KEEP_SAMPLER, _OTHER_RANK),
     # Neither an epoch attribute nor a generator can restore the order, so the sampler may restart at its first epoch.
     Rule(
         "another rank's, with a hidden epoch",
         dict(is_own=False, shows_epoch=False, drew=False),
-        Action.REPLAY_UNLESS_ENDED,
+        Action.REPLAY_IF_SUSPENDED,
         _OTHER_RANK,
     ),
     # The replay reveals whether this rank has lost changes that the training loop made to the sampler.
-    Rule("another rank's, with its latest state", dict(is_own=False, has_latest_state=True), Action.REPLAY),
-    Rule("another rank's", dict(is_own=False), Action.REPLAY_UNLESS_ENDED),
-    # From here on, the checkpoint is this rank's own, and the sampler is not in the saved state.
+    Rule("another rank's, with its latest state", dict(is_own=False, stores_full_state=True), Action.REPLAY),
+    Rule("another rank's", dict(is_own=False, stores_full_state=False), Action.REPLAY_IF_SUSPENDED),
+]
+
+# The epoch is over, and the sampler does not match this rank's own checkpoint. In these cases, a replay is safe.
+_OWN_RANK_RULES = [
     # The sampler has an `epoch` attribute, so an epoch set by the program can be restored after the replay.
-    Rule("shows its epoch", dict(changed_since_load=False, shows_epoch=True), Action.REPLAY),
+    Rule("shows its epoch", dict(is_own=True, changed_since_load=False, shows_epoch=True), Action.REPLAY),
     # The sampler is as it was created, so the replay cannot undo anything.
-    Rule("new sampler", dict(changed_since_load=False, has_initial_state=True), Action.REPLAY),
+    Rule("new sampler", dict(is_own=True, changed_since_load=False, is_fresh=True), Action.REPLAY),
     # The sampler changes its own state as it iterates, and set_epoch cannot explain the difference.
     Rule(
         "counts by itself",
-        dict(changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
+        dict(is_own=True, changed_since_load=False, changed_in_epoch=True, may_hide_new_epoch=False),
         Action.REPLAY,
     ),
+]
+
+# The first rule that applies decides. Once the epoch is over, a replay only advances the sampler.
+RULES = [
+    Rule("mid-epoch", dict(mid_epoch=True), Action.REPLAY),
+    Rule("no states", dict(mid_epoch=False, is_stateful=False), Action.REPLAY_IF_SUSPENDED),
+    *_RESTORED_SAMPLER_RULES,
+    *_CHANGED_SAMPLER_RULES,
+    *_OTHER_RANK_RULES,
+    *_OWN_RANK_RULES,
     Rule("unknown state", {}, Action.KEEP_SAMPLER, _UNKNOWN_STATE),
 ]
 
@@ -145,7 +167,7 @@ class Stage(Enum):
 
 
 def calls_of_each_stage(
-    has_states: bool, has_latest_state: bool, same_world_size: bool, shares_differ: bool
+    is_stateful: bool, stores_full_state: bool, same_world_size: bool, shares_differ: bool
 ) -> dict[Stage, int]:
     """Return the maximum number of iter(sampler) calls in each stage. The arguments are the same on all ranks.
 
@@ -153,8 +175,11 @@ def calls_of_each_stage(
     arguments are as in Facts. `shares_differ` means that the rows must be redistributed for a new world size.
     """
     calls = {Stage.ORDER: int(shares_differ), Stage.REPLAY: 1}
-    if has_states and same_world_size:  # otherwise no rank may load the saved states
+    if is_stateful and same_world_size:  # otherwise no rank may load the saved states
+        # If the states contain a position in the previous epoch, one replay consumes it, and a second one is required.
         calls[Stage.REPLAY_FROM_STATES] = 2
-        if has_latest_state:
-            calls.update({Stage.TRIAL: 2, Stage.REPLAY_AFTER_TRIAL: 2, Stage.CONTINUE: 1})
+        if stores_full_state:
+            calls[Stage.TRIAL] = 2  # one call measures the next epoch, and one finishes the saved epoch
+            calls[Stage.REPLAY_AFTER_TRIAL] = calls[Stage.REPLAY_FROM_STATES]
+            calls[Stage.CONTINUE] = 1
     return calls

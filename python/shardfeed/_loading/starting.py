@@ -41,25 +41,34 @@ class Workers(NamedTuple):
         spawn_by_default()  # has no effect on Linux
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
-        was_requested = bool(self.count or self.method)
         # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
-        may_fork = self.method is None and method == default == "forkserver"
-        has_fallback = may_fork or not was_requested
-        # Outside Linux, the default is not fork, which may surprise a program that was written on Linux.
-        may_expect_fork = self.method is None and not is_linux()
-        # Check the main module in advance if we can fall back, or if the user may not know that it is imported again.
-        checks_main_module = method != "fork" and (has_fallback or may_expect_fork)
+        if self.method is None and method == default == "forkserver":
+            on_failure = "use fork"
+        elif self.count or self.method:
+            on_failure = "raise"
+        else:
+            on_failure = "warn"
         try:
-            if checks_main_module and (obstacle := main_module.obstacle()):
-                raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
+            if self._should_check_main_module(method, has_fallback=on_failure != "raise"):
+                if obstacle := main_module.obstacle():
+                    raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
             return _start(spec, count, connect, method, new_pool())
         except TypeError as error:
-            if may_fork:
+            if on_failure == "use fork":
                 return _start(spec, count, connect, "fork", new_pool())
-            if was_requested:
+            if on_failure == "raise":
                 raise
             warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
+
+    def _should_check_main_module(self, method: str, has_fallback: bool) -> bool:
+        """Report whether to check in advance that the workers can import the main module."""
+        if method == "fork":  # forked workers do not import it
+            return False
+        if has_fallback:
+            return True
+        # Outside Linux, the default method imports the main module, which may surprise a user who is used to Linux.
+        return self.method is None and not is_linux()
 
 
 def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
