@@ -102,6 +102,12 @@ def test_dataloader_on_other_ranks(launch, tmp_path):
     launch(tmp_path, "dataloader_ranks.py", "torch", "accelerate", "transformers", "lightning")
 
 
+def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
+    """Run the recipes in frameworks.md and resuming.md."""
+    pytest.importorskip("transformers", "5")
+    launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
+
+
 def test_switch_from_torchdata(launch, tmp_path):
     launch(tmp_path, "dataloader_torchdata.py", "torch", "torchdata", "accelerate", "lightning")
 

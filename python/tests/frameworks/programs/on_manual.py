@@ -1,0 +1,44 @@
+"""The manual's recipes for Trainer and for AllRanks with torch.save save on two ranks and resume on three."""
+
+import re
+import sys
+from contextlib import redirect_stdout
+from pathlib import Path
+
+import torch
+
+import shardfeed
+from common import fork
+from drop_in import start_launcher
+
+DOCS = Path(__file__).parents[4] / "docs"
+
+
+def block(page, phrase):
+    """Return the only code block of a page that contains the phrase."""
+    blocks = re.findall(r"```\w+\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), re.S)
+    (found,) = [code for code in blocks if phrase in code]
+    return found
+
+
+def check(rank, world):
+    start_launcher()
+    sys.argv = re.search(f"={world} -m shardfeed (.*)", block("guides/frameworks.md", "torchrun"))[1].split()
+    with open(f"printed-{rank}", "a") as output, redirect_stdout(output):
+        exec(block("guides/frameworks.md", "# finetune.py"), {"__name__": "__main__"})
+
+    with shardfeed.Loader(range(24), 6 // world, num_workers=0) as loader:
+        names = {"torch": torch, "shardfeed": shardfeed, "model": torch.nn.Linear(1, 1), "loader": loader}
+        if world == 2:
+            batches = iter(loader)
+            next(batches)
+            exec(block("concepts/resuming.md", "torch.save("), names)
+        else:
+            exec(block("concepts/resuming.md", "torch.load("), names)
+            assert [batch.tolist() for batch in loader] == [batch.tolist() for batch in loader.epoch(0)][1:]
+
+
+fork(check, 2)
+fork(check, 3)
+printed = re.findall("world size .*", Path("printed-0").read_text())
+assert printed == block("guides/frameworks.md", "step 1:").splitlines(), printed
