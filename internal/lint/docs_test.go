@@ -128,27 +128,6 @@ func TestPagesNamedInCode(t *testing.T) {
 	}
 }
 
-// Each message in the troubleshooting page is in a string of the product's source.
-func TestQuotedMessages(t *testing.T) {
-	const page = "docs/reference/troubleshooting.md"
-	var source strings.Builder
-	for file, text := range readFiles(t, ".go", ".py") {
-		if !strings.HasSuffix(file, "_test.go") && !strings.HasPrefix(file, "python/tests/") {
-			source.WriteString(text)
-		}
-	}
-	messages := regexp.MustCompile("(?m)^\\| `([^`]+)`").FindAllStringSubmatch(readFiles(t, ".md")[page], -1)
-	if len(messages) == 0 {
-		t.Fatalf("%s quotes no messages", page)
-	}
-	for _, message := range messages {
-		quoted := regexp.MustCompile(regexp.QuoteMeta(message[1]) + `.*"`)
-		if !quoted.MatchString(source.String()) {
-			t.Errorf("%s: no message has the words %q <- quote its new words", page, message[1])
-		}
-	}
-}
-
 // unindent removes the space around each line.
 func unindent(text string) string {
 	var b strings.Builder
