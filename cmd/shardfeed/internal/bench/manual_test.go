@@ -43,7 +43,9 @@ func TestPerformancePage(t *testing.T) {
 	page := readText(t, referenceDir, "performance.md")
 	for name, text := range map[string]string{
 		"hardware":   m.hardwareText(),
-		"waits":      m.waitTable(t),
+		"waits":      m.waitTable(t, m.timeLost),
+		"memory":     m.waitTable(t, m.memory),
+		"settings":   m.settingsTable(),
 		"pace":       m.paceTable(t),
 		"dataloader": m.ratioTable(t, dataLoaderRows),
 		"loader":     m.ratioTable(t, loaderRows),
@@ -73,25 +75,25 @@ func TestPerformancePage(t *testing.T) {
 type ratioRow struct{ recipe, figure, peer, work string }
 
 var dataLoaderRows = []ratioRow{
-	{"imagefolder", "", "DataLoader", "JPEG photos, random resized crop and flip"},
+	{"imagefolder", "", "DataLoader", "JPEG images, random resized crop and flip"},
 	{"shape-timm", "CPU time", "", "timm's augmentation"},
 	{"shape-own", "CPU time", "", "a Dataset that calls `Image.open`"},
 	{"shape-processor", "CPU time", "", "an image processor of transformers"},
 	{"shape-decode", "CPU time", "", "a Dataset that calls `decode_image`"},
 	{"shape-opencv", "CPU time", "", "OpenCV and albumentations"},
 	{"shape-small-views", "CPU time", "", "small images, blurred as tensors"},
-	{"epoch-start", "CPU time", "", "4 new workers make 2 photos each"},
-	{"epoch-start-32", "CPU time", "", "32 photos each"},
+	{"epoch-start", "CPU time", "", "starting 4 workers that load 2 images each"},
+	{"epoch-start-32", "CPU time", "", "starting 4 workers that load 32 images each"},
 	{"tensors", "", "DataLoader", "a TensorDataset"},
-	{"tensors", "", "TurboLoader", "the same"},
+	{"tensors", "", "TurboLoader", "a TensorDataset"},
 	{"dl-large", "", "", "samples of 3×224×224 floats"},
 	{"dl-small", "", "", "samples of 784 floats, without workers"},
 	{"dl-text", "", "", "a tokenizer as the collator"},
 }
 
 var loaderRows = []ratioRow{
-	{"train", "", "", "JPEG photos, random resized crop and flip"},
-	{"s3", "first epoch", "", "the same from S3, first epoch"},
+	{"train", "", "", "JPEG images, random resized crop and flip"},
+	{"s3", "first epoch", "", "JPEG images from S3, first epoch"},
 	{"files", "first batch", "", "the first batch from 200,000 image files"},
 	{"pack", "", "", "mixing and packing tokenized documents"},
 	{"columns", "", "", "shuffled rows of 40 columns"},
@@ -101,8 +103,8 @@ var loaderRows = []ratioRow{
 	{"text", "", "", "filtering, tokenizing and packing text"},
 	{"text-free", "", "", "streaming text with a tokenizer that costs nothing"},
 	{"pack-images", "", "PyTorch with workers", "packing chats with images; PyTorch pads them"},
-	{"pack-images", "", "PyTorch without workers", "the same"},
-	{"write-photos", "", "", "filtering Parquet files of photos"},
+	{"pack-images", "", "PyTorch without workers", "packing chats with images; PyTorch pads them"},
+	{"write-photos", "", "", "filtering Parquet files of images"},
 	{"write-text", "", "", "filtering and splitting JSON lines"},
 }
 
@@ -111,9 +113,9 @@ var goRows = []ratioRow{
 	{recipe: "load/loader, tokens, memcpy", work: "shuffled rows of 8 KiB"},
 	{recipe: "load/loader, ragged, memcpy", work: "shuffled rows of 64 B to 8 KiB"},
 	{recipe: "structs, numbers, parquet-go", work: "cached Parquet rows as shuffled structs of numbers"},
-	{recipe: "structs, text, parquet-go", work: "the same with strings and lists"},
+	{recipe: "structs, text, parquet-go", work: "cached Parquet rows as shuffled structs with strings and lists"},
 	{recipe: "allreduce, 2 processes, 64 MiB, openmpi", work: "an all-reduce of 64 MiB between two processes"},
-	{recipe: "allreduce, 2 processes, 64 MiB, gloo", work: "the same"},
+	{recipe: "allreduce, 2 processes, 64 MiB, gloo", work: "an all-reduce of 64 MiB between two processes"},
 	{recipe: "allreduce, 2 processes, 1 KiB, openmpi", work: "an all-reduce of 1 KiB"},
 }
 
@@ -173,8 +175,8 @@ func (f figureResult) cell(system string) string {
 	return fmt.Sprintf("%.0f %s", medianOf(values), f.Unit)
 }
 
-// loss returns how much longer shardfeed takes than a faster system, or "".
-func (f figureResult) loss(other systemResult) string {
+// overhead returns how much longer shardfeed takes than a faster system, or "".
+func (f figureResult) overhead(other systemResult) string {
 	ratio := medianOf(other.Ratios)
 	if ratio >= 0.995 {
 		return ""
@@ -204,7 +206,11 @@ func tableHead(cells ...string) string {
 }
 
 func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
-	table := tableHead("work", "shardfeed", "compared with", "ratio (range)", "our loss")
+	head := []string{"Workload", "shardfeed", "Compared with", "Speedup", "Range", "Overhead"}
+	if isGoMeasure := strings.Contains(rows[0].recipe, ","); !isGoMeasure {
+		head = append(head, "Recipe")
+	}
+	table := tableHead(head...)
 	for _, row := range rows {
 		f := m.figure(row.recipe, row.figure)
 		others := f.others()
@@ -213,22 +219,22 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 			t.Log("left out:", row.recipe, row.peer)
 			continue
 		}
-		if !strings.Contains(row.recipe, ",") { // --recipes doesn't take the names of Go measures.
-			row.work = "`" + row.recipe + "`: " + row.work
-		}
 		ratios := others[i].Ratios
-		ratio := fmt.Sprintf("%s (%s–%s)", twoDigits(medianOf(ratios)), twoDigits(slices.Min(ratios)), twoDigits(slices.Max(ratios)))
-		table += tableRow(row.work, f.cell("shardfeed"), shownName(others[i].Name), ratio, f.loss(others[i]))
+		cells := []string{
+			row.work, f.cell("shardfeed"), shownName(others[i].Name), twoDigits(medianOf(ratios)) + "×",
+			twoDigits(slices.Min(ratios)) + "–" + twoDigits(slices.Max(ratios)), f.overhead(others[i]), "`" + row.recipe + "`",
+		}
+		table += tableRow(cells[:len(head)]...)
 	}
 	return table
 }
 
 func (m *manualResults) paceTable(t *testing.T) string {
-	table := tableHead("data", "feature", "with it", "without", "PyTorch, 4 workers")
+	table := tableHead("Workload", "Feature", "With the feature", "Without it", "PyTorch, 4 workers")
 	for _, row := range []struct{ recipe, data, feature, with, without string }{
 		{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
 		{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
-		{"wait-opening", "a Dataset that opens tiny files on the simulator", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
+		{"wait-opening", "a Dataset that opens tiny files on the simulated mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
 		{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
 	} {
 		wait := m.figure(row.recipe, "wait")
@@ -254,7 +260,7 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 	var shown []string
 	height := 0.0
 	for _, row := range []struct{ recipe, title string }{
-		{"imagefolder", "JPEG photos, random crop and flip"},
+		{"imagefolder", "JPEG images, random crop and flip"},
 		{"columns", "Shuffled rows of 40 columns"},
 		{"pack", "Mixing and packing tokenized documents"},
 		{"text-free", "Streaming text, without a tokenizer's cost"},

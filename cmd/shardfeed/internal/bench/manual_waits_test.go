@@ -8,128 +8,149 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 )
 
-// waitRows are the rows of the table of waits. Those with a group are in the chart too.
-var waitRows = []struct{ recipe, group string }{
-	{"imagefolder-sshfs", "ImageFolder"},
-	{"own-sshfs", "Own Dataset"},
-	{"ahead-sshfs", "With read_ahead"},
-	{"ahead-photos-sshfs", ""},
-	{"ahead-http", ""},
-	{"ahead-photos-s3", ""},
-	{"tokens-sshfs", "Token files"},
-	{"parquet-sshfs", "Parquet files"},
-	{"imagefolder-rclone", ""},
-	{"tokens-rclone", ""},
-	{"imagefolder", ""},
-	{"tokens", ""},
-	{"parquet-local", ""},
-	{"parquet-large", ""},
+// waitRows are the rows of the tables about slow storage.
+var waitRows = []struct{ recipe, workload, storage string }{
+	{"wait-imagefolder-sshfs", "`ImageFolder`", "sshfs"},
+	{"wait-imagefolder-rclone", "`ImageFolder`", "rclone"},
+	{"wait-imagefolder", "`ImageFolder`", "simulated mount"},
+	{"wait-own-sshfs", "Custom Dataset, unmodified", "sshfs"},
+	{"wait-ahead-sshfs", "Custom Dataset with `read_ahead`", "sshfs"},
+	{"wait-ahead-http", "Custom Dataset with `read_ahead`", "HTTP"},
+	{"wait-ahead-photos-sshfs", "Full-size images with `read_ahead`", "sshfs"},
+	{"wait-ahead-photos-s3", "Full-size images with `read_ahead`", "S3"},
+	{"wait-tokens-sshfs", "Token files", "sshfs"},
+	{"wait-tokens-rclone", "Token files", "rclone"},
+	{"wait-tokens", "Token files", "simulated mount"},
+	{"wait-parquet-sshfs", "Parquet files", "sshfs"},
+	{"wait-parquet-local", "0.5 GB of Parquet", "local disk"},
+	{"wait-parquet-large", "3 GB of Parquet", "local disk"},
 }
 
-// threadPool is the name of the peer whose Dataset reads each batch in a thread pool.
-const threadPool = "DataLoader with a thread pool"
+// These are the names of systems in results.json.
+const (
+	fourWorkers = "DataLoader"
+	moreWorkers = "DataLoader at its best"
+	threadPool  = "DataLoader with a thread pool"
+	interleaved = "shardfeed interleaved"
+)
 
-// waitSystems returns shardfeed, PyTorch with 4 workers and at its best, which may be the same, and Grain.
-// For the recipes of read_ahead, it also returns PyTorch with a thread pool.
-func (f figureResult) waitSystems(recipe string) []string {
-	best := "DataLoader at its best"
-	if four, others := f.values("DataLoader"), f.values(best); four != nil && (others == nil || medianOf(four) < medianOf(others)) {
-		best = "DataLoader"
-	}
-	systems := []string{"shardfeed", "DataLoader", best, "Grain"}
-	if strings.HasPrefix(recipe, "wait-ahead-") {
-		systems = append(systems, threadPool)
-	}
-	return systems
+// hasResult reports whether a system has finished a recipe.
+func (m *manualResults) hasResult(recipe, system string) bool {
+	return m.figure(recipe, "lost").values(system) != nil
 }
 
-// count returns the number of workers or threads that a peer had, and after a plus its processes for decoding.
-func (m *manualResults) count(recipe, system string) string {
-	for _, r := range m.Recipes {
-		if _, count, ok := strings.Cut(r.Searches[system].Setting, "="); ok && r.Name == recipe {
-			return strings.Replace(count, ", num_proc=", "+", 1)
-		}
+// tunedPyTorch returns the system that has PyTorch's best number of workers for a recipe.
+func (m *manualResults) tunedPyTorch(recipe string) string {
+	lost := m.figure(recipe, "lost")
+	four, more := lost.values(fourWorkers), lost.values(moreWorkers)
+	if four == nil {
+		return moreWorkers
 	}
-	return "4"
+	if more == nil || medianOf(four) < medianOf(more) {
+		return fourWorkers
+	}
+	return moreWorkers
 }
 
-// cost returns the time that a system has lost, and its memory. A dagger says that it was short of cores.
-func (m *manualResults) cost(recipe, system string) string {
-	lost := m.figure(recipe, "lost").values(system)
-	if lost == nil {
-		return "stopped"
-	}
-	text := fmt.Sprintf("%s s, %.0f MB", twoDigits(medianOf(lost)), medianOf(m.figure(recipe, "memory").values(system)))
+// timeLost formats the time that training has waited. A dagger marks a run that kept the cores busy.
+func (m *manualResults) timeLost(recipe, system string) string {
+	text := twoDigits(medianOf(m.figure(recipe, "lost").values(system))) + " s"
 	if medianOf(m.figure(recipe, "busy cores").values(system)) > 80 {
 		text += "†"
 	}
 	return text
 }
 
-func (m *manualResults) waitTable(t *testing.T) string {
-	head := []string{"recipe", "shardfeed", "PyTorch, 4 workers", "at its best (workers)", "Grain (threads)", "PyTorch, thread pool"}
-	table := tableHead(head...)
+func (m *manualResults) memory(recipe, system string) string {
+	return fmt.Sprintf("%.0f MB", medianOf(m.figure(recipe, "memory").values(system)))
+}
+
+// waitTable returns a table with a column for each loader. It calls format for each cell that has a result.
+func (m *manualResults) waitTable(t *testing.T, format func(recipe, system string) string) string {
+	table := tableHead("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
+		"PyTorch, thread pool")
 	for _, row := range waitRows {
-		recipe := "wait-" + row.recipe
-		lost := m.figure(recipe, "lost")
-		if lost.Systems == nil {
-			t.Log("left out:", recipe)
+		if !m.hasResult(row.recipe, "shardfeed") {
+			t.Log("left out:", row.recipe)
 			continue
 		}
-		cells := make([]string, len(head))
-		cells[0] = "`" + recipe + "`"
-		for i, system := range lost.waitSystems(recipe) {
-			cell := m.cost(recipe, system)
-			tuned := i == 2 || i == 3
-			if tuned && lost.values(system) != nil {
-				cell += " (" + m.count(recipe, system) + ")"
+		cells := []string{row.workload, row.storage}
+		for _, system := range []string{"shardfeed", fourWorkers, m.tunedPyTorch(row.recipe), "Grain", threadPool} {
+			switch {
+			case m.hasResult(row.recipe, system):
+				cells = append(cells, format(row.recipe, system))
+			case system == threadPool: // Only the recipes for read_ahead run it.
+				cells = append(cells, "")
+			default:
+				cells = append(cells, "stopped")
 			}
-			cells[i+1] = cell
 		}
 		table += tableRow(cells...)
-		if variant := "shardfeed interleaved"; lost.values(variant) != nil {
-			table += tableRow("with `interleaved`", m.cost(recipe, variant), "", "", "", "")
+		if m.hasResult(row.recipe, interleaved) {
+			workload := row.workload + " with `order=\"interleaved\"`"
+			table += tableRow(workload, row.storage, format(row.recipe, interleaved), "", "", "", "")
 		}
 	}
 	return table
 }
 
+// setting returns a peer's number of workers or threads, and the num_proc of datasets. Either may be "".
+func (m *manualResults) setting(recipe, system string) (count, numProc string) {
+	if !m.hasResult(recipe, system) {
+		return "", ""
+	}
+	if system == fourWorkers {
+		return "4", ""
+	}
+	for _, r := range m.Recipes {
+		if r.Name == recipe {
+			_, values, _ := strings.Cut(r.Searches[system].Setting, "=") // as in "workers=2, num_proc=4"
+			count, numProc, _ = strings.Cut(values, ", num_proc=")
+		}
+	}
+	return count, numProc
+}
+
+func (m *manualResults) settingsTable() string {
+	table := tableHead("Workload", "Storage", "PyTorch workers", "PyTorch `num_proc`", "Grain threads", "Grain `num_proc`", "Recipe")
+	for _, row := range waitRows {
+		workers, torchNumProc := m.setting(row.recipe, m.tunedPyTorch(row.recipe))
+		threads, grainNumProc := m.setting(row.recipe, "Grain")
+		table += tableRow(row.workload, row.storage, workers, torchNumProc, threads, grainNumProc, "`"+row.recipe+"`")
+	}
+	return table
+}
+
+// waitChart draws the README's chart.
 func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
-	var shown []string
-	for _, row := range waitRows {
-		recipe := "wait-" + row.recipe
-		lost := m.figure(recipe, "lost")
-		if row.group == "" || lost.Systems == nil {
-			continue
+	for _, group := range []struct{ recipe, title, change string }{
+		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
+		{"wait-ahead-sshfs", "Custom Dataset", "code change: add @read_ahead"},
+		{"wait-parquet-sshfs", "Parquet files", "code change: use Loader"},
+	} {
+		if !m.hasResult(group.recipe, "shardfeed") {
+			t.Fatalf("results.json has no result for %s, which the chart shows", group.recipe)
 		}
-		shown = append(shown, recipe)
-		bars = append(bars, chart.Bar{})
-		for i, system := range lost.waitSystems(recipe) {
-			bar := lost.bar(system)
-			count := m.count(recipe, system)
-			bar.Name = []string{
-				"shardfeed", "PyTorch, 4 workers", "PyTorch, best: " + count + " workers",
-				"Grain, best: " + count + " threads", "PyTorch, thread pool",
-			}[i]
-			if _, decoders, ok := strings.Cut(count, "+"); ok {
-				bar.Name = strings.Fields(bar.Name)[0] + " best: num_proc=" + decoders
-			} else if i == 0 && row.recipe == "own-sshfs" {
-				bar.Name += `, "auto"`
+		addBar := func(system string, bar chart.Bar) {
+			if m.hasResult(group.recipe, system) {
+				bar.Value = medianOf(m.figure(group.recipe, "lost").values(system))
+				bar.Label = twoDigits(bar.Value) + " s"
+				bars = append(bars, bar)
 			}
-			bar.Label = strings.TrimSuffix(m.cost(recipe, system), "†")
-			if i == 0 {
-				bar.Group = row.group
-			}
-			bars = append(bars, bar)
 		}
+		if bars != nil {
+			bars = append(bars, chart.Bar{}) // a gap
+		}
+		addBar("shardfeed", chart.Bar{Name: "shardfeed", Color: ours, Group: group.title, Note: group.change})
+		addBar("Grain", chart.Bar{Name: "Grain", Color: limits})
+		addBar(m.tunedPyTorch(group.recipe), chart.Bar{Name: "PyTorch", Color: chart.Color(5)})
+		addBar(threadPool, chart.Bar{Name: "PyTorch + your own thread pool", Color: chart.Color(5)})
 	}
-	if bars == nil {
-		t.Fatal("results.json has no recipe of the chart of waits")
+	panel := chart.Panel{
+		Bars: bars,
+		X:    chart.Axis{Label: "Total over 64 training steps on sshfs. PyTorch and Grain use their best number of workers or threads."},
 	}
-	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "Seconds lost at the start and in 64 steps of 50 ms, and the loader's memory. Shorter is better."}}
-	return chart.Draw([]chart.Panel{panel}, 1, 740, 30+18*float64(len(bars)),
-		"How long a training loop waits for data on sshfs",
-		"The real client and server on one machine, with 5 ms added to each request, and no encryption or bandwidth limit.",
-		"Caches are empty. Measured with "+m.hardwareOf(shown)+".")
+	return chart.Draw([]chart.Panel{panel}, 1, 740, 48+22*float64(len(bars)),
+		"Time spent waiting for data on network storage (shorter is better)")
 }

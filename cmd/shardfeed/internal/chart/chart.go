@@ -51,6 +51,7 @@ type Bar struct {
 	Color color.NRGBA
 	Label string // is shown instead of the value, if it is set
 	Group string // is shown to the left of the name
+	Note  string // is shown below Group, in small type
 }
 
 func (b Bar) label() string { return cmp.Or(b.Label, Number(b.Value)) }
@@ -199,7 +200,7 @@ func (f *frame) bars(p Panel) {
 	values := 0.0
 	longest := math.SmallestNonzeroFloat64 // all values may be 0
 	for _, b := range p.Bars {
-		groups = max(groups, textWidth(b.Group, titleSize))
+		groups = max(groups, textWidth(b.Group, titleSize), textWidth(b.Note, textSize))
 		names = max(names, textWidth(b.Name, textSize))
 		values = max(values, textWidth(b.label(), textSize))
 		longest = max(longest, b.Value)
@@ -215,6 +216,9 @@ func (f *frame) bars(p Panel) {
 		y, length := f.top+(float64(i)+0.5)*height, room*b.Value/longest
 		if b.Group != "" {
 			f.text(b.Group, edge, y, titleSize, start, black)
+		}
+		if b.Note != "" {
+			f.text(b.Note, edge, y+height, textSize, start, gray)
 		}
 		f.text(b.Name, f.left-8, y, textSize, end, black)
 		f.line([]Point{{f.left, y}, {f.left + length, y}}, b.Color, 0.7*height, nil)
