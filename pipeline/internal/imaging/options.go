@@ -231,8 +231,8 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 		{"Height", sizeDiffers && !cropIsScalable},
 	} {
 		if option.differs {
-			return images.Decoder{}, fmt.Errorf("Images.%s differs between the mask and its image; "+
-				"set the option only for the image, because masks are cropped and flipped along with it", option.name)
+			return images.Decoder{}, fmt.Errorf("the option Images.%s differs between the mask and its image; "+
+				"set it only for the image, because masks are cropped and flipped along with it", option.name)
 		}
 	}
 	o.Crop, o.Scale, o.Ratio = primary.Crop, primary.Scale, primary.Ratio

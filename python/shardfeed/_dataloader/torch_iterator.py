@@ -53,8 +53,8 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         # our iterator, because the program may rely on its state_dict.
         if is_of_our_class(loader):
             position.warn_once(
-                f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader does not call it, so the patch "
-                "has no effect. If you rely on the patch, use torch.utils.data.DataLoader."
+                f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader may not call it, so the patch "
+                "may have no effect. If you rely on the patch, use torch.utils.data.DataLoader."
             )
             return None
         reason = f"the program has patched PyTorch's {patch}"

@@ -82,8 +82,10 @@ class Finding(NamedTuple):
     def warning(self, transform: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
         subject = transform[:1].upper() + transform[1:]
+        # Released programs silence this warning by matching "remembers earlier rows", so those words must stay.
         return (
-            f"{subject} is stateful: calling it modifies the variable {self.variable!r}. This is only a problem if "
+            f"{subject} is stateful: calling it modifies the variable {self.variable!r}. It therefore "
+            "remembers earlier rows. This is only a problem if "
             "the output depends on that variable, for example when deduplicating or numbering rows."
         )
 

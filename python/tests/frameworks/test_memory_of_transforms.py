@@ -311,6 +311,7 @@ def note_worker(number):
 def assert_warns_of(variable, said):
     [text] = said
     assert f"is stateful: calling it modifies the variable {variable!r}." in text
+    assert "remembers earlier rows" in text  # the warning filter that released manuals recommend
     assert "This is only a problem if the output depends on that variable" in text
 
 
