@@ -237,8 +237,9 @@ def resharding_mismatch(
     if not is_resized and (old.global_batch != new.global_batch or new.global_batch % old.ranks != 0):
         saved_size_text = "" if old_is_guessed else f" of {old.global_batch}"
         return (
-            f"{cannot_resume}: the global batch size is now {new.global_batch}. Set batch_size to keep the saved "
-            f"global batch size{saved_size_text}, or resume from the end of an epoch."
+            f"{cannot_resume}: batch_size times the world size is now {new.global_batch}. Set batch_size to keep the "
+            f"saved global batch size{saved_size_text} (not counting gradient accumulation), or resume from the end of "
+            "an epoch."
         )
     in_order = replayed.in_order if old_is_guessed else saved.in_order
     has_out_of_order_batches = bool(saved.progress.early)

@@ -347,6 +347,6 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
         position.drop_loaded()
         warn(
             "shardfeed cannot restore the order of this epoch, so the rest of the epoch may repeat or skip rows. To "
-            "avoid this, resume with the same dataset, sampler and batch size as in the run that saved the "
+            "avoid this, resume with the same dataset, sampler and global batch size as in the run that saved the "
             f"checkpoint. Cause: {error}"
         )

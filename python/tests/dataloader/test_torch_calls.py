@@ -185,7 +185,7 @@ def test_a_patch_of_code_that_we_do_not_run(owner, name, workers, monkeypatch):
     monkeypatch.setattr(owner, name, lambda *args: original(*args) + 10)
     with warns_once("PyTorch's iterator", f"{owner.__name__}.{name}"):
         assert lists(UnderTheLauncher(range(2), num_workers=workers)) == [[10], [11]]
-    with warns_once("does not call", f"{owner.__name__}.{name}"):
+    with warns_once("may not call", f"{owner.__name__}.{name}"):
         assert len(lists(DataLoader(range(2), num_workers=workers))) == 2
 
 

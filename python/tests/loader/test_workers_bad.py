@@ -111,7 +111,7 @@ def test_hang():
             list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=timeout, num_workers=1))
         if "while loading row 0" in str(caught.value):
             break
-    caught.match(f"after {timeout} s: Worker 0 .* stuck while loading row 0")
+    caught.match(rf"after {timeout} s\. Worker 0 .* stuck while loading row 0")
 
 
 def test_killed_worker_is_noticed_though_batches_are_ready():

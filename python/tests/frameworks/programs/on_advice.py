@@ -442,7 +442,7 @@ def check_accelerate_skipping_after_the_end_of_an_epoch():
 
 def check_accelerate_with_other_data():
     whole = unbroken(in_accelerate, make=shuffled)
-    advice = ["cannot restore the order of this epoch", "same dataset, sampler and batch size"]
+    advice = ["cannot restore the order of this epoch", "same dataset, sampler and global batch size"]
     assert_warns(advice, in_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
     assert_exact(in_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
 
