@@ -21,8 +21,10 @@ import (
 const anyValue = "..."
 
 var (
-	notProduct = regexp.MustCompile(
-		`_test\.go$|^(bench|examples|release|python/tests|internal/(testsupport|cudasim))/|/(testimages|toy|\w+test)/`)
+	// These match directories whose messages users never see, such as pinned/devicetest.
+	developerTools = regexp.MustCompile(`^(bench/\w+|examples|release|python/tests|internal/(testsupport|cudasim))/`)
+	testHelpers    = regexp.MustCompile(`/(testimages|toy|\w+test)/`)
+	// formatVerb matches a verb of Go's fmt or of Python's % operator.
 	formatVerb   = regexp.MustCompile(`%[-+#.*\d\[\]]*[a-zA-Z]`)
 	fStringField = regexp.MustCompile(`\{[^{}]*\}`)
 	// pythonToken matches a comment, a string, a name, or any other character except a space.
@@ -58,12 +60,13 @@ var b = "cannot " + verb + " the file"`,
         'killed by "signal 9"', "twice"
     )
 `,
+		"cmd/doctor/selftest/gpu.go":      `package selftest; const a = "in doctor"`,
 		"shards/open_test.go":             `package shards; const a = "in a test"`,
 		"python/tests/test_worker.py":     `a = "in a test"`,
 		"pinned/devicetest/suite.go":      `package devicetest; const a = "in a helper"`,
 		"internal/testsupport/long/on.go": `package long; const a = "in a helper"`,
 	}
-	current := []string{"file ... has ... rows", "cannot ... the file", `Worker #... was killed by "signal 9"`}
+	current := []string{"in doctor", "file ... has ... rows", "cannot ... the file", `Worker #... was killed by "signal 9"`}
 	gone := []string{
 		"removed", "file ... has ... columns", "file ... rows", `"signal 9"twice`,
 		"in a Go comment", "in a Python comment", "in a docstring", "in a test", "in a helper",
@@ -93,17 +96,26 @@ func quotedMessages(page string) (quotes []string) {
 	return quotes
 }
 
+// isProduct reports whether users can see the messages of a source file.
+func isProduct(name string) bool {
+	if strings.HasSuffix(name, "_test.go") || developerTools.MatchString(name) {
+		return false
+	}
+	isPartOfDoctor := strings.Contains(name, "/doctor/selftest/")
+	return isPartOfDoctor || !testHelpers.MatchString(name)
+}
+
 // staleQuotes returns the quotes that no template of the product contains. files maps paths to source code.
 func staleQuotes(t *testing.T, quotes []string, files map[string]string) (stale []string) {
 	t.Helper()
 	var templates []string
 	for name, code := range files {
-		isSelfTest := strings.Contains(name, "/doctor/selftest/") && !strings.HasSuffix(name, "_test.go")
-		switch {
-		case notProduct.MatchString(name) && !isSelfTest: // the self-test is part of shardfeed doctor
-		case path.Ext(name) == ".go":
+		if !isProduct(name) {
+			continue
+		}
+		if path.Ext(name) == ".go" {
 			templates = append(templates, goTemplates(t, name, code)...)
-		default:
+		} else {
 			templates = append(templates, pythonTemplates(code)...)
 		}
 	}

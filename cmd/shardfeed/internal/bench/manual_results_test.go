@@ -130,7 +130,7 @@ func (m *manualResults) hardwareText() string {
 			exceptions[r.Hardware] = append(exceptions[r.Hardware], "`"+r.Name+"`")
 		}
 	}
-	text := "Each row is from an idle virtual machine with " + m.Hardware + "."
+	text := "Unless noted, each row is from an idle virtual machine with " + m.Hardware + "."
 	for _, hardware := range slices.Sorted(maps.Keys(exceptions)) {
 		text += " These rows are from one with " + hardware + " instead: " + strings.Join(exceptions[hardware], ", ") + "."
 	}
@@ -154,7 +154,7 @@ func TestMergeResults(t *testing.T) {
 	measured := `{"hardware": "B", "recipes": [{"name": "new"}, {"name": "again"}]}`
 	var m manualResults
 	noError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
-	want := "Each row is from an idle virtual machine with A. These rows are from one with B instead: `again`, `new`.\n"
+	want := "Unless noted, each row is from an idle virtual machine with A. These rows are from one with B instead: `again`, `new`.\n"
 	if got := m.hardwareText(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

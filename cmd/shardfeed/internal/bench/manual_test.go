@@ -122,6 +122,8 @@ var goRows = []ratioRow{
 // systemNames replaces the names that a reader of the manual wouldn't understand.
 var systemNames = map[string]string{
 	"DataLoader":              "PyTorch",
+	moreWorkers:               "PyTorch",
+	threadPool:                "PyTorch + thread pool",
 	"ImageFolder":             "PyTorch",
 	"DALI":                    "DALI on the CPU",
 	"Streaming":               "MosaicML Streaming",
@@ -168,7 +170,7 @@ func (f figureResult) cell(system string) string {
 	case strings.HasSuffix(f.Unit, "/s"):
 		return chart.Number(medianOf(values)) + " " + f.Unit
 	case f.Figure == "CPU time":
-		return twoDigits(1000*medianOf(values)) + " ms CPU"
+		return twoDigits(1000*medianOf(values)) + " ms CPU/sample"
 	case medianOf(values) < 9.95:
 		return fmt.Sprintf("%.1f %s", medianOf(values), f.Unit)
 	}
@@ -207,7 +209,8 @@ func tableHead(cells ...string) string {
 
 func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 	head := []string{"Workload", "shardfeed", "Compared with", "Speedup", "Range", "Overhead"}
-	if isGoMeasure := strings.Contains(rows[0].recipe, ","); !isGoMeasure {
+	hasRecipes := !slices.Equal(rows, goRows) // --recipes doesn't take the names of Go measures.
+	if hasRecipes {
 		head = append(head, "Recipe")
 	}
 	table := tableHead(head...)
@@ -222,9 +225,12 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 		ratios := others[i].Ratios
 		cells := []string{
 			row.work, f.cell("shardfeed"), shownName(others[i].Name), twoDigits(medianOf(ratios)) + "×",
-			twoDigits(slices.Min(ratios)) + "–" + twoDigits(slices.Max(ratios)), f.overhead(others[i]), "`" + row.recipe + "`",
+			twoDigits(slices.Min(ratios)) + "–" + twoDigits(slices.Max(ratios)), f.overhead(others[i]),
 		}
-		table += tableRow(cells[:len(head)]...)
+		if hasRecipes {
+			cells = append(cells, "`"+row.recipe+"`")
+		}
+		table += tableRow(cells...)
 	}
 	return table
 }
@@ -247,10 +253,14 @@ func (m *manualResults) paceTable(t *testing.T) string {
 	return table
 }
 
+var pyTorchColor = chart.Color(5)
+
 func (f figureResult) bar(system string) chart.Bar {
 	bar := chart.Bar{Name: shownName(system), Value: medianOf(f.values(system)), Color: limits}
 	if system == "shardfeed" {
 		bar.Color = ours
+	} else if strings.HasPrefix(bar.Name, "PyTorch") {
+		bar.Color = pyTorchColor
 	}
 	return bar
 }

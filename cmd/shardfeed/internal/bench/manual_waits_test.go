@@ -71,15 +71,14 @@ func (m *manualResults) waitTable(t *testing.T, format func(recipe, system strin
 		"PyTorch, thread pool")
 	for _, row := range waitRows {
 		if !m.hasResult(row.recipe, "shardfeed") {
-			t.Log("left out:", row.recipe)
-			continue
+			t.Fatalf("results.json has no result for %s", row.recipe)
 		}
 		cells := []string{row.workload, row.storage}
 		for _, system := range []string{"shardfeed", fourWorkers, m.tunedPyTorch(row.recipe), "Grain", threadPool} {
 			switch {
 			case m.hasResult(row.recipe, system):
 				cells = append(cells, format(row.recipe, system))
-			case system == threadPool: // Only the recipes for read_ahead run it.
+			case system == threadPool && !strings.HasPrefix(row.recipe, "wait-ahead-"): // Only the recipes for read_ahead run it.
 				cells = append(cells, "")
 			default:
 				cells = append(cells, "stopped")
@@ -126,31 +125,29 @@ func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
 		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
-		{"wait-ahead-sshfs", "Custom Dataset", "code change: add @read_ahead"},
-		{"wait-parquet-sshfs", "Parquet files", "code change: use Loader"},
+		{"wait-ahead-sshfs", "Custom Dataset", "code change: read_ahead"},
+		{"wait-tokens-sshfs", "Token files", "code change: use Loader"},
 	} {
-		if !m.hasResult(group.recipe, "shardfeed") {
-			t.Fatalf("results.json has no result for %s, which the chart shows", group.recipe)
-		}
-		addBar := func(system string, bar chart.Bar) {
-			if m.hasResult(group.recipe, system) {
-				bar.Value = medianOf(m.figure(group.recipe, "lost").values(system))
-				bar.Label = twoDigits(bar.Value) + " s"
-				bars = append(bars, bar)
-			}
-		}
 		if bars != nil {
 			bars = append(bars, chart.Bar{}) // a gap
 		}
-		addBar("shardfeed", chart.Bar{Name: "shardfeed", Color: ours, Group: group.title, Note: group.change})
-		addBar("Grain", chart.Bar{Name: "Grain", Color: limits})
-		addBar(m.tunedPyTorch(group.recipe), chart.Bar{Name: "PyTorch", Color: chart.Color(5)})
-		addBar(threadPool, chart.Bar{Name: "PyTorch + your own thread pool", Color: chart.Color(5)})
+		systems := []string{"shardfeed", "Grain", m.tunedPyTorch(group.recipe)}
+		if m.hasResult(group.recipe, threadPool) {
+			systems = append(systems, threadPool)
+		}
+		for i, system := range systems {
+			if !m.hasResult(group.recipe, system) {
+				t.Fatalf("results.json has no result of %s for %s, which the chart shows", system, group.recipe)
+			}
+			bar := m.figure(group.recipe, "lost").bar(system)
+			bar.Label = twoDigits(bar.Value) + " s"
+			if i == 0 {
+				bar.Group, bar.Note = group.title, group.change
+			}
+			bars = append(bars, bar)
+		}
 	}
-	panel := chart.Panel{
-		Bars: bars,
-		X:    chart.Axis{Label: "Total over 64 training steps on sshfs. PyTorch and Grain use their best number of workers or threads."},
-	}
-	return chart.Draw([]chart.Panel{panel}, 1, 740, 48+22*float64(len(bars)),
-		"Time spent waiting for data on network storage (shorter is better)")
+	return chart.Draw([]chart.Panel{{Bars: bars}}, 1, 740, 48+22*float64(len(bars)),
+		"Time spent waiting for data on network storage (shorter is better)",
+		"Total over 64 training steps on sshfs, including startup. PyTorch and Grain use their best number of workers or threads.")
 }

@@ -51,7 +51,7 @@ type Bar struct {
 	Color color.NRGBA
 	Label string // is shown instead of the value, if it is set
 	Group string // is shown to the left of the name
-	Note  string // is shown below Group, in small type
+	Note  string // is shown below Group, beside the next bar, which must be in the same group
 }
 
 func (b Bar) label() string { return cmp.Or(b.Label, Number(b.Value)) }
