@@ -152,7 +152,7 @@ func TestOwnBadRowIsSkippedOnce(t *testing.T) {
 		var cfg pipeline.Config
 		cfg.SkipBad = 1
 		run := runPosts(t, data, cfg, nil)
-		if run.err != nil || len(run.skipped) != 1 || strings.Contains(run.warnings, "all ranks") {
+		if run.err != nil || len(run.skipped) != 1 || strings.Contains(run.warnings, "other ranks find different bad rows") {
 			t.Fatalf("error %v, skipped %v, warnings %q", run.err, run.skipped, run.warnings)
 		}
 		checkPostError(t, run.skipped[0], "row 12 of posts")

@@ -19,7 +19,7 @@ func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := Write(t.Context(), table, out, Options{Rows: 3, Part: 1, Parts: 2})
-	wantError(t, err, hidden+" contains an unfinished conversion from an earlier version of shardfeed; finish the conversion with that version, or remove")
+	wantError(t, err, hidden+" contains an unfinished conversion from an earlier version of shardfeed; finish the conversion with that version, or remove the directory")
 	if !exists(oldTable) {
 		t.Error("the earlier table was removed")
 	}

@@ -44,7 +44,8 @@ func TestCopyRespectsReservations(t *testing.T) {
 	}
 	defer Pin(kept)()
 	last, warnings := storeCopy(t, "last", func() {})
-	if !Exists(kept) || !Exists(last) || !strings.Contains(warnings, " is 9") {
+	_, available, _ := strings.Cut(warnings, "the space available in cache")
+	if !Exists(kept) || !Exists(last) || !strings.Contains(available, " is 9") {
 		t.Errorf("the pinned copy exists: %v; the last one: %v; warnings: %q", Exists(kept), Exists(last), warnings)
 	}
 }

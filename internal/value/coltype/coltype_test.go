@@ -137,9 +137,9 @@ func TestARecordKeepsTheFields(t *testing.T) {
 
 func TestValuesThatNoColumnHoldsTogether(t *testing.T) {
 	for _, e := range [][3]string{
-		{`1`, `"a"`, `column "x" is text, and int64 before`},
-		{`0.5`, `9007199254740993`, "the integer 9007199254740993, which float64 would round"},
-		{wide, vector, "has the shape [2], and [1 2] before"},
+		{`1`, `"a"`, `column "x" is text, but was int64 in earlier rows`},
+		{`0.5`, `9007199254740993`, "the integer 9007199254740993, which float64 cannot represent exactly"},
+		{wide, vector, "has shape [2], but earlier rows have shape [1 2]"},
 	} {
 		if _, err := coltype.WidenKeys(keyOf(0, e[0]), keyOf(0, e[1])); err == nil || !strings.Contains(err.Error(), e[2]) {
 			t.Errorf("%s and %s give the error %v, want %q", e[0], e[1], err, e[2])

@@ -46,7 +46,8 @@ def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(1
         combined = lightning.pytorch.utilities.CombinedLoader([long(), loader_of(6)], mode)
         trainer.fit(Model(), combined, ckpt_path=checkpoint and folder / f"step={checkpoint}.ckpt")
     messages = [str(each.message) for each in caught]
-    return seen, [text for text in messages if "rows" in text or "shuffle" in text]
+    phrases = "rows", "shuffle", "epoch will be repeated", "not resume from the saved position"
+    return seen, [text for text in messages if any(phrase in text for phrase in phrases)]
 
 
 def epochs_of(rows, epochs):

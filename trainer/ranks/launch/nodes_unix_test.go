@@ -42,7 +42,7 @@ func TestInvalidNode(t *testing.T) {
 func TestRunWithoutInit(t *testing.T) {
 	initialized = false
 	defer Init()
-	if err := Run(t.Context(), Config{Nproc: 1, Args: []string{"true"}}); err == nil || !strings.Contains(err.Error(), "launch.Init was not called") {
+	if err := Run(t.Context(), Config{Nproc: 1, Args: []string{"true"}}); err == nil || !strings.Contains(err.Error(), "launch.Init was not called; call it at the start of main") {
 		t.Errorf("Run without Init returns %v", err)
 	}
 }

@@ -189,7 +189,9 @@ def on_two_ranks(rank, world):
 
 def alone(rank, world):
     """Follow the advice of the warning about one rank's state: resume from the checkpoint of ModelCheckpoint."""
-    warnings.filterwarnings("error", ".*(rank|world size|rows|shuffle order)", UserWarning)
+    warnings.filterwarnings(
+        "error", ".*(rank|world size|rows|shuffle order|not resume from the saved position)", UserWarning
+    )
     with load(4) as loader:
         assert fit(loader, 8, None, "lightning/step=5.ckpt") == WANT[5:8]
 

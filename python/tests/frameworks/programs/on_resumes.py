@@ -217,7 +217,8 @@ def run(framework, place, name, moment, resumes):
         warnings.simplefilter("always")
         framework(make, place, resumes)
     messages = [str(each.message) for each in caught]
-    return seen, [text for text in messages if any(word in text for word in ("rows", "shuffle order", "shardfeed "))]
+    phrases = "rows", "shuffle order", "epoch will be repeated", "not resume from the saved position", "shardfeed "
+    return seen, [text for text in messages if any(phrase in text for phrase in phrases)]
 
 
 def in_fork(*arguments):
