@@ -24,7 +24,7 @@ func TestBadImageOptions(t *testing.T) {
 		"invalid Images.Ratio [2]":                    {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
 		"apply only to random crops":                  {"photo": {Scale: []float64{0.5, 1}}},
 		"invalid Images.Resize 3":                     {"photo": {Height: 2, Width: 4, Resize: 3}},
-		"omit Images.Crop":                            {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
+		"cannot be combined with Images.Crop":         {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
 		`invalid Images.Mode "hsv"`:                   {"photo": {Mode: "hsv"}},
 		`invalid Images.Interpolation "box"`:          {"photo": {Interpolation: "box"}},
 		"invalid Images.Type int64":                   {"photo": {Type: batch.Int64}},

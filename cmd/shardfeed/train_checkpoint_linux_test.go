@@ -123,7 +123,7 @@ func TestTrainReadOnly(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
-	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 || !strings.Contains(stderr.String(), "cannot write to directory "+dir) {
+	if cmd.ProcessState.ExitCode() != 1 || stdout.Len() > 0 || !strings.Contains(stderr.String(), "directory "+dir+" is not writable") {
 		t.Errorf("%v: %s%s", err, stdout.String(), stderr.String())
 	}
 }

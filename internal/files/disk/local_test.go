@@ -9,7 +9,7 @@ import (
 func TestCheckOutput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, want := range map[string]string{
-		"s3://bucket/x":              "s3://bucket/x; specify a path on a local",
+		"s3://bucket/x":              "s3://bucket/x; specify a local path",
 		"S3://bucket":                "S3://bucket;",
 		"s3:/bucket/x":               "s3://bucket/x;",
 		"s3:":                        "s3://;",

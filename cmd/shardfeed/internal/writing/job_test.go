@@ -400,7 +400,7 @@ func TestAnotherJob(t *testing.T) {
 		const secret = "https://user:password@host/a.csv?sig=signature"
 		for part := range 2 {
 			python{Job: Job{Part: part, Parts: 2, Fingerprint: planned(secret)}}.mustRun(t, p.out)
-			checkRefused(t, python{Job: Job{Part: 1, Parts: 2, Fingerprint: planned("2")}}.run(t, p.out), "seed was https://host/a.csv, and is 2 now")
+			checkRefused(t, python{Job: Job{Part: 1, Parts: 2, Fingerprint: planned("2")}}.run(t, p.out), "seed changed from https://host/a.csv to 2")
 			checkRefused(t, python{Job: Job{Part: 1, Parts: 3, Fingerprint: planned(secret)}}.run(t, p.out), "parts changed from 2 to 3")
 			for name, content := range p.files() {
 				if strings.Contains(content, "password") || strings.Contains(content, "signature") {
@@ -458,7 +458,7 @@ func TestDriver(t *testing.T) {
 				p.checkEmpty(t)
 			}
 		}
-		checkRefused(t, begin(Job{Parts: 2, Resume: true, Fingerprint: job.Fingerprint}), "seed was 1")
+		checkRefused(t, begin(Job{Parts: 2, Resume: true, Fingerprint: job.Fingerprint}), "seed changed from 1")
 		if err := begin(job); err != nil {
 			t.Fatal(err)
 		}
