@@ -47,9 +47,9 @@ def _kept_with(dataloaders: list[Adapter]) -> list[LoaderLike]:
     return [loader for loader in found if loader is not None]
 
 
-def _needs_state(loader: Adapter) -> bool:
+def needs_state(loader: Adapter) -> bool:
     """Report whether the file keeps a prepared loader's state. Accelerate reads an IterableDataset again by itself."""
-    if not is_hooked(loader) or not is_a(loader, "DataLoaderShard"):
+    if not is_a(loader, "DataLoaderShard") or not is_hooked(loader):
         return False
     return not isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
 
@@ -66,7 +66,7 @@ def save_states(
     folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
 ) -> None:
     """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
-    states = [loader.state_dict() if _needs_state(loader) else None for loader in dataloaders]
+    states = [loader.state_dict() if needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
     progress = resumes.progress()
     if not any(states) and not any(records) and progress is None:
@@ -104,7 +104,7 @@ def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
         saved = _read(_file(folder, rank))
     states = saved.get("states", [])
     for loader, state, first in zip(loaders, states, chain(of_first_rank, repeat(None))):
-        if state is not None and _needs_state(loader) and not is_running(loader):
+        if state is not None and needs_state(loader) and not is_running(loader):
             prefer_own_state(loader, first or state, state)
             _load(loader, state, other_ranks)
     return other_ranks and any(states)
@@ -296,7 +296,7 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
         loaded = position.loaded
         if not position.has_loaded() and state is not None and num_batches:
             _try_state(dataloader, state, num_batches)
-        elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
+        elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and needs_state(dataloader):
             warn(
                 f"The loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches will "
                 f"skip the first {num_batches} batches of the next epoch. Pass num_batches=0 to train on the whole "

@@ -6,11 +6,14 @@ group_by_length, and for a Loader whose mixture or ranks have changed.
 
 from __future__ import annotations
 
+import math
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .._base.oldest import is_before
+from .._base.warning import warn
 from . import resumes
-from .accelerate_checkpoints import load_states, offer_states, save_states, stored_progress
+from .accelerate_checkpoints import load_states, needs_state, offer_states, save_states, stored_progress
 from .protocols import Adapter, LoaderLike
 from .wrapping import Function, around, is_loader
 
@@ -63,4 +66,33 @@ def beginning(original: Function, self: Any, args: Any, state: Any, *others: obj
     if state.global_step and not args.ignore_data_skip:
         stored = None if checkpoint is None else stored_progress(checkpoint, args.process_index)
         resumes.expect(resumes.IN_TRAINER, between_epochs=float(state.epoch or 0).is_integer(), stored=stored)
+        _warn_of_shifted_position(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
     return original(self, args, state, *others, **kwargs)
+
+
+def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> None:
+    """Warn if Trainer will resume a DataLoader at least one optimizer step away from where the checkpoint was saved.
+
+    Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had 7
+    steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the second.
+    """
+    has_finished_an_epoch = (state.epoch or 0) >= 1
+    if not has_finished_an_epoch or not needs_state(loader):
+        return
+    if is_before("transformers", (5, 0)):  # versions differ in whether an incomplete step counts
+        return
+    try:
+        batches = max(1, len(loader))
+    except TypeError:  # without a length, Trainer doesn't divide the run into epochs
+        return
+    steps_per_epoch = math.ceil(batches / accumulation)
+    epoch, step = divmod(state.global_step, steps_per_epoch)
+    resumed_epoch = epoch + step * accumulation / batches
+    shift_in_batches = round((resumed_epoch - state.epoch) * batches, 3)
+    if abs(shift_in_batches) >= accumulation:
+        warn(
+            f"The checkpoint was saved at epoch {state.epoch:g}, but Trainer will resume at epoch {resumed_epoch:g} "
+            f"and {'skip' if shift_in_batches > 0 else 'repeat'} the rows in between, because the number of steps "
+            f"per epoch has changed to {steps_per_epoch}. Resume with the same dataset and global batch size. With "
+            "dataloader_drop_last, also keep gradient_accumulation_steps."
+        )

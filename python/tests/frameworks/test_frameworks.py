@@ -108,6 +108,11 @@ def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
     launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
 
 
+def test_trainer_with_different_steps_per_epoch(launch, tmp_path):
+    pytest.importorskip("transformers", "5")
+    launch(tmp_path, "on_shifted_trainer.py", "torch", "accelerate", ranks=1)
+
+
 def test_switch_from_torchdata(launch, tmp_path):
     launch(tmp_path, "dataloader_torchdata.py", "torch", "torchdata", "accelerate", "lightning")
 

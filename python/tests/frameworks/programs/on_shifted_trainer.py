@@ -1,0 +1,58 @@
+"""Trainer gets a warning if a changed number of steps per epoch makes its resume skip or repeat rows."""
+
+import warnings
+
+import torch
+from transformers import Trainer, TrainingArguments
+
+from common import fork
+from drop_in import start_launcher
+
+
+def train(folder, accumulation, resume=None):
+    """Return the rows that a run with a global batch size of 8 trains on, and its warnings about a shifted position."""
+    rows = []
+
+    class Model(torch.nn.Linear):
+        def forward(self, row):
+            rows.extend(row.tolist())
+            return {"loss": self.weight.sum()}
+
+    arguments = TrainingArguments(
+        folder,
+        per_device_train_batch_size=8 // accumulation,
+        gradient_accumulation_steps=accumulation,
+        dataloader_drop_last=True,
+        num_train_epochs=2,
+        save_strategy="no" if resume else "steps",
+        save_steps=1,
+        use_cpu=True,
+        report_to="none",
+        disable_tqdm=True,
+    )
+    trainer = Trainer(Model(1, 1), arguments, train_dataset=[{"row": row} for row in range(54)])
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        trainer.train(resume_from_checkpoint=resume and f"{folder}/checkpoint-{resume}")
+    return rows, [str(each.message) for each in caught if "steps per epoch" in str(each.message)]
+
+
+def check(rank, world):
+    start_launcher()
+    whole, _ = train("seven-steps", accumulation=2)
+    second_epoch = whole[52:]
+    assert train("seven-steps", accumulation=2, resume=7) == (second_epoch, [])
+    assert train("seven-steps", accumulation=2, resume=9) == (second_epoch[16:], [])
+
+    rows, [warning] = train("seven-steps", accumulation=1, resume=12)
+    assert rows == [] and "resume at epoch 2 and skip" in warning
+    rows, [warning] = train("seven-steps", accumulation=1, resume=7)
+    assert "saved at epoch 1, but Trainer will resume at epoch 1.16667 and skip" in warning
+    assert rows == second_epoch[8:48], rows
+
+    train("six-steps", accumulation=1)
+    rows, [warning] = train("six-steps", accumulation=2, resume=7)
+    assert rows == second_epoch and "resume at epoch 1 and repeat" in warning
+
+
+fork(check, 1)
