@@ -93,7 +93,7 @@ func TestJSONValues(t *testing.T) {
 		{`{"a":100000000000000000000} {"a":0.5}`, "", `a=float[1e+20 0.5]`, ""},
 		{`{"a":1e999} {"a":-Infinity}`, "", `a=float[+Inf -Inf]`, "read as infinity"},
 		{`{"a":"x\ud83d"} {"a":"y"}`, "", "a=string|x\ufffd|y", "lone surrogate"},
-		{`{"a":1,"a":2} {"a":3,"\u0061":null}`, "", `a=[2 0]`, "twice"},
+		{`{"a":1,"a":2} {"a":3,"\u0061":null}`, "", `a=[2 0]`, "duplicate key"},
 		{`{"a.b":1,"a":{"b":2}} {"a.b":3}`, "", `a.b=[1 3] a=json|{"b":2}|`, ""},
 		{`{"":1} {"":2}`, "", `Unnamed=[1 2]`, ""},
 		{`{"a":null} {"b":1,"a":2}`, "", `a=[0 2] b=[0 1]`, ""},

@@ -70,7 +70,7 @@ func TestWrongStoredLengths(t *testing.T) {
 		bad    int
 	}{
 		{func() error { return copyFile(filepath.Join(ragged(51).write(t, 20, 0), ".lengths"), name) }, name + ": ignoring this file", 0},
-		{func() error { return os.Truncate(name, 40) }, name + ": the stored sequence lengths are corrupt", 1},
+		{func() error { return os.Truncate(name, 40) }, name + ": cannot load the sequence length file: the stored sequence lengths are corrupt", 1},
 		{func() error { return os.Remove(name) }, "", 0},
 	} {
 		if err := c.change(); err != nil {

@@ -460,7 +460,7 @@ func TestStateOfAnotherLength(t *testing.T) {
 		_, err = d.Save()
 		return err
 	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "optimizer state momentum has 4 values, but the model has 3") {
+	if err == nil || !strings.Contains(err.Error(), "optimizer: state momentum has 4 values, but the model has 3") {
 		t.Error(err)
 	}
 }

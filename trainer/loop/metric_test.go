@@ -94,7 +94,7 @@ func TestResumeWithAnotherMetric(t *testing.T) {
 	dir := t.TempDir()
 	scripted(t, dir, 2, loop.Metric{}, tallied(1, 9), tallied(1, 1))
 	warned := scripted(t, dir, 5, loop.Loss, tallied(30, 1), tallied(20, 1), tallied(40, 1))
-	if strings.Count(warned, "Run.Best") != 1 || !strings.Contains(warned, "before=accuracy now=-loss") {
+	if strings.Count(warned, "Run.Best uses a different metric") != 1 || !strings.Contains(warned, "before=accuracy now=-loss") {
 		t.Errorf("warnings %q, want one with both metrics", warned)
 	}
 	wantBest(t, dir, 4, -2)

@@ -189,7 +189,7 @@ func TestLeave(t *testing.T) {
 		}
 		for _, rank := range []int{0, 2} {
 			_, err := clients[rank].Await(t.Context(), 1)
-			if err == nil || err.Error() != "nccl: all-gather of 3 bytes (call 1): rank 1 has left" {
+			if err == nil || err.Error() != "nccl: all-gather of 3 bytes (call 1): rank 1 has left the group" {
 				t.Errorf("rank %d: %v", rank, err)
 			}
 		}

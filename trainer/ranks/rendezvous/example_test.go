@@ -55,7 +55,7 @@ func ExampleFromURL() {
 	// rank 0 of 1 by ""
 	// rank 1 of 2 by "127.0.0.1:29500"
 	// rank 1 of 2 by "/shared/run7"
-	// rendezvous: invalid URL "tcp://node0?rank=2&world_size=2": address "node0" has no port; RANK (2) must be less than WORLD_SIZE (2); use env://, tcp://host:port or file:///path, and append ?rank=R&world_size=W unless RANK and WORLD_SIZE are set
+	// rendezvous: invalid URL "tcp://node0?rank=2&world_size=2": address "node0" has no port; RANK (2) must be less than WORLD_SIZE (2); use env://, tcp://host:port or file:///path (with ?rank=R&world_size=W if RANK and WORLD_SIZE are not set)
 }
 
 // Ranks that only share a folder can connect through a file. Here the ranks are
