@@ -87,8 +87,8 @@ func TestBreakMarksNoSampleAsBad(t *testing.T) {
 
 func TestMistakesOfOwnData(t *testing.T) {
 	for want, result := range map[string]func(batch.Step) (*batch.Batch, error){
-		"no batch and no error":           func(batch.Step) (*batch.Batch, error) { return nil, nil },
-		"a sample that was not requested": func(batch.Step) (*batch.Batch, error) { return nil, &batch.SampleError{Sample: 0, Err: os.ErrInvalid} },
+		"no batch and no error":       func(batch.Step) (*batch.Batch, error) { return nil, nil },
+		"must be one of Step.Samples": func(batch.Step) (*batch.Batch, error) { return nil, &batch.SampleError{Sample: 0, Err: os.ErrInvalid} },
 		"2 samples, but 1 Nulls": func(step batch.Step) (*batch.Batch, error) {
 			b, err := numbers(0).Read(t.Context(), step)
 			b.Nulls = map[string][]batch.Null{"id": {{Row: true}}}
